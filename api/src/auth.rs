@@ -295,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_read_as_people_save_it() {
+    fn secret_files_tolerate_whitespace_and_bom() {
         for saved in
             ["cor_a", "cor_a\n", "\u{feff}cor_a\r\n\r\n", "\n cor_a\t\n", "cor_a\n  \n", "\t\r\ncor_a\r\n "]
         {
@@ -310,8 +310,8 @@ mod tests {
             (b"\xff\xfec\0o\0", "UTF-8"),
             (b"c\0o\0", "UTF-8"),
         ] {
-            let said = Secret::read_token(saved).unwrap_err().to_string();
-            assert!(said.contains(why) && !said.contains("cor_"), "{said}");
+            let message = Secret::read_token(saved).unwrap_err().to_string();
+            assert!(message.contains(why) && !message.contains("cor_"), "{message}");
         }
         assert!(Secret::read(io::repeat(b'a')).unwrap_err().to_string().contains("longer"));
     }

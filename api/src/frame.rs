@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value::{answered, exact};
+use crate::types::value::{exact_fields, response_fields};
 use crate::{Entry, Instant, Key, Mode, Problem, Progress, SessionId, SessionState, Value};
 
 /// Why the server ends a stream. In every case, resume on another node after the last revision received.
@@ -287,8 +287,8 @@ fn is_zero(number: &u64) -> bool {
 
 impl From<Event> for EventWire {
     fn from(event: Event) -> Self {
-        let (key, key_base64) = event.key.as_ref().map_or((None, None), Key::to_members);
-        let ((value, value_base64, content_type), exact_base64) = answered(event.value.as_ref());
+        let (key, key_base64) = event.key.as_ref().map_or((None, None), Key::to_fields);
+        let ((value, value_base64, content_type), exact_base64) = response_fields(event.value.as_ref());
         let Event { family, op, name, item, version, previous_revision, create, cause, session, .. } = event;
         let Event { token, mode, owner, state, progress, traceparent, .. } = event;
         Self {
@@ -321,14 +321,14 @@ impl TryFrom<EventWire> for Event {
     type Error = String;
 
     fn try_from(wire: EventWire) -> Result<Self, String> {
-        let members = exact((wire.value, wire.value_base64, wire.content_type), wire.exact_base64);
+        let members = exact_fields((wire.value, wire.value_base64, wire.content_type), wire.exact_base64);
         Ok(Self {
             family: wire.family,
             op: wire.op,
-            key: Key::from_members(wire.key, wire.key_base64)?,
+            key: Key::from_fields(wire.key, wire.key_base64)?,
             name: wire.name,
             item: wire.item,
-            value: Value::from_optional_members(members).map_err(|error| error.to_string())?,
+            value: Value::from_optional_fields(members).map_err(|error| error.to_string())?,
             version: wire.version,
             previous_revision: wire.previous_revision,
             create: wire.create,

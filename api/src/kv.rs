@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value::{answered, exact};
+use crate::types::value::{exact_fields, response_fields};
 use crate::{Instant, Key, SessionId, Span, Value};
 
 /// A key with its value and revisions, as returned by a read with `format=json`.
@@ -59,8 +59,8 @@ struct EntryWire {
 
 impl From<Entry> for EntryWire {
     fn from(entry: Entry) -> Self {
-        let (key, key_base64) = entry.key.to_members();
-        let ((value, value_base64, content_type), exact_base64) = answered(entry.value.as_ref());
+        let (key, key_base64) = entry.key.to_fields();
+        let ((value, value_base64, content_type), exact_base64) = response_fields(entry.value.as_ref());
         let Entry { create_revision, mod_revision, version, session, .. } = entry;
         Self {
             key,
@@ -81,10 +81,10 @@ impl TryFrom<EntryWire> for Entry {
     type Error = String;
 
     fn try_from(wire: EntryWire) -> Result<Self, String> {
-        let members = exact((wire.value, wire.value_base64, wire.content_type), wire.exact_base64);
+        let members = exact_fields((wire.value, wire.value_base64, wire.content_type), wire.exact_base64);
         Ok(Self {
-            key: Key::require(wire.key, wire.key_base64)?,
-            value: Value::from_optional_members(members).map_err(|error| error.to_string())?,
+            key: Key::from_required_fields(wire.key, wire.key_base64)?,
+            value: Value::from_optional_fields(members).map_err(|error| error.to_string())?,
             create_revision: wire.create_revision,
             mod_revision: wire.mod_revision,
             version: wire.version,
@@ -115,7 +115,7 @@ struct PrefixWire {
 
 impl From<Prefix> for PrefixWire {
     fn from(prefix: Prefix) -> Self {
-        let (prefix, prefix_base64) = prefix.prefix.to_members();
+        let (prefix, prefix_base64) = prefix.prefix.to_fields();
         Self { prefix, prefix_base64 }
     }
 }
@@ -124,7 +124,7 @@ impl TryFrom<PrefixWire> for Prefix {
     type Error = String;
 
     fn try_from(wire: PrefixWire) -> Result<Self, String> {
-        Ok(Self { prefix: Key::require(wire.prefix, wire.prefix_base64)? })
+        Ok(Self { prefix: Key::from_required_fields(wire.prefix, wire.prefix_base64)? })
     }
 }
 
@@ -221,7 +221,7 @@ struct PutWire {
 
 impl From<Put> for PutWire {
     fn from(put: Put) -> Self {
-        let (key, key_base64) = put.key.to_members();
+        let (key, key_base64) = put.key.to_fields();
         let Put { revision, version, session, valid_for, previous, .. } = put;
         Self { key, key_base64, revision, version, session, valid_for, previous }
     }
@@ -232,7 +232,7 @@ impl TryFrom<PutWire> for Put {
 
     fn try_from(wire: PutWire) -> Result<Self, String> {
         let PutWire { key, key_base64, revision, version, session, valid_for, previous } = wire;
-        let key = Key::require(key, key_base64)?;
+        let key = Key::from_required_fields(key, key_base64)?;
         Ok(Self { key, revision, version, session, valid_for, previous })
     }
 }

@@ -27,7 +27,7 @@ pub fn fold_prefix(prefix: &str) -> Cow<'_, str> {
     let mut before = ' ';
     let spaced = prefix.nfd().map(|it| if it.is_whitespace() && !it.is_control() { ' ' } else { it });
     let visible = spaced.filter(|it| {
-        let shows = !is_invisible(*it) || shapes(before, *it);
+        let shows = !is_invisible(*it) || affects_rendering(before, *it);
         if shows {
             before = *it;
         }
@@ -54,7 +54,7 @@ fn is_invisible(it: char) -> bool {
 
 /// Returns whether an invisible character changes how the preceding one is rendered. Joiners do so for Arabic and Indic
 /// letters. Joiners, variation selectors and tags do so for emoji.
-fn shapes(before: char, it: char) -> bool {
+fn affects_rendering(before: char, it: char) -> bool {
     match u32::from(before) {
         0x600..=0xdff => matches!(it, '\u{200c}' | '\u{200d}'),
         0x2190..=0x2bff | 0xfe0f | 0x1_f000..=0x1_faff | 0xe_0020..=0xe_007e => {
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_looks_alike_is_one_name() {
+    fn equivalent_names_normalize_equally() {
         for name in
             ["cafe\u{301}", " café\u{a0}", "\u{feff} café", "cafe\u{200b}\u{301}", "ca\u{ad}fé\u{200d}"]
         {
@@ -84,7 +84,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_folded_name_stays(name in "[ ae\u{a0}\u{301}\u{338}\u{200b}\u{200d}\u{fe0f}\u{212b}=≠❤ی]{0,8}|\\PC*") {
+        fn normalization_is_idempotent(name in "[ ae\u{a0}\u{301}\u{338}\u{200b}\u{200d}\u{fe0f}\u{212b}=≠❤ی]{0,8}|\\PC*") {
             let folded = fold(&name);
             prop_assert_eq!(&fold(&folded), &folded);
         }

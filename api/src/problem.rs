@@ -82,7 +82,7 @@ impl Problem {
     /// such as `status`, are ignored.
     #[must_use]
     pub fn with(mut self, name: &str, value: impl Serialize) -> Self {
-        if !STANDARD.contains(&name) {
+        if !STANDARD_FIELDS.contains(&name) {
             self.extra.insert(name.to_owned(), serde_json::to_value(value).unwrap_or(Value::Null));
         }
         self
@@ -120,10 +120,10 @@ impl Problem {
     /// body, becomes [`Code::Unrecognised`] with the first 200 characters of the body in `detail`.
     #[must_use]
     pub fn parse(status: u16, body: &[u8]) -> Self {
-        if let Ok(members) = serde_json::from_slice::<Map<String, Value>>(body)
-            && members.contains_key("code")
+        if let Ok(fields) = serde_json::from_slice::<Map<String, Value>>(body)
+            && fields.contains_key("code")
         {
-            return Self::from_members(status, members);
+            return Self::from_fields(status, fields);
         }
         let text: String = String::from_utf8_lossy(body).chars().take(200).collect();
         let mut problem = Self::new(Code::Unrecognised, format!("status={status} body={text:?}"));
@@ -132,37 +132,37 @@ impl Problem {
         problem
     }
 
-    fn from_members(status: u16, mut members: Map<String, Value>) -> Self {
-        let named = members.get("code").and_then(Value::as_str).unwrap_or_default().to_owned();
+    fn from_fields(status: u16, mut fields: Map<String, Value>) -> Self {
+        let named = fields.get("code").and_then(Value::as_str).unwrap_or_default().to_owned();
         let code = named.parse().unwrap_or(Code::Unrecognised);
         let mut problem = Self::new(code, "");
         problem.status =
-            members.get("status").and_then(Value::as_u64).and_then(|s| s.try_into().ok()).unwrap_or(status);
+            fields.get("status").and_then(Value::as_u64).and_then(|s| s.try_into().ok()).unwrap_or(status);
         if code == Code::Unrecognised {
             (problem.retry, problem.effect) = implied_by_status(problem.status);
         }
-        let mut text = |name: &str| match members.remove(name) {
+        let mut text = |name: &str| match fields.remove(name) {
             Some(Value::String(text)) => Some(text),
             _ => None,
         };
         problem.title = text("title").unwrap_or(problem.title);
         problem.detail = text("detail").unwrap_or_default();
         problem.instance = text("instance");
-        problem.revision = members.get("revision").and_then(Value::as_u64);
+        problem.revision = fields.get("revision").and_then(Value::as_u64);
         problem.retry =
-            members.remove("retry").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.retry);
+            fields.remove("retry").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.retry);
         problem.effect =
-            members.remove("effect").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.effect);
+            fields.remove("effect").and_then(|v| serde_json::from_value(v).ok()).unwrap_or(problem.effect);
         // Keep an unknown code among the extra fields, where `code_name` finds it.
-        members.retain(|name, _| {
-            !STANDARD.contains(&name.as_str()) || (name == "code" && code == Code::Unrecognised)
+        fields.retain(|name, _| {
+            !STANDARD_FIELDS.contains(&name.as_str()) || (name == "code" && code == Code::Unrecognised)
         });
-        problem.extra = members;
+        problem.extra = fields;
         problem
     }
 }
 
-const STANDARD: [&str; 9] =
+const STANDARD_FIELDS: [&str; 9] =
     ["type", "title", "status", "code", "retry", "effect", "detail", "instance", "revision"];
 
 /// Infers the retry advice and effect of a response without a known code. With 502 to 504, a proxy reports that the
@@ -205,7 +205,7 @@ impl Serialize for Problem {
         if let Some(revision) = self.revision {
             map.serialize_entry("revision", &revision)?;
         }
-        for (name, value) in self.extra.iter().filter(|(name, _)| !STANDARD.contains(&name.as_str())) {
+        for (name, value) in self.extra.iter().filter(|(name, _)| !STANDARD_FIELDS.contains(&name.as_str())) {
             map.serialize_entry(name, value)?;
         }
         map.end()
@@ -214,7 +214,7 @@ impl Serialize for Problem {
 
 impl<'de> Deserialize<'de> for Problem {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::from_members(500, Map::deserialize(deserializer)?))
+        Ok(Self::from_fields(500, Map::deserialize(deserializer)?))
     }
 }
 
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn written_with_all_members_in_order() {
+    fn serializes_all_fields_in_order() {
         let mut problem = Problem::new(Code::LockHeld, "lock=deploy held by ci-7 for 41s, 2 waiting")
             .at_revision(842)
             .with("position", 3)
@@ -241,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_argument_names_its_place() {
+    fn invalid_argument_names_its_location() {
         let problem = Problem::invalid("query", "wait", "longer than 10m");
         assert_eq!(problem.detail, "longer than 10m in=query name=wait");
         assert_eq!(problem.extra["errors"], json!([{"in":"query","name":"wait","detail":"longer than 10m"}]));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn read_tolerantly() {
+    fn parses_leniently() {
         let newer = Problem::parse(409, br#"{"code":"of_the_future","detail":"x=1","shade":"blue"}"#);
         assert_eq!((newer.code, newer.status, newer.retry), (Code::Unrecognised, 409, Retry::Never));
         assert_eq!(newer.extra["shade"], json!("blue"));

@@ -107,21 +107,22 @@ impl<I: JsonSchema> JsonSchema for Frame<I> {
 
     fn json_schema(generator: &mut SchemaGenerator) -> Schema {
         let revision = || json_schema!({ "type": "integer", "minimum": 0 });
-        let frame = |kind: &str, says: &str, members: &[(&str, Schema)], optional: &[(&str, Schema)]| {
-            let mut schema = json_schema!({
-                "description": says,
-                "type": "object",
-                "properties": { "type": { "const": kind } },
-                "required": ["type"],
-            });
-            for (name, member) in members.iter().chain(optional) {
-                schema.as_object_mut().expect("a frame is an object")["properties"][name] =
-                    member.clone().to_value();
-            }
-            let required = std::iter::once("type").chain(members.iter().map(|(name, _)| *name));
-            schema.insert("required".to_owned(), required.collect::<Vec<_>>().into());
-            schema
-        };
+        let frame =
+            |kind: &str, description: &str, fields: &[(&str, Schema)], optional: &[(&str, Schema)]| {
+                let mut schema = json_schema!({
+                    "description": description,
+                    "type": "object",
+                    "properties": { "type": { "const": kind } },
+                    "required": ["type"],
+                });
+                for (name, member) in fields.iter().chain(optional) {
+                    schema.as_object_mut().expect("a frame is an object")["properties"][name] =
+                        member.clone().to_value();
+                }
+                let required = std::iter::once("type").chain(fields.iter().map(|(name, _)| *name));
+                schema.insert("required".to_owned(), required.collect::<Vec<_>>().into());
+                schema
+            };
         let flag = json_schema!({ "type": "boolean" });
         let at = [("revision", revision())];
         let items = ("items", generator.subschema_for::<Vec<I>>());

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::amount::Amount;
+use crate::decimal::Decimal;
 
 /// A size in bytes.
 ///
@@ -34,16 +34,16 @@ impl FromStr for ByteSize {
 }
 
 fn bytes(text: &str) -> Option<u64> {
-    let (amount, unit) = Amount::split(text)?;
+    let (amount, unit) = Decimal::split(text)?;
     if ["", "b", "byte", "bytes"].iter().any(|name| name.eq_ignore_ascii_case(unit)) {
         // Reject a decimal point here, because `1.000` means one thousand in many locales.
-        return amount.times(1).filter(|_| !amount.has_point()).map(|bytes| bytes.rounded_down);
+        return amount.scale(1).filter(|_| !amount.has_point()).map(|bytes| bytes.rounded_down);
     }
     let begins = |name: &str| name.get(..unit.len()).is_some_and(|name| name.eq_ignore_ascii_case(unit));
     let (_, factor) = BINARY.into_iter().chain(DECIMAL).find(|(name, _)| begins(name))?;
     // Never round down to 0, which disables some limits.
     amount
-        .times(factor)
+        .scale(factor)
         .filter(|bytes| bytes.is_exact || bytes.rounded_down > 0)
         .map(|bytes| bytes.rounded_down)
 }
@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_both_ways() {
+    fn parses_and_formats_units() {
         for (text, bytes, canonical) in [
             ("0", 0, "0B"),
             ("1000", 1000, "1000B"),
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn json_takes_text_and_numbers() {
+    fn json_accepts_strings_and_numbers() {
         assert_eq!(serde_json::from_str::<ByteSize>("1024").unwrap(), ByteSize(1024));
         assert_eq!(serde_json::to_string(&ByteSize(1024)).unwrap(), "\"1KiB\"");
         assert!(serde_json::from_str::<ByteSize>("-1").is_err());

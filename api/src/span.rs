@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::amount::Amount;
+use crate::decimal::Decimal;
 
 /// A duration with millisecond precision, from 0 to [`Span::MAX`].
 ///
@@ -105,9 +105,9 @@ impl FromStr for Span {
         let malformed = || InvalidSpan::Malformed(text.to_owned());
         let (mut rest, mut ms, mut before) = (text.trim(), 0u64, None);
         while !rest.is_empty() || before.is_none() {
-            let (amount, behind) = Amount::split(rest).ok_or_else(malformed)?;
-            let (name, behind) = behind.split_at(behind.bytes().take_while(u8::is_ascii_alphabetic).count());
-            rest = behind.trim_start();
+            let (amount, after) = Decimal::split(rest).ok_or_else(malformed)?;
+            let (name, after) = after.split_at(after.bytes().take_while(u8::is_ascii_alphabetic).count());
+            rest = after.trim_start();
             let is_alone = before.is_none() && rest.is_empty();
             let unit = match name {
                 "" if is_alone => 1000,
@@ -118,7 +118,7 @@ impl FromStr for Span {
             if before.replace(unit).is_some_and(|before| before <= unit) {
                 return Err(InvalidSpan::Order(text.to_owned()));
             }
-            let part = amount.times(unit).ok_or_else(too_long)?;
+            let part = amount.scale(unit).ok_or_else(too_long)?;
             if !part.is_exact {
                 return Err(InvalidSpan::TooFine(text.to_owned()));
             }
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn refused_texts_say_why() {
+    fn invalid_durations_report_the_reason() {
         for text in [
             "", " ", "s", "-1s", "+1s", "1x", "1.s", "1..2s", "1s2", "١s", "1e3s", "1M", "1 month", "PT30S",
             "1,5s", "1 000ms", "1_s", "1:30",
@@ -270,7 +270,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn every_span_survives_its_text(ms in 0..=Span::MAX.as_millis()) {
+        fn every_duration_round_trips(ms in 0..=Span::MAX.as_millis()) {
             let span = Span::from_millis(ms).unwrap();
             prop_assert_eq!(span.to_string().parse::<Span>(), Ok(span));
         }

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_way_to_save_a_text_reads_the_same() {
+    fn utf8_and_utf16_decode_to_the_same_text() {
         for text in ["", "1", "name = \"café 🛶\"\r\n"] {
             for saved in [text.to_owned(), format!("\u{feff}{text}")] {
                 let little: Vec<u8> = saved.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn other_encodings_are_refused() {
+    fn other_encodings_are_rejected() {
         for (bytes, why) in [
             (&b"a\ncaf\xe9\n"[..], NotText::NotUtf8 { line: 2 }),
             (b"\xff\xfea\0b", NotText::BrokenUtf16),

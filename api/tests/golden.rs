@@ -14,7 +14,7 @@ fn golden<T: Serialize + DeserializeOwned + PartialEq + Debug>(json: &str) -> T 
 }
 
 /// Asserts that parsing `json` fails with a message that contains `why`.
-fn refused<T: DeserializeOwned + Debug>(json: &str, why: &str) {
+fn rejected<T: DeserializeOwned + Debug>(json: &str, why: &str) {
     let error = serde_json::from_str::<T>(json).expect_err(json).to_string();
     assert!(error.contains(why), "{json}: {error}");
 }
@@ -67,7 +67,7 @@ fn kv() {
         r#"{"items":[{"revision":1,"time":"2026-11-22T05:40:11Z","entry":{"key":"a","create_revision":1,"mod_revision":1,"version":1}},{"revision":2,"time":"2026-11-22T05:40:12Z","entry":null}],"next_cursor":null,"compact_revision":0,"revision":44}"#,
     );
     golden::<Page<Lock>>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
-    refused::<Entry>(r#"{"create_revision":1,"mod_revision":1,"version":1}"#, "key is missing");
+    rejected::<Entry>(r#"{"create_revision":1,"mod_revision":1,"version":1}"#, "key is missing");
 }
 
 #[test]
@@ -75,7 +75,7 @@ fn topics() {
     golden::<TopicConfig>(
         r#"{"max_age":"24h","max_bytes":1000,"max_messages":7,"max_per_key":1,"overflow":"reject"}"#,
     );
-    refused::<TopicConfig>(r#"{"max_count":3}"#, "unknown field `max_count`");
+    rejected::<TopicConfig>(r#"{"max_count":3}"#, "unknown field `max_count`");
     golden::<Topic>(
         r#"{"name":"orders","messages":2,"bytes":530,"last_seq":5,"first_seq":4,"first_time":"2026-11-22T05:40:11Z","subscriptions":1,"config":{"max_age":"24h"},"configured":false}"#,
     );
@@ -86,8 +86,8 @@ fn topics() {
         r#"{"items":[{"key":"a","ttl":"5s","headers":{"trace":"1"},"value":"x","content_type":"text/plain; charset=utf-8"}]}"#,
     );
     assert_eq!(batch.items[0].value.bytes, "x");
-    refused::<PublishBatch>(r#"{"items":[{"vaule":"x"}]}"#, "unknown field `vaule`");
-    refused::<PublishBatch>(r#"{"items":[{"key":"x"}]}"#, "value");
+    rejected::<PublishBatch>(r#"{"items":[{"vaule":"x"}]}"#, "unknown field `vaule`");
+    rejected::<PublishBatch>(r#"{"items":[{"key":"x"}]}"#, "value");
     let message = r#""topic":"orders","seq":5,"revision":41,"time":"2026-11-22T05:40:11Z","key":"a","value":{"b": 1.0},"content_type":"application/json","headers":{"trace":"1"},"expires":"2026-11-22T05:40:16Z""#;
     golden::<TopicMessage>(&format!("{{{message}}}"));
     golden::<TopicMessage>(
@@ -98,7 +98,7 @@ fn topics() {
     ));
     let delivery = format!(r#"{{"receipt":"r1:x","deliveries":2,"until":"2026-11-22T05:41:11Z",{message}}}"#);
     golden::<TopicDelivery>(&delivery);
-    refused::<TopicDelivery>(&format!("{{{message}}}"), "receipt is missing");
+    rejected::<TopicDelivery>(&format!("{{{message}}}"), "receipt is missing");
     golden::<TopicReceived>(&format!(
         r#"{{"items":[{delivery}],"acks":[{{"receipt":"r1:y","ok":false}}],"session":"7587d8aa00000001","valid_for":"15s","revision":44}}"#
     ));
@@ -124,7 +124,7 @@ fn topics() {
         serde_json::from_str::<TopicFrame>(r#"{"type":"of_the_future"}"#).unwrap(),
         TopicFrame::Other { kind: "of_the_future".into() }
     );
-    refused::<TopicFrame>(r#"{"type":"synced","revision":41}"#, "after");
+    rejected::<TopicFrame>(r#"{"type":"synced","revision":41}"#, "after");
 }
 
 #[test]
@@ -133,8 +133,8 @@ fn counters_and_latches() {
     golden::<Counted>(r#"{"value":100,"previous":0,"revision":41}"#);
     golden::<LatchConfig>(r#"{"count":3}"#);
     golden::<LatchConfig>(r#"{"members":["api","db"]}"#);
-    refused::<LatchConfig>(r#"{"cuont":3}"#, "unknown field `cuont`");
-    refused::<LatchConfig>(r#"{"count":-1}"#, "invalid value");
+    rejected::<LatchConfig>(r#"{"cuont":3}"#, "unknown field `cuont`");
+    rejected::<LatchConfig>(r#"{"count":-1}"#, "invalid value");
     golden::<Latch>(r#"{"name":"nightly","count":3,"left":3,"open":false}"#);
     golden::<Latch>(r#"{"name":"nightly","count":2,"left":1,"open":false,"missing":["db"]}"#);
     golden::<CountedDown>(r#"{"count":3,"left":2,"counted":true,"revision":41}"#);
@@ -153,8 +153,8 @@ fn barriers() {
     golden::<BarrierConfig>(r#"{"kind":"double","exact":false,"members":["api","db"]}"#);
     golden::<BarrierConfig>(r#"{"kind":"gate"}"#);
     golden::<NewBarrier>(r#"{"kind":"cyclic","parties":3,"ttl":"1h"}"#);
-    refused::<NewBarrier>(r#"{"kind":"turnstile"}"#, "unknown variant `turnstile`");
-    refused::<NewBarrier>(r#"{"partys":3}"#, "unknown field `partys`");
+    rejected::<NewBarrier>(r#"{"kind":"turnstile"}"#, "unknown variant `turnstile`");
+    rejected::<NewBarrier>(r#"{"partys":3}"#, "unknown field `partys`");
     golden::<Barrier>(
         r#"{"name":"go","kind":"gate","open":true,"generation":812,"waiting":0,"inside":0,"leaving":0}"#,
     );
@@ -195,14 +195,14 @@ fn services() {
     golden::<Registration>(
         r#"{"address":"10.0.0.7","port":8080,"ports":{"admin":9000},"scheme":"http","version":"2","zone":"east","weight":0,"tags":["blue"],"meta":{"owner":"ann"},"status":"starting"}"#,
     );
-    refused::<Registration>(r#"{"address":"a","prot":80}"#, "unknown field `prot`");
-    refused::<Registration>(r#"{"address":"a","port":65536}"#, "invalid value");
-    refused::<Registration>(r#"{"address":"a","status":"fine"}"#, "unknown variant `fine`");
+    rejected::<Registration>(r#"{"address":"a","prot":80}"#, "unknown field `prot`");
+    rejected::<Registration>(r#"{"address":"a","port":65536}"#, "invalid value");
+    rejected::<Registration>(r#"{"address":"a","status":"fine"}"#, "unknown variant `fine`");
     golden::<ServiceConfig>(
         r#"{"protect":0.5,"deregister_after":"1m","slow_start":"10s","eject_errors":2,"eject_for":"30s"}"#,
     );
     golden::<ServiceConfig>("{}");
-    refused::<ServiceConfig>(r#"{"protect":1.5}"#, "a number from 0 to 1");
+    rejected::<ServiceConfig>(r#"{"protect":1.5}"#, "a number from 0 to 1");
     let instance: Instance = golden(
         r#"{"id":"a","generation":41,"address":"::1","port":80,"weight":100,"status":"critical","load":0.25,"liveness":"ttl","session":"7587d8aa00000001","ttl":"15s","valid_for":"8s","registered":"2026-11-22T05:40:11Z","up_since":"2026-11-22T05:40:11Z","ejected_until":"2026-11-22T05:41:11Z","lost":"2026-11-22T05:42:11Z","leaves":"2026-11-22T05:43:11Z"}"#,
     );
@@ -232,14 +232,14 @@ fn queues() {
         (barrier.absent, barrier.finalizer),
         (Names(vec!["stop".into()]), Some(Finalizer { value: None }))
     );
-    refused::<QueueConfig>(r#"{"visiblity":"1m"}"#, "unknown field `visiblity`");
-    refused::<QueueConfig>(r#"{"kind":"lifo"}"#, "unknown variant `lifo`");
-    refused::<QueueConfig>(r#"{"barrier":{"size":-1}}"#, "invalid value");
+    rejected::<QueueConfig>(r#"{"visiblity":"1m"}"#, "unknown field `visiblity`");
+    rejected::<QueueConfig>(r#"{"kind":"lifo"}"#, "unknown variant `lifo`");
+    rejected::<QueueConfig>(r#"{"barrier":{"size":-1}}"#, "invalid value");
     golden::<SendMany>(
         r#"{"items":[{"value":"a","content_type":"text/plain; charset=utf-8"},{"value":{"n":1},"content_type":"application/json","group":"g","priority":9,"delay":"5s","ttl":"1m","dedup_id":"7","id":"one","headers":{"trace":"x"}}]}"#,
     );
-    refused::<SendMany>(r#"{"items":[{"value":"a","valu":1}]}"#, "unknown field `valu`");
-    refused::<SendMany>(r#"{"items":[{}]}"#, "one of value and value_base64 is required");
+    rejected::<SendMany>(r#"{"items":[{"value":"a","valu":1}]}"#, "unknown field `valu`");
+    rejected::<SendMany>(r#"{"items":[{}]}"#, "one of value and value_base64 is required");
     golden::<Sent>(r#"{"id":"812-0","revision":812}"#);
     golden::<Sent>(
         r#"{"id":"812-0","revision":812,"duplicate":true,"generation":3,"ordinal":0,"size":10,"receipt":"r1:812-0.830"}"#,
@@ -277,9 +277,9 @@ fn txn() {
     );
     assert_eq!(txn.compares.len(), 7);
     golden::<Compare>(r#"{"key":"a","version":3,"is":"greater"}"#);
-    refused::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "cannot be combined");
-    refused::<Compare>(r#"{"held":"locks/a","token":1,"is":"greater"}"#, "a compare must be");
-    refused::<Compare>(r#"{"key":"a","version":3,"is":"above"}"#, "unknown variant `above`");
+    rejected::<Compare>(r#"{"key":"a","exists":true,"is":"greater"}"#, "cannot be combined");
+    rejected::<Compare>(r#"{"held":"locks/a","token":1,"is":"greater"}"#, "a compare must be");
+    rejected::<Compare>(r#"{"key":"a","version":3,"is":"above"}"#, "unknown variant `above`");
     assert_eq!(
         serde_json::from_str::<Txn>(r#"{"then":[{"op":"put","key":"a","value":[1, 2]}]}"#).unwrap().then,
         [Operation::Put {
@@ -318,7 +318,7 @@ fn txn() {
         ),
         (r#"{"then":[{"op":"get","key":"a"}],"then":[]}"#, "duplicate field"),
     ] {
-        refused::<Txn>(body, why);
+        rejected::<Txn>(body, why);
     }
     let result: TxnResult = golden(
         r#"{"succeeded":true,"revision":9,"results":[{"op":"get","entry":{"key":"a","value":"1","content_type":"text/plain; charset=utf-8","create_revision":1,"mod_revision":1,"version":1}},{"op":"get","entry":null},{"op":"put","version":1},{"op":"delete","deleted":2},{"op":"release"},{"op":"add","value":-2,"previous":0},{"op":"send","id":"812-0"},{"op":"publish","seq":7},{"op":"ack"},{"op":"sent"}]}"#,
@@ -336,7 +336,7 @@ fn sessions() {
     golden::<SessionCreate>(
         r#"{"ttl":"15s","name":"worker-3","meta":{"zone":"a"},"on_expire":"delete","lock_delay":"5s","stall_after":"1m"}"#,
     );
-    refused::<SessionCreate>(r#"{"tll":"15s"}"#, "unknown field `tll`");
+    rejected::<SessionCreate>(r#"{"tll":"15s"}"#, "unknown field `tll`");
     golden::<SessionCreated>(r#"{"id":"7587d8aa00000001","ttl":"15s","valid_for":"14.9s","revision":8}"#);
     golden::<SessionRenew>(r#"{"progress":{"percent":40,"note":"half"},"meta":{}}"#);
     golden::<SessionRenewed>(
@@ -380,7 +380,7 @@ fn locks() {
     );
     golden::<Election>(r#"{"name":"cron","leader":null,"candidates":[]}"#);
     golden::<LockConfig>(r#"{"lock_delay":"5s","max_hold":"1h","min_hold":"0s"}"#);
-    refused::<LockConfig>(r#"{"max":"1h"}"#, "unknown field `max`");
+    rejected::<LockConfig>(r#"{"max":"1h"}"#, "unknown field `max`");
 }
 
 #[test]
@@ -389,12 +389,12 @@ fn cluster_and_limits() {
         r#"{"cluster_id":"c0ffee","member_id":"1","name":"n1","role":"voter","leader":"1","term":3,"revision":842,"compact_revision":0,"committed_index":900,"applied_index":900,"epoch":1,"feature_level":1,"newest_level":4,"hold_level":true,"version":"0.1.0","state_hash":"00ff","settings":{"quota_bytes":2147483648,"history_age":"10m","history_count":100000,"history_bytes":67108864}}"#,
     );
     golden::<SettingsChange>(r#"{"quota_bytes":3221225472,"history_age":"1h"}"#);
-    refused::<SettingsChange>(r#"{"quota":1}"#, "unknown field `quota`");
+    rejected::<SettingsChange>(r#"{"quota":1}"#, "unknown field `quota`");
     golden::<Member>(
         r#"{"id":"1","name":"n1","peer":"127.0.0.1:7071","client_url":"http://127.0.0.1:7070","role":"voter","leader":true,"state":"up","matched_index":900}"#,
     );
     golden::<MemberAdd>(r#"{"name":"n4","peer":"127.0.0.1:7371","client_url":"http://127.0.0.1:7370"}"#);
-    refused::<MemberAdd>(r#"{"name":"n4","peer":"a:1","client_url":"u","x":1}"#, "unknown field `x`");
+    rejected::<MemberAdd>(r#"{"name":"n4","peer":"a:1","client_url":"u","x":1}"#, "unknown field `x`");
     golden::<MemberAdded>(r#"{"id":"104","cluster_id":"c0ffee","members":[]}"#);
     golden::<StateHash>(r#"{"revision":9,"hash":"00ff","member_id":"1","diverged":false}"#);
     golden::<HistoryCompacted>(r#"{"compact_revision":7,"revision":9}"#);

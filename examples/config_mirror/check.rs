@@ -10,7 +10,7 @@ use coracle_client::{Coracle, Update};
 use coracle_examples::Cluster;
 use futures::StreamExt as _;
 
-use crate::record::Seen;
+use crate::record::RecordedEvent;
 use crate::{END, PREFIX, tree};
 
 /// Checks that two trees have the same files with the same content.
@@ -26,7 +26,12 @@ pub fn equal_trees(left: &Path, right: &Path) -> Result<()> {
 }
 
 /// Checks that the record is in order, and agrees with the current keys and with each node's history.
-pub async fn events(client: &Coracle, cluster: &Cluster, seen: &[Seen], before: u64) -> Result<String> {
+pub async fn events(
+    client: &Coracle,
+    cluster: &Cluster,
+    seen: &[RecordedEvent],
+    before: u64,
+) -> Result<String> {
     in_order(seen)?;
     versions_are_dense(seen)?;
     let now = client.kv().list(PREFIX).keys_only().limit(1000).all().await?;
@@ -58,7 +63,7 @@ pub async fn events(client: &Coracle, cluster: &Cluster, seen: &[Seen], before: 
 }
 
 /// Checks that revisions increase, and that positions count up within a revision.
-fn in_order(seen: &[Seen]) -> Result<()> {
+fn in_order(seen: &[RecordedEvent]) -> Result<()> {
     for pair in seen.windows(2) {
         let next_place = pair[1].revision == pair[0].revision && pair[1].place == pair[0].place + 1;
         let next_revision = pair[1].revision > pair[0].revision && pair[1].place == 0;
@@ -68,7 +73,7 @@ fn in_order(seen: &[Seen]) -> Result<()> {
 }
 
 /// Checks that each key's versions count up from 1 and restart after a delete, so no event is missing or duplicated.
-fn versions_are_dense(seen: &[Seen]) -> Result<()> {
+fn versions_are_dense(seen: &[RecordedEvent]) -> Result<()> {
     let mut versions: BTreeMap<&str, u64> = BTreeMap::new();
     for event in seen {
         let version = versions.entry(&event.key).or_default();
@@ -79,19 +84,21 @@ fn versions_are_dense(seen: &[Seen]) -> Result<()> {
     Ok(())
 }
 
-fn last_of_each_key(seen: &[Seen]) -> BTreeMap<&str, &Seen> {
+fn last_of_each_key(seen: &[RecordedEvent]) -> BTreeMap<&str, &RecordedEvent> {
     seen.iter().map(|event| (event.key.as_str(), event)).collect()
 }
 
 /// Returns one node's history after the revision `before`.
-async fn history(url: &str, before: u64) -> Result<Vec<Seen>> {
+async fn history(url: &str, before: u64) -> Result<Vec<RecordedEvent>> {
     let client = Coracle::connect([url]).await?;
     let mut watch = client.kv().watch_prefix(PREFIX).error_on_gap().after(before);
     let mut kept = Vec::new();
     loop {
         let update = tokio::time::timeout(Duration::from_secs(30), watch.next()).await?;
         if let Update::Change { revision, events, .. } = update.context("the stream ended")?? {
-            kept.extend(events.iter().enumerate().map(|(place, event)| Seen::new(revision, place, event)));
+            kept.extend(
+                events.iter().enumerate().map(|(place, event)| RecordedEvent::new(revision, place, event)),
+            );
         }
         if kept.last().is_some_and(|event| event.key == END) {
             return Ok(kept);
@@ -103,8 +110,8 @@ async fn history(url: &str, before: u64) -> Result<Vec<Seen>> {
 mod tests {
     use super::*;
 
-    fn put(revision: u64, key: &str, version: u64) -> Seen {
-        Seen { revision, place: 0, op: "put".into(), version, bytes: 1, key: key.into() }
+    fn put(revision: u64, key: &str, version: u64) -> RecordedEvent {
+        RecordedEvent { revision, place: 0, op: "put".into(), version, bytes: 1, key: key.into() }
     }
 
     #[test]

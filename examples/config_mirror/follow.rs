@@ -10,7 +10,7 @@ use coracle_client::{Coracle, Update};
 use coracle_examples::option;
 use futures::StreamExt as _;
 
-use crate::record::{SYNCED, Seen};
+use crate::record::{RecordedEvent, SYNCED};
 
 pub async fn run() -> Result<()> {
     let urls = std::env::var("CORACLE_URL").context("CORACLE_URL is missing")?;
@@ -32,7 +32,7 @@ pub async fn run() -> Result<()> {
             Update::Synced { .. } => writeln!(mirror.log, "{SYNCED}")?,
             Update::Change { revision, events, .. } => {
                 for (place, event) in events.iter().enumerate() {
-                    mirror.log.write_all(Seen::new(revision, place, event).line().as_bytes())?;
+                    mirror.log.write_all(RecordedEvent::new(revision, place, event).line().as_bytes())?;
                     if event.key.as_ref().is_some_and(|key| key.as_bytes() == end.as_bytes()) {
                         return Ok(());
                     }

@@ -77,7 +77,7 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
     let follower = start_follower(&cluster, &target, &log).await?;
     println!("follower  pid {} mirrors the changes to another directory", follower.0.id());
 
-    let import = cli(&cluster, &["kv", "import"], &source)?.spawn().map(Running)?;
+    let import = cli(&cluster, &["kv", "import"], &source)?.spawn().map(ChildGuard)?;
     kill_the_leader_midway(&mut cluster, &client, taken.files).await?;
     wait_for(import, "coracle kv import", Duration::from_mins(5)).await?;
     println!("import    done: {} files", taken.files);
@@ -112,7 +112,7 @@ fn trees() -> Vec<PathBuf> {
     std::iter::once(repository).chain(system.map(PathBuf::from)).filter(|tree| tree.is_dir()).collect()
 }
 
-async fn start_follower(cluster: &Cluster, target: &Path, log: &Path) -> Result<Running> {
+async fn start_follower(cluster: &Cluster, target: &Path, log: &Path) -> Result<ChildGuard> {
     let child = Command::new(std::env::current_exe()?)
         .args(["follow", "--prefix", PREFIX, "--files", FILES, "--end", END])
         .arg("--into")
@@ -121,7 +121,7 @@ async fn start_follower(cluster: &Cluster, target: &Path, log: &Path) -> Result<
         .arg(log)
         .env("CORACLE_URL", cluster.urls())
         .spawn()
-        .map(Running)?;
+        .map(ChildGuard)?;
     let end = Instant::now() + Duration::from_secs(20);
     while !record::is_synced(log) {
         ensure!(Instant::now() < end, "the follower did not start watching within 20 s");
@@ -170,9 +170,9 @@ fn key_of(path: &Path) -> Vec<u8> {
 }
 
 /// A child process that does not outlive its handle.
-struct Running(Child);
+struct ChildGuard(Child);
 
-impl Drop for Running {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // Best effort: mostly it has ended already.
         let _ = self.0.kill();
@@ -193,7 +193,7 @@ fn cli(cluster: &Cluster, words: &[&str], folder: &Path) -> Result<Command> {
     Ok(command)
 }
 
-async fn wait_for(mut child: Running, name: &str, patience: Duration) -> Result<()> {
+async fn wait_for(mut child: ChildGuard, name: &str, patience: Duration) -> Result<()> {
     let end = Instant::now() + patience;
     loop {
         match child.0.try_wait()? {

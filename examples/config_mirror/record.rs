@@ -12,7 +12,7 @@ pub const SYNCED: &str = "synced";
 
 /// One event of one key.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Seen {
+pub struct RecordedEvent {
     pub revision: u64,
     /// The zero-based position of the event within its revision.
     pub place: usize,
@@ -24,7 +24,7 @@ pub struct Seen {
     pub key: String,
 }
 
-impl Seen {
+impl RecordedEvent {
     pub fn new(revision: u64, place: usize, event: &Event) -> Self {
         let key = event.key.as_ref().map(|key| key.as_bytes().escape_ascii().to_string()).unwrap_or_default();
         let bytes = event.value.as_ref().map_or(0, |value| value.bytes.len());
@@ -32,7 +32,7 @@ impl Seen {
     }
 
     pub fn line(&self) -> String {
-        let Seen { revision, place, op, version, bytes, key } = self;
+        let RecordedEvent { revision, place, op, version, bytes, key } = self;
         let mut line = format!("{revision} {place} {op} {version} {bytes} {key}");
         line.push('\n');
         line
@@ -58,12 +58,12 @@ pub fn is_synced(log: &Path) -> bool {
 }
 
 /// Reads all recorded events. Fails if the follower ever had to start over.
-pub fn read(log: &Path) -> Result<Vec<Seen>> {
+pub fn read(log: &Path) -> Result<Vec<RecordedEvent>> {
     let text = fs::read_to_string(log).with_context(|| format!("cannot read {}", log.display()))?;
     let mut seen = Vec::new();
     let mut strange = String::new();
     for line in text.lines().filter(|line| *line != SYNCED && !line.starts_with('#')) {
-        match Seen::parse(line) {
+        match RecordedEvent::parse(line) {
             Some(event) => seen.push(event),
             None => writeln!(strange, "{line}")?,
         }

@@ -14,7 +14,7 @@ const PATH_MAX: usize = 480;
 
 /// Statistics of the collected files.
 #[derive(Default)]
-pub struct Taken {
+pub struct TreeStats {
     pub files: usize,
     pub bytes: u64,
     /// Files that are not UTF-8.
@@ -23,9 +23,9 @@ pub struct Taken {
     pub too_large: usize,
 }
 
-impl fmt::Display for Taken {
+impl fmt::Display for TreeStats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Taken { files, bytes, binary, too_large } = self;
+        let TreeStats { files, bytes, binary, too_large } = self;
         let mib = bytes / 1024 / 1024;
         write!(f, "{files} files, {mib} MiB, {binary} of them binary; {too_large} over a limit left out")
     }
@@ -33,7 +33,7 @@ impl fmt::Display for Taken {
 
 /// Copies the regular files of `trees` into `into`, so that they cannot change during the comparison. Copies at most
 /// `files_max` files, spread evenly over all trees.
-pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<Taken> {
+pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<TreeStats> {
     let mut found = Vec::new();
     for (number, tree) in trees.iter().enumerate() {
         let name = tree.canonicalize()?.file_name().unwrap_or_default().to_os_string();
@@ -43,7 +43,7 @@ pub fn collect(trees: &[PathBuf], into: &Path, files_max: usize) -> Result<Taken
     }
     let (all, wanted) = (found.len(), files_max.min(found.len()));
     let chosen = |number: &usize| number * wanted / all != (number + 1) * wanted / all;
-    let mut taken = Taken::default();
+    let mut taken = TreeStats::default();
     for (from, path) in (0..all).filter(chosen).map(|number| &found[number]) {
         let Ok(bytes) = fs::read(from) else { continue };
         if bytes.len() as u64 > BYTES_MAX || path.as_os_str().len() > PATH_MAX {

@@ -19,12 +19,12 @@ pub struct Console {
     goods: Messages,
     notes: Messages,
     ordered: usize,
-    pub seen: Seen,
+    pub seen: Observations,
 }
 
 /// What the console has observed.
 #[derive(Debug, Default)]
-pub struct Seen {
+pub struct Observations {
     synced: bool,
     /// The names of the registered workers.
     pub present: BTreeSet<String>,
@@ -40,7 +40,7 @@ pub struct Seen {
     notes: BTreeMap<String, String>,
 }
 
-impl Seen {
+impl Observations {
     pub fn percent(&self, name: &str) -> Option<u8> {
         self.progress.get(name).map(|(percent, _)| *percent)
     }
@@ -85,7 +85,7 @@ impl Console {
             goods: client.topic(GOODS).subscribe().from_first(),
             notes: client.topic(NOTES).subscribe().from_first(),
             ordered: 0,
-            seen: Seen::default(),
+            seen: Observations::default(),
         }
     }
 
@@ -110,7 +110,7 @@ impl Console {
     }
 
     /// Processes events until the condition holds.
-    pub async fn until(&mut self, what: &str, so: impl Fn(&Seen) -> bool) -> Result<()> {
+    pub async fn until(&mut self, what: &str, so: impl Fn(&Observations) -> bool) -> Result<()> {
         let wait = async {
             while !so(&self.seen) {
                 tokio::select! {
@@ -172,7 +172,7 @@ impl Console {
     }
 }
 
-impl Seen {
+impl Observations {
     fn events(&mut self, update: Option<Result<Update<serde_json::Value>, Error>>) -> Result<()> {
         match update.context("the stream of events ended")?? {
             Update::Synced { .. } => self.synced = true,

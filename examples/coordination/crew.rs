@@ -5,12 +5,12 @@ use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
 
-pub struct Crew {
+pub struct LockWorkers {
     urls: String,
     programs: BTreeMap<String, Child>,
 }
 
-impl Crew {
+impl LockWorkers {
     pub fn new(urls: &str) -> Self {
         Self { urls: urls.to_owned(), programs: BTreeMap::new() }
     }
@@ -43,7 +43,7 @@ impl Crew {
     }
 }
 
-impl Drop for Crew {
+impl Drop for LockWorkers {
     fn drop(&mut self) {
         self.stop();
     }

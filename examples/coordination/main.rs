@@ -15,7 +15,7 @@ use coracle_client::api::{SubscriptionConfig, TopicConfig};
 use coracle_examples::{Cluster, check_arguments, flag};
 
 use crate::console::Console;
-use crate::crew::Crew;
+use crate::crew::LockWorkers;
 
 /// The prefix of all names that belong to the plant.
 const PLANT: &str = "plant.";
@@ -77,7 +77,7 @@ async fn play(folder: &Path, orders: usize) -> Result<()> {
     let mut console = Console::open(&client);
     console.synced().await?;
 
-    let mut crew = Crew::new(&cluster.urls());
+    let mut crew = LockWorkers::new(&cluster.urls());
     for name in ["fetch-1", "fetch-2", "press-1", "press-2"] {
         crew.start(name)?;
     }

@@ -15,7 +15,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(30);
 
 /// A line of a worker's output.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Said {
+pub enum WorkerReport {
     /// The lock is granted with this token.
     Holds(u64),
     /// The first line is in the file.
@@ -34,7 +34,7 @@ pub enum Said {
     Gone,
 }
 
-impl Said {
+impl WorkerReport {
     fn parse(line: &str) -> Option<Self> {
         let (word, rest) = line.split_once(' ')?;
         Some(match word {
@@ -54,13 +54,13 @@ impl Said {
     }
 }
 
-pub struct Crew {
+pub struct LockWorkers {
     urls: String,
     file: SocketAddr,
     /// The workers by number. A killed worker's slot is empty until it is replaced.
     workers: Vec<Option<Child>>,
-    heard: UnboundedReceiver<(usize, Said)>,
-    tell: UnboundedSender<(usize, Said)>,
+    heard: UnboundedReceiver<(usize, WorkerReport)>,
+    tell: UnboundedSender<(usize, WorkerReport)>,
     /// The worker that reports holding the lock, and its fencing token.
     holding: BTreeMap<usize, u64>,
     finished: BTreeSet<u64>,
@@ -68,7 +68,7 @@ pub struct Crew {
     pub interrupted: BTreeSet<u64>,
 }
 
-impl Crew {
+impl LockWorkers {
     pub fn start(count: usize, urls: &str, file: SocketAddr) -> Result<Self> {
         let (tell, heard) = unbounded_channel();
         let mut crew = Self {
@@ -99,29 +99,33 @@ impl Crew {
         let lines = BufReader::new(child.stdout.take().context("no stdout")?).lines();
         let tell = self.tell.clone();
         std::thread::spawn(move || {
-            for said in lines.map_while(Result::ok).filter_map(|line| Said::parse(&line)) {
+            for said in lines.map_while(Result::ok).filter_map(|line| WorkerReport::parse(&line)) {
                 let _ = tell.send((number, said));
             }
-            let _ = tell.send((number, Said::Gone));
+            let _ = tell.send((number, WorkerReport::Gone));
         });
         self.workers[number] = Some(child);
         Ok(())
     }
 
     /// Returns the next report of any worker.
-    pub async fn next(&mut self) -> Result<(usize, Said)> {
+    pub async fn next(&mut self) -> Result<(usize, WorkerReport)> {
         let heard = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
         let (number, said) = heard.context("no worker reported anything for 30 s")?.context("no workers")?;
         match said {
-            Said::Holds(token) | Said::Began(token) => drop(self.holding.insert(number, token)),
-            Said::Finished(token) => {
+            WorkerReport::Holds(token) | WorkerReport::Began(token) => {
+                self.holding.insert(number, token);
+            }
+            WorkerReport::Finished(token) => {
                 self.holding.remove(&number);
                 self.finished.insert(token);
             }
-            Said::RefusedByFile { .. } => {}
-            Said::RefusedByStore { .. } => drop(self.holding.remove(&number)),
-            Said::Gone if self.workers[number].is_some() => bail!("worker {number} exited unexpectedly"),
-            Said::Gone => self.interrupted.extend(self.holding.remove(&number)),
+            WorkerReport::RefusedByFile { .. } => {}
+            WorkerReport::RefusedByStore { .. } => drop(self.holding.remove(&number)),
+            WorkerReport::Gone if self.workers[number].is_some() => {
+                bail!("worker {number} exited unexpectedly")
+            }
+            WorkerReport::Gone => self.interrupted.extend(self.holding.remove(&number)),
         }
         Ok((number, said))
     }
@@ -135,7 +139,7 @@ impl Crew {
     pub async fn next_holder_above(&mut self, token: u64) -> Result<(usize, u64)> {
         // Old news are no use: whoever began before may be done by now.
         loop {
-            if let (number, Said::Began(newer)) = self.next().await?
+            if let (number, WorkerReport::Began(newer)) = self.next().await?
                 && newer > token
                 && self.heard.is_empty()
             {
@@ -188,13 +192,13 @@ impl Crew {
         }
         let mut gone = 0;
         while gone < running.len() {
-            gone += usize::from(self.next().await?.1 == Said::Gone);
+            gone += usize::from(self.next().await?.1 == WorkerReport::Gone);
         }
         Ok(())
     }
 }
 
-impl Drop for Crew {
+impl Drop for LockWorkers {
     fn drop(&mut self) {
         for child in self.workers.iter_mut().flatten() {
             // Best effort: there is nobody left to tell.

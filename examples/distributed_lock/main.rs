@@ -16,7 +16,7 @@ use anyhow::{Context, Result, ensure};
 use coracle_examples::{Cluster, check_arguments, flag};
 
 use crate::append::AppendService;
-use crate::crew::{Crew, Said};
+use crate::crew::{LockWorkers, WorkerReport};
 
 const LOCK: &str = "ledger";
 /// The key to which each finished hold writes its token, guarded by `If-Held`.
@@ -68,7 +68,7 @@ async fn play(folder: &Path, plan: Plan) -> Result<()> {
     println!("cluster   {}", cluster.urls());
     let file = folder.join("ledger.txt");
     let service = AppendService::start(&file)?;
-    let mut crew = Crew::start(WORKERS, &cluster.urls(), service.address())?;
+    let mut crew = LockWorkers::start(WORKERS, &cluster.urls(), service.address())?;
     println!("workers   {WORKERS} processes append to one file under the lock {LOCK:?}, ttl {TTL:?}");
 
     for round in 0..plan.kills.max(plan.pauses) {
@@ -97,7 +97,7 @@ async fn play(folder: &Path, plan: Plan) -> Result<()> {
 }
 
 /// Kills the lock's holder. Another worker acquires the lock, and a new worker replaces the dead one.
-async fn kill_a_holder(crew: &mut Crew) -> Result<()> {
+async fn kill_a_holder(crew: &mut LockWorkers) -> Result<()> {
     loop {
         let (holder, token) = crew.next_holder().await?;
         crew.kill(holder)?;
@@ -116,7 +116,7 @@ async fn kill_a_holder(crew: &mut Crew) -> Result<()> {
 }
 
 /// Pauses the lock's holder until another worker acquires the lock, then resumes it. Its late writes are rejected.
-async fn pause_a_holder(crew: &mut Crew) -> Result<()> {
+async fn pause_a_holder(crew: &mut LockWorkers) -> Result<()> {
     loop {
         let (holder, token) = crew.next_holder().await?;
         crew.pause(holder, token)?;
@@ -141,7 +141,7 @@ async fn pause_a_holder(crew: &mut Crew) -> Result<()> {
 }
 
 /// Waits for the file and the store to reject a stale holder. Returns false if it had no line left to write.
-async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool> {
+async fn both_refuse(crew: &mut LockWorkers, holder: usize, token: u64) -> Result<bool> {
     let mut by_file = false;
     loop {
         let (worker, said) = crew.next().await?;
@@ -149,22 +149,24 @@ async fn both_refuse(crew: &mut Crew, holder: usize, token: u64) -> Result<bool>
             continue;
         }
         match said {
-            Said::RefusedByFile { late, seen } if late == token => {
+            WorkerReport::RefusedByFile { late, seen } if late == token => {
                 println!("rejected  by the file: append with token {late}; it has seen {seen}");
                 by_file = true;
             }
-            Said::RefusedByStore { late, reason } if late == token => {
+            WorkerReport::RefusedByStore { late, reason } if late == token => {
                 println!("rejected  by the store: put with `If-Held: locks/{LOCK}; token={late}`: {reason}");
                 return Ok(by_file);
             }
-            Said::Finished(late) => ensure!(late != token, "the paused holder's late write went through"),
+            WorkerReport::Finished(late) => {
+                ensure!(late != token, "the paused holder's late write went through")
+            }
             _ => {}
         }
     }
 }
 
 /// Checks that the guarded key has the token of the last finished hold, or of a later, interrupted one.
-async fn check_last_token(cluster: &Cluster, crew: &Crew) -> Result<()> {
+async fn check_last_token(cluster: &Cluster, crew: &LockWorkers) -> Result<()> {
     let entry = cluster.client().await?.kv().get(LAST_TOKEN).await?.context("no holder wrote its token")?;
     let value = entry.value.context("a key without a value")?;
     let stored: u64 = value.as_str().context("not text")?.parse()?;

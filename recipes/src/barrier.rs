@@ -21,9 +21,9 @@
 //!
 //! The state transitions are in [`lifecycle`].
 
-mod entering;
+mod admission;
+mod lifecycle;
 mod operation;
-mod room;
 mod state;
 
 use std::collections::BTreeMap;
@@ -32,14 +32,18 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, Event, Family, Key, Level, Millis, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Stake, Timestamp, Txn, View,
+    Cause, ClaimedResource, Event, FeatureLevel, Key, Millis, Principal, Record, Rejection as StoreRejection,
+    ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
-use crate::{Described, bounded, declared, lasting, names, sweep};
-pub use operation::{Claim, Config, Create, Enter, Kind, Operation, Outcome, Passed, Place, Refusal, Why};
-use room::Room;
-use state::{Stage, State};
+use crate::common::{declared_members, idle_ttl, incremental, names};
+use crate::{EventDescription, check_bounds};
+use lifecycle::BarrierHandle;
+pub use operation::{
+    BarrierPassage, BreakReason, Config, Create, Enter, Kind, Operation, Outcome, PartyPosition, PartyRef,
+    Rejection,
+};
+use state::{PartyStage, State};
 
 /// The configuration and state of a barrier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,25 +72,25 @@ pub struct Party {
 }
 
 /// The state of a party that has arrived, as [`poll`] returns it.
-pub type Turn = crate::Turn<Result<Passed, (u64, Why)>, Place>;
+pub type PartyState = crate::ClaimState<Result<BarrierPassage, (u64, BreakReason)>, PartyPosition>;
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "barriers";
 /// The first byte of every barrier key.
-pub const FAMILY: Family = Family(b'b');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'b');
 /// Maximum number of parties of one barrier.
-pub const PARTIES: u64 = 10_000;
+pub const MAX_PARTIES: u64 = 10_000;
 /// Maximum number of parties that wait at one barrier.
-pub const WAITERS: u64 = 10_000;
+pub const MAX_WAITERS: u64 = 10_000;
 
 /// Maximum timeout, in milliseconds.
-pub const TIMEOUT_MS: u64 = 86_400_000;
+pub const MAX_TIMEOUT_MS: u64 = 86_400_000;
 
 /// Reads a barrier. Returns `None` if it does not exist.
 #[must_use]
 pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
-    let room = Room::new(name);
-    let (config, state) = (room.config(view)?, room.state(view));
+    let handle = BarrierHandle::new(name);
+    let (config, state) = (handle.config(view)?, handle.state(view));
     let State { generation, open, waiting, inside, leaving, due, .. } = state;
     Some(Barrier { config, generation, open, waiting, inside, leaving, due })
 }
@@ -94,147 +98,157 @@ pub fn read(view: View<'_>, name: &str) -> Option<Barrier> {
 /// Returns the first `limit` parties: those inside, sorted by ID, and then those waiting, in arrival order.
 #[must_use]
 pub fn parties(view: View<'_>, name: &str, limit: usize) -> Vec<Party> {
-    let room = Room::new(name);
-    let are_inside = usize::try_from(room.state(view).inside).unwrap_or(usize::MAX);
-    let inside = room.members(view).filter(|party| party.inside.is_some()).take(are_inside);
-    inside.chain(room.line(view)).take(limit).collect()
+    let handle = BarrierHandle::new(name);
+    let are_inside = usize::try_from(handle.state(view).inside).unwrap_or(usize::MAX);
+    let inside = handle.members(view).filter(|party| party.inside.is_some()).take(are_inside);
+    inside.chain(handle.waiting_parties(view)).take(limit).collect()
 }
 
 /// Returns the first `limit` declared members that are not at the barrier. Empty if no members are declared.
 #[must_use]
 pub fn missing(view: View<'_>, name: &str, limit: usize) -> Vec<String> {
-    let room = Room::new(name);
-    let here = |id: &String| room.find(view, id).is_some();
-    declared::list(view, FAMILY, &names::closed(name)).filter(|id| !here(id)).take(limit).collect()
+    let handle = BarrierHandle::new(name);
+    let here = |id: &String| handle.find(view, id).is_some();
+    declared_members::list(view, RESOURCE_TYPE, &names::encode(name))
+        .filter(|id| !here(id))
+        .take(limit)
+        .collect()
 }
 
 /// Returns how long the barrier is kept after its last use, or `None` if it is kept until it is deleted.
 #[must_use]
 pub fn ttl(view: View<'_>, name: &str) -> Option<Millis> {
-    lasting::of(view, &Room::new(name).object())
+    idle_ttl::get(view, &BarrierHandle::new(name).object_prefix())
 }
 
 /// Lists up to `limit` names of barriers that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Returns the state of a waiting party. `told` is the position last reported to it. A cyclic barrier needs that
 /// because it deletes a party's record when the generation ends; a double barrier uses only the stored record.
 #[must_use]
-pub fn poll(view: View<'_>, name: &str, id: &str, told: &Place) -> Turn {
-    let room = Room::new(name);
-    let Some(config) = room.config(view) else {
-        return Turn::Granted(Err((told.generation.unwrap_or_default(), Why::Deleted)));
+pub fn poll(view: View<'_>, name: &str, id: &str, told: &PartyPosition) -> PartyState {
+    let handle = BarrierHandle::new(name);
+    let Some(config) = handle.config(view) else {
+        return PartyState::Granted(Err((told.generation.unwrap_or_default(), BreakReason::Deleted)));
     };
-    match (room.find(view, id), told.generation) {
-        (Some((_, entrant, session)), _) => room.turn(view, config, id, session, &entrant),
-        (None, Some(generation)) if config.kind == Kind::Cyclic => match room.state(view).fate(generation) {
-            None => Turn::Gone,
-            Some(Ok(())) => Turn::Granted(Ok(Passed {
-                id: id.into(),
-                session: told.session,
-                generation,
-                index: Some(told.position - 1),
-            })),
-            Some(Err(why)) => Turn::Granted(Err((generation, why))),
-        },
-        (None, _) => Turn::Gone,
+    match (handle.find(view, id), told.generation) {
+        (Some((_, party, session)), _) => handle.party_state(view, config, id, session, &party),
+        (None, Some(generation)) if config.kind == Kind::Cyclic => {
+            match handle.state(view).outcome_of(generation) {
+                None => PartyState::Gone,
+                Some(Ok(())) => PartyState::Granted(Ok(BarrierPassage {
+                    id: id.into(),
+                    session: told.session,
+                    generation,
+                    index: Some(told.position - 1),
+                })),
+                Some(Err(reason)) => PartyState::Granted(Err((generation, reason))),
+            }
+        }
+        (None, _) => PartyState::Gone,
     }
 }
 
 /// Returns whether a key belongs to a party that is no longer at the barrier and awaits cleanup.
-pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
+pub(crate) fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
     let Some((name, [part, ..])) = names::split(key.name()) else { return false };
-    let room = Room::new(&name);
-    if room.config(view).is_none() {
+    let handle = BarrierHandle::new(&name);
+    if handle.config(view).is_none() {
         return true;
     }
-    let state = room.state(view);
+    let state = handle.state(view);
     view.get(key).is_some_and(|record| match *part {
-        room::MEMBER => !state.has(record),
-        room::OUT => !state.has_out(record),
+        lifecycle::MEMBER => !state.is_member_valid(record),
+        lifecycle::OUT => !state.is_exit_valid(record),
         _ => false,
     })
 }
 
 /// If `key` is a party that still waits, returns the name of its barrier.
-pub(crate) fn awaited(view: View<'_>, key: &Key) -> Option<String> {
-    let (name, [room::MEMBER, ..]) = names::split(key.name())? else { return None };
-    let (record, state) = (view.get(key)?, Room::new(&name).state(view));
-    let entrant: state::Entrant = room::decoded(record);
-    (!is_over(view, key) && entrant.inside.is_none() && !state.is_entering(&entrant)).then_some(name)
+pub(crate) fn awaited_name(view: View<'_>, key: &Key) -> Option<String> {
+    let (name, [lifecycle::MEMBER, ..]) = names::split(key.name())? else { return None };
+    let (record, state) = (view.get(key)?, BarrierHandle::new(&name).state(view));
+    let party: state::PartyRecord = lifecycle::decoded(record);
+    (!is_logically_deleted(view, key) && party.inside.is_none() && !state.is_entering(&party)).then_some(name)
 }
 
 /// Returns a party's key. It changes whenever the party's state does.
 #[must_use]
-pub fn arrival(name: &str, id: &str) -> Key {
-    Room::new(name).member(id)
+pub fn party_key(name: &str, id: &str) -> Key {
+    BarrierHandle::new(name).member_key(id)
 }
 
 /// Identifies a party's place in the wait queue or inside the barrier, with or without a session.
 #[must_use]
-pub fn stake(name: &str, id: &str, session: Option<SessionId>) -> Stake {
-    Stake::key(session, arrival(name, id))
+pub fn claimed_resource(name: &str, id: &str, session: Option<SessionId>) -> ClaimedResource {
+    ClaimedResource::key(session, party_key(name, id))
 }
 
 /// Returns the key that changes when all parties have left, or when this party's session ends after it left.
 #[must_use]
-pub fn way_out(name: &str, id: &str) -> Key {
-    Room::new(name).out(id)
+pub fn exit_key(name: &str, id: &str) -> Key {
+    BarrierHandle::new(name).exit_key(id)
 }
 
 /// Returns the key that changes when a gate opens or closes. See [`is_open_after`].
 #[must_use]
-pub fn gate(name: &str) -> Key {
-    Room::new(name).state_key()
+pub fn gate_key(name: &str) -> Key {
+    BarrierHandle::new(name).state_key()
 }
 
 /// Returns whether the gate is open after an event on [`gate_key`].
 #[must_use]
-pub fn opened(event: &Event) -> bool {
-    event.record.as_deref().is_some_and(|record| room::decoded::<State>(record).open)
+pub fn is_open_after(event: &Event) -> bool {
+    event.record.as_deref().is_some_and(|record| lifecycle::decoded::<State>(record).open)
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Create(create) => make(txn, &create),
-        Operation::Enter(enter) => come(txn, enter),
+        Operation::Create(create) => create_barrier(txn, &create),
+        Operation::Enter(enter) => enter_barrier(txn, enter),
         Operation::Leave(claim) => leave(txn, &claim),
         Operation::Withdraw(claim) => {
-            let room = Room::new(&claim.barrier);
-            if let (Some(config), Some((stage, entrant, session))) =
-                (room.config(txn.view()), room.find(txn.view(), &claim.id))
-                && stage == Stage::Waiting
+            let handle = BarrierHandle::new(&claim.barrier);
+            if let (Some(config), Some((stage, party, session))) =
+                (handle.config(txn.view()), handle.find(txn.view(), &claim.id))
+                && stage == PartyStage::Waiting
                 && (claim.session.is_none() || claim.session == session)
             {
-                room.step_out(txn, config, &claim.id, &entrant);
+                handle.withdraw(txn, config, &claim.id, &party);
             }
             Ok(Outcome::Withdrawn)
         }
-        Operation::Turn(name, open) => turn(txn, &name, open),
+        Operation::SetGate(name, open) => set_gate(txn, &name, open),
         Operation::Delete(name) => {
-            let room = Room::new(&name);
-            room.config(txn.view()).ok_or(Refusal::NotFound)?;
-            room.clear(txn);
+            let handle = BarrierHandle::new(&name);
+            handle.config(txn.view()).ok_or(Rejection::NotFound)?;
+            handle.clear(txn);
             Ok(Outcome::Deleted)
         }
-        Operation::DeleteNamed(named) => {
+        Operation::DeleteByPrefix(named) => {
             let forget = |txn: &mut Txn<'_>, name: &str| {
-                let room = Room::new(name);
-                room.config(txn.view())?;
-                let keys = txn.view().under(room.object()).take(sweep::step(txn)).count();
-                room.clear(txn);
+                let handle = BarrierHandle::new(name);
+                handle.config(txn.view())?;
+                let keys =
+                    txn.view().with_prefix(handle.object_prefix()).take(incremental::batch_size(txn)).count();
+                handle.clear(txn);
                 Some(keys)
             };
-            sweep::forget_named(txn, FAMILY, &named, forget).map(Outcome::DeletedNamed)
+            incremental::delete_by_prefix(txn, RESOURCE_TYPE, &named, forget).map(Outcome::DeletedByPrefix)
         }
     }
 }
 
 /// Updates the barriers after the store has deleted the parties of ended sessions.
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut rooms: BTreeMap<String, Vec<&(Key, Arc<Record>)>> = BTreeMap::new();
     for it in gone {
         if let Some((name, _)) = names::split(it.0.name()) {
@@ -242,39 +256,39 @@ pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause
         }
     }
     for (name, gone) in rooms {
-        Room::new(&name).lost(txn, &gone);
+        BarrierHandle::new(&name).on_sessions_ended(txn, &gone);
     }
 }
 
 /// Renumbers all generations after a restore, because the old cluster may already have used the next numbers.
-pub(crate) fn restored(txn: &mut Txn<'_>) {
-    for name in names::list(txn.view(), FAMILY, "", None, usize::MAX) {
-        Room::new(&name).count_anew(txn);
+pub(crate) fn on_restore(txn: &mut Txn<'_>) {
+    for name in names::list(txn.view(), RESOURCE_TYPE, "", None, usize::MAX) {
+        BarrierHandle::new(&name).renumber_generation(txn);
     }
 }
 
 /// Handles a timer: a cyclic barrier's timeout, the next batch of admissions or deletions, or the idle TTL.
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    if sweep::due(txn, FAMILY, what) {
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
+    if incremental::on_timer(txn, RESOURCE_TYPE, what) {
         return;
     }
     let Some((name, rest)) = names::split(what) else { return };
-    let room = Room::new(&name);
-    let mut state = room.state(txn.view());
+    let handle = BarrierHandle::new(&name);
+    let mut state = handle.state(txn.view());
     match rest {
-        [entering::ENTER] if state.entering.is_some() => {
-            room.enter_some(txn, &mut state);
-            room.set(txn, &state);
+        [admission::ENTER] if state.entering.is_some() => {
+            handle.admit_batch(txn, &mut state);
+            handle.write_state(txn, &state);
         }
-        [lasting::PART] => {
+        [idle_ttl::IDLE_TTL_TAG] => {
             let is_used = state.waiting + state.inside + state.leaving > 0;
-            if lasting::is_over(txn, &room.object(), is_used) {
-                room.clear(txn);
+            if idle_ttl::check_expired(txn, &handle.object_prefix(), is_used) {
+                handle.clear(txn);
             }
         }
         generation => {
             if let Ok(generation) = generation.try_into().map(u64::from_be_bytes) {
-                room.time_is_up(txn, generation);
+                handle.on_timeout(txn, generation);
             }
         }
     }
@@ -282,10 +296,11 @@ pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Create(_) | Operation::Enter(_) | Operation::Turn(..) => false,
-        Operation::Leave(_) | Operation::Withdraw(_) | Operation::Delete(_) | Operation::DeleteNamed(_) => {
-            true
-        }
+        Operation::Create(_) | Operation::Enter(_) | Operation::SetGate(..) => false,
+        Operation::Leave(_)
+        | Operation::Withdraw(_)
+        | Operation::Delete(_)
+        | Operation::DeleteByPrefix(_) => true,
     }
 }
 
@@ -294,13 +309,13 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// - barrier: `created`, `configured`, `deleted`; gate: `opened`, `closed`
 /// - party: `waiting`, `entered`, `left` (it passed if the same change has `tripped`), `broken`, `expired`
 /// - generation, which is reported as the token: `tripped`, `broken`, `finished`
-pub(crate) fn describe(event: &Event) -> Option<Described> {
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
-    let told = |op, item, session, token| Described { family: NAME, op, name, item, session, token };
+    let told = |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
     let (part, rest) = rest.split_first()?;
     let (after, before) = (event.record.as_deref(), event.previous.as_deref());
     match *part {
-        room::CONFIG => {
+        lifecycle::CONFIG => {
             let op = match (after, before) {
                 (None, _) => "deleted",
                 (Some(_), None) => "created",
@@ -308,9 +323,9 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
             };
             Some(told(op, None, None, None))
         }
-        room::MEMBER => {
-            let op = match (after.map(room::decoded::<state::Entrant>), event.cause) {
-                (Some(entrant), _) if entrant.inside.is_some() => "entered",
+        lifecycle::MEMBER => {
+            let op = match (after.map(lifecycle::decoded::<state::PartyRecord>), event.cause) {
+                (Some(party), _) if party.inside.is_some() => "entered",
                 (Some(_), _) => "waiting",
                 (None, Cause::Broken) => "broken",
                 (None, Cause::SessionExpired) => "expired",
@@ -319,9 +334,9 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
             let (id, _) = names::split(rest)?;
             Some(told(op, Some(id), after.or(before)?.session, None))
         }
-        room::STATE => {
-            let after: State = room::decoded(after?);
-            let before = before.map_or_else(|| State { open: false, ..after.clone() }, room::decoded);
+        lifecycle::STATE => {
+            let after: State = lifecycle::decoded(after?);
+            let before = before.map_or_else(|| State { open: false, ..after.clone() }, lifecycle::decoded);
             let op = match after.broken.last() {
                 _ if after.open != before.open => {
                     if after.open {
@@ -342,141 +357,145 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
-    Selection::Prefix(Room::new(name).prefix().to_vec())
+    Selection::Prefix(BarrierHandle::new(name).prefix().to_vec())
 }
 
-fn make(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRefusal> {
+fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRejection> {
     let Create { barrier: name, config, members, ttl } = create;
-    bounded("barrier", name.len(), 1, NAME_BYTES)?;
+    check_bounds("barrier", name.len(), 1, NAME_BYTES)?;
     let least = u64::from(config.kind != Kind::Gate);
-    let most = if config.kind == Kind::Gate { 0 } else { PARTIES };
+    let most = if config.kind == Kind::Gate { 0 } else { MAX_PARTIES };
     if !(least..=most).contains(&config.parties) {
-        return Err(StoreRefusal::OutOfBounds("parties".into(), most, config.parties));
+        return Err(StoreRejection::OutOfBounds("parties".into(), most, config.parties));
     }
-    let timeout_fits = config.timeout.is_none_or(|timeout| (1..=TIMEOUT_MS).contains(&timeout.0));
+    let timeout_fits = config.timeout.is_none_or(|timeout| (1..=MAX_TIMEOUT_MS).contains(&timeout.0));
     if !timeout_fits || (config.timeout.is_some() && config.kind != Kind::Cyclic) {
-        return Err(StoreRefusal::OutOfBounds(
+        return Err(StoreRejection::OutOfBounds(
             "timeout".into(),
-            TIMEOUT_MS,
+            MAX_TIMEOUT_MS,
             config.timeout.map_or(0, |it| it.0),
         ));
     }
     if config.exact && config.kind != Kind::Double {
-        return Err(StoreRefusal::Malformed);
+        return Err(StoreRejection::Malformed);
     }
     if !members.is_empty() && members.len() as u64 != config.parties {
-        return Err(StoreRefusal::OutOfBounds("members".into(), config.parties, members.len() as u64));
+        return Err(StoreRejection::OutOfBounds("members".into(), config.parties, members.len() as u64));
     }
-    let room = Room::new(name);
-    if let Some(current) = room.config(txn.view()) {
-        if current == *config && declared::are(txn.view(), FAMILY, &names::closed(name), members) {
-            lasting::set(txn, &room.object(), *ttl)?;
+    let handle = BarrierHandle::new(name);
+    if let Some(current) = handle.config(txn.view()) {
+        if current == *config
+            && declared_members::equals(txn.view(), RESOURCE_TYPE, &names::encode(name), members)
+        {
+            idle_ttl::set(txn, &handle.object_prefix(), *ttl)?;
             return Ok(Outcome::Barrier(false));
         }
-        let state = room.state(txn.view());
+        let state = handle.state(txn.view());
         if state.waiting + state.inside + state.leaving > 0 || state.open {
-            return Err(Refusal::InUse(current).into());
+            return Err(Rejection::InUse(current).into());
         }
     }
-    room.configure(txn, *config, members, *ttl)?;
+    handle.configure(txn, *config, members, *ttl)?;
     Ok(Outcome::Barrier(true))
 }
 
-fn come(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRefusal> {
+fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRejection> {
     let Enter { barrier: name, id, attach, wait, generation } = enter;
-    bounded("id", id.len(), 1, NAME_BYTES)?;
-    let (room, view) = (Room::new(&name), txn.view());
-    let config = room.config(view).ok_or(Refusal::NotFound)?;
+    check_bounds("id", id.len(), 1, NAME_BYTES)?;
+    let (handle, view) = (BarrierHandle::new(&name), txn.view());
+    let config = handle.config(view).ok_or(Rejection::NotFound)?;
     if config.kind == Kind::Gate {
-        return Err(Refusal::OtherKind(config.kind).into());
+        return Err(Rejection::OtherKind(config.kind).into());
     }
-    if !declared::admits(view, FAMILY, &names::closed(&name), &id) {
-        return Err(Refusal::NotMember(id).into());
+    if !declared_members::admits(view, RESOURCE_TYPE, &names::encode(&name), &id) {
+        return Err(Rejection::NotMember(id).into());
     }
-    let state = room.state(view);
+    let state = handle.state(view);
     if let Some(asked) = generation.filter(|asked| *asked != state.generation) {
-        return match state.fate(asked) {
-            None => Err(Refusal::NoSuchGeneration(state.generation).into()),
+        return match state.outcome_of(asked) {
+            None => Err(Rejection::NoSuchGeneration(state.generation).into()),
             // Feature level 1 reported a forgotten generation as `Lost`.
-            Some(Err(Why::Forgotten)) if txn.level() < Level::TWO => {
-                Err(Refusal::Broken(asked, Why::Lost).into())
+            Some(Err(BreakReason::Forgotten)) if txn.level() < FeatureLevel::UNIQUE_TOKENS => {
+                Err(Rejection::Broken(asked, BreakReason::Lost).into())
             }
-            Some(Err(why)) => Err(Refusal::Broken(asked, why).into()),
-            Some(Ok(())) => Ok(Outcome::Passed(Passed { id, session: None, generation: asked, index: None })),
+            Some(Err(reason)) => Err(Rejection::Broken(asked, reason).into()),
+            Some(Ok(())) => {
+                Ok(Outcome::Passed(BarrierPassage { id, session: None, generation: asked, index: None }))
+            }
         };
     }
     if matches!(attach, Attach::Keep) {
-        return Err(StoreRefusal::Malformed);
+        return Err(StoreRejection::Malformed);
     }
-    let here = room.find(view, &id);
-    let in_line = matches!(here, Some((Stage::Waiting, ..)));
+    let here = handle.find(view, &id);
+    let in_line = matches!(here, Some((PartyStage::Waiting, ..)));
     let gets_in = match here {
-        Some((Stage::Inside, ..)) => true,
-        Some((Stage::Waiting, ..)) => false,
-        Some((Stage::Out, ..)) | None => state.lets_in(config),
+        Some((PartyStage::Inside, ..)) => true,
+        Some((PartyStage::Waiting, ..)) => false,
+        Some((PartyStage::Out, ..)) | None => state.admits_immediately(config),
     };
     if let Attach::Session(session) = attach
         && view.session(session).is_none()
     {
-        return Err(StoreRefusal::SessionExpired(session));
+        return Err(StoreRejection::SessionExpired(session));
     }
     if !wait && !gets_in {
-        return Err(Refusal::Waiting(state.waiting, config.parties).into());
+        return Err(Rejection::Waiting(state.waiting, config.parties).into());
     }
-    if !gets_in && !in_line && state.waiting >= WAITERS {
-        return Err(Refusal::TooManyWaiters(WAITERS).into());
+    if !gets_in && !in_line && state.waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
     let current = here.as_ref().and_then(|(.., session)| *session);
     let session = txn.attach(&attach, current)?;
     match here {
-        Some((Stage::Waiting | Stage::Inside, entrant, current)) => {
+        Some((PartyStage::Waiting | PartyStage::Inside, party, current)) => {
             if session != current {
-                room.write(txn, &id, session, &entrant);
+                handle.write_party(txn, &id, session, &party);
             }
-            Ok(room.outcome(txn.view(), config, &id, session, &entrant))
+            Ok(handle.outcome(txn.view(), config, &id, session, &party))
         }
-        Some((Stage::Out, ..)) | None => {
-            room.make_room(txn, &id)?;
-            Ok(room.arrive(txn, config, &id, session))
+        Some((PartyStage::Out, ..)) | None => {
+            handle.check_quota(txn, &id)?;
+            Ok(handle.arrive(txn, config, &id, session))
         }
     }
 }
 
-fn leave(txn: &mut Txn<'_>, claim: &Claim) -> Result<Outcome, StoreRefusal> {
-    let (room, view) = (Room::new(&claim.barrier), txn.view());
-    let config = room.config(view).ok_or(Refusal::NotFound)?;
+fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection> {
+    let (handle, view) = (BarrierHandle::new(&claim.barrier), txn.view());
+    let config = handle.config(view).ok_or(Rejection::NotFound)?;
     if config.kind == Kind::Gate {
-        return Err(Refusal::OtherKind(config.kind).into());
+        return Err(Rejection::OtherKind(config.kind).into());
     }
-    let state = room.state(view);
+    let state = handle.state(view);
     if let Some(asked) = claim.generation.filter(|asked| *asked != state.generation) {
-        return match state.fate(asked) {
-            None => Err(Refusal::NoSuchGeneration(state.generation).into()),
+        return match state.outcome_of(asked) {
+            None => Err(Rejection::NoSuchGeneration(state.generation).into()),
             Some(_) => Ok(Outcome::Left(asked, 0)),
         };
     }
-    let found = room.find(view, &claim.id);
+    let found = handle.find(view, &claim.id);
     let found = found.filter(|(.., session)| claim.session.is_none() || claim.session == *session);
-    match found.ok_or(Refusal::NotInside)? {
-        (Stage::Waiting, entrant, _) => {
-            room.step_out(txn, config, &claim.id, &entrant);
+    match found.ok_or(Rejection::NotInside)? {
+        (PartyStage::Waiting, party, _) => {
+            handle.withdraw(txn, config, &claim.id, &party);
             Ok(Outcome::Withdrawn)
         }
-        (Stage::Inside, entrant, session) => Ok(room.go_out(txn, config, &claim.id, session, &entrant)),
-        (Stage::Out, ..) => Ok(Outcome::Left(state.generation, state.inside)),
+        (PartyStage::Inside, party, session) => Ok(handle.leave(txn, config, &claim.id, session, &party)),
+        (PartyStage::Out, ..) => Ok(Outcome::Left(state.generation, state.inside)),
     }
 }
 
-fn turn(txn: &mut Txn<'_>, name: &str, open: bool) -> Result<Outcome, StoreRefusal> {
-    bounded("barrier", name.len(), 1, NAME_BYTES)?;
-    let room = Room::new(name);
-    match room.config(txn.view()) {
-        Some(config) if config.kind != Kind::Gate => return Err(Refusal::OtherKind(config.kind).into()),
+fn set_gate(txn: &mut Txn<'_>, name: &str, open: bool) -> Result<Outcome, StoreRejection> {
+    check_bounds("barrier", name.len(), 1, NAME_BYTES)?;
+    let handle = BarrierHandle::new(name);
+    match handle.config(txn.view()) {
+        Some(config) if config.kind != Kind::Gate => return Err(Rejection::OtherKind(config.kind).into()),
         Some(_) => {}
         None => {
             let config = Config { kind: Kind::Gate, parties: 0, exact: false, timeout: None };
-            room.configure(txn, config, &[], None)?;
+            handle.configure(txn, config, &[], None)?;
         }
     }
-    Ok(Outcome::Turned(open, room.set_open(txn, open)))
+    Ok(Outcome::GateSet(open, handle.set_open(txn, open)))
 }

@@ -10,12 +10,13 @@ use std::sync::Arc;
 use coracle_store::command::{Comparison, Precondition};
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
-    Txn, View,
+    Cause, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision,
+    Selection, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::{Described, Forgotten, Named, bounded, names, sweep};
+use crate::common::{incremental, names};
+use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -28,7 +29,7 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>, #[n(1)] Precondition),
     /// Deletes one batch of the counters whose names have a prefix.
     #[n(3)]
-    DeleteNamed(#[n(0)] Named),
+    DeleteByPrefix(#[n(0)] NamePrefix),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -64,11 +65,11 @@ pub enum Outcome {
     #[n(0)]
     Value(#[n(0)] i64, #[n(1)] i64),
     #[n(1)]
-    DeletedNamed(#[n(0)] Forgotten),
+    DeletedByPrefix(#[n(0)] DeletedBatch),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// The sum or the new value is out of bounds. Contains the unchanged value, the minimum and the maximum.
     #[n(0)]
     OutOfRange(#[n(0)] i64, #[n(1)] i64, #[n(2)] i64),
@@ -86,7 +87,7 @@ pub struct Counter {
 }
 
 #[derive(Encode, Decode)]
-struct Stored {
+struct CounterRecord {
     #[n(0)]
     value: i64,
 }
@@ -94,7 +95,7 @@ struct Stored {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "counters";
 /// The first byte of every counter key.
-pub const FAMILY: Family = Family(b'c');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'c');
 /// The maximum value: the greatest integer that all JSON parsers represent exactly.
 pub const MAX: i64 = (1 << 53) - 1;
 /// The minimum value.
@@ -112,7 +113,7 @@ pub fn read(view: View<'_>, name: &str) -> Counter {
 /// Lists up to `limit` names of counters that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Builds an addition for use in a transaction.
@@ -128,13 +129,17 @@ pub fn values(event: &Event) -> (i64, i64) {
     (of(&event.record), of(&event.previous))
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Add(Add { counter, delta, min, max }) => {
             let previous = read(txn.view(), &counter).value;
             let (min, max) = (min.unwrap_or(MIN).max(MIN), max.unwrap_or(MAX).min(MAX));
             let sum = previous.checked_add(delta).filter(|sum| (min..=max).contains(sum));
-            let sum = sum.ok_or(Refusal::OutOfRange(previous, min, max))?;
+            let sum = sum.ok_or(Rejection::OutOfRange(previous, min, max))?;
             if delta != 0 {
                 write(txn, &counter, sum)?;
             }
@@ -142,28 +147,28 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
         }
         Operation::Set(Set { counter, value, precondition }) => {
             let before = read(txn.view(), &counter);
-            met(before, precondition)?;
+            check_precondition(before, precondition)?;
             if !(MIN..=MAX).contains(&value) {
-                return Err(Refusal::OutOfRange(before.value, MIN, MAX).into());
+                return Err(Rejection::OutOfRange(before.value, MIN, MAX).into());
             }
             write(txn, &counter, value)?;
             Ok(Outcome::Value(value, before.value))
         }
         Operation::Delete(counter, precondition) => {
             let before = read(txn.view(), &counter);
-            met(before, precondition)?;
+            check_precondition(before, precondition)?;
             txn.delete(&key(&counter), Cause::Command);
             Ok(Outcome::Value(0, before.value))
         }
-        Operation::DeleteNamed(named) => {
+        Operation::DeleteByPrefix(named) => {
             let forget = |txn: &mut Txn<'_>, name: &str| txn.delete(&key(name), Cause::Command).then_some(1);
-            sweep::forget_named(txn, FAMILY, &named, forget).map(Outcome::DeletedNamed)
+            incremental::delete_by_prefix(txn, RESOURCE_TYPE, &named, forget).map(Outcome::DeletedByPrefix)
         }
     }
 }
 
 /// Checks that the counter's value compares to `than` as `is` requires.
-pub(crate) fn check(view: View<'_>, name: &str, is: Comparison, than: i64) -> Result<(), StoreRefusal> {
+pub(crate) fn check(view: View<'_>, name: &str, is: Comparison, than: i64) -> Result<(), StoreRejection> {
     let Counter { value, revision } = read(view, name);
     let holds = match is {
         Comparison::Equal => value == than,
@@ -171,24 +176,24 @@ pub(crate) fn check(view: View<'_>, name: &str, is: Comparison, than: i64) -> Re
         Comparison::Less => value < than,
         Comparison::Greater => value > than,
     };
-    if holds { Ok(()) } else { Err(Refusal::Changed(value, revision).into()) }
+    if holds { Ok(()) } else { Err(Rejection::Changed(value, revision).into()) }
 }
 
 /// Does nothing, because counters are not attached to sessions.
-pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
+pub(crate) fn on_sessions_ended(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
 /// Does nothing, because counters have no timers.
-pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
+pub(crate) fn on_timer(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
-    matches!(operation, Operation::Delete(..) | Operation::DeleteNamed(_))
+    matches!(operation, Operation::Delete(..) | Operation::DeleteByPrefix(_))
 }
 
 /// Describes an event as `set` or `deleted`.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, _) = names::split(event.key.name())?;
     let op = if event.record.is_some() { "set" } else { "deleted" };
-    Some(Described { family: NAME, op, name, item: None, session: None, token: None })
+    Some(EventDescription { family: NAME, op, name, item: None, session: None, token: None })
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
@@ -196,14 +201,14 @@ pub(crate) fn selection(name: &str) -> Selection {
 }
 
 fn key(name: &str) -> Key {
-    Key::new(FAMILY, &names::closed(name))
+    Key::new(RESOURCE_TYPE, &names::encode(name))
 }
 
 fn value(record: &Record) -> i64 {
-    minicbor::decode::<Stored>(&record.value).expect("a stored counter must decode").value
+    minicbor::decode::<CounterRecord>(&record.value).expect("a stored counter must decode").value
 }
 
-fn met(counter: Counter, precondition: Precondition) -> Result<(), Refusal> {
+fn check_precondition(counter: Counter, precondition: Precondition) -> Result<(), Rejection> {
     let written = counter.revision != Revision(0);
     let holds = match precondition {
         Precondition::None => true,
@@ -211,15 +216,15 @@ fn met(counter: Counter, precondition: Precondition) -> Result<(), Refusal> {
         Precondition::Absent => !written,
         Precondition::Present => written,
     };
-    if holds { Ok(()) } else { Err(Refusal::Changed(counter.value, counter.revision)) }
+    if holds { Ok(()) } else { Err(Rejection::Changed(counter.value, counter.revision)) }
 }
 
-fn write(txn: &mut Txn<'_>, name: &str, value: i64) -> Result<(), StoreRefusal> {
-    bounded("counter", name.len(), 1, NAME_BYTES)?;
+fn write(txn: &mut Txn<'_>, name: &str, value: i64) -> Result<(), StoreRejection> {
+    check_bounds("counter", name.len(), 1, NAME_BYTES)?;
     let key = key(name);
     if txn.get(&key).is_none() {
-        txn.make_room(KEY_OVERHEAD + name.len() + 16)?;
+        txn.check_quota(KEY_OVERHEAD + name.len() + 16)?;
     }
-    txn.put(key, crate::row(&Stored { value }), ContentType::Binary, None);
+    txn.put(key, crate::encode_value(&CounterRecord { value }), ContentType::Binary, None);
     Ok(())
 }

@@ -12,15 +12,16 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Level, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, SessionId, Stake, Timestamp, Txn, Value, View,
+    Cause, ClaimedResource, ContentType, Event, FeatureLevel, Key, Principal, Record,
+    Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::line::{self, Claimed, Line, Part, Terms, Waiter, decoded};
-use crate::{Described, bounded, names, row};
+use crate::common::names;
+use crate::wait_queue::{self, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue, WaitingClaim, decoded};
+use crate::{EventDescription, check_bounds, encode_value};
 
-pub use crate::line::WAITERS;
+pub use crate::wait_queue::MAX_WAITERS;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -28,21 +29,21 @@ pub enum Operation {
     Campaign(#[n(0)] Campaign),
     /// Publishes a new value as the leader. The claim must be of the current term, so a former leader is rejected.
     #[n(1)]
-    Proclaim(#[n(0)] Claim, #[n(1)] Value, #[n(2)] ContentType),
+    Proclaim(#[n(0)] CandidateRef, #[n(1)] Value, #[n(2)] ContentType),
     /// Steps down or leaves the queue. If true, campaigns again, behind all candidates of the same priority.
     #[n(2)]
-    Resign(#[n(0)] Claim, #[n(1)] bool),
+    Resign(#[n(0)] CandidateRef, #[n(1)] bool),
     /// Leaves the queue if the session is still a candidate. Does nothing if it leads or has no claim.
     #[n(3)]
-    Withdraw(#[n(0)] Claim),
+    Withdraw(#[n(0)] CandidateRef),
     /// Makes another live session the leader.
     #[n(4)]
-    Transfer(#[n(0)] Claim, #[n(1)] SessionId),
+    Transfer(#[n(0)] CandidateRef, #[n(1)] SessionId),
 }
 
 /// Identifies one session's claim on leadership.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Claim {
+pub struct CandidateRef {
     #[n(0)]
     pub election: Box<str>,
     #[n(1)]
@@ -108,18 +109,18 @@ pub enum Outcome {
     #[n(0)]
     Elected(#[n(0)] Leader),
     #[n(1)]
-    Waiting(#[n(0)] Place),
+    Waiting(#[n(0)] CandidatePosition),
     /// The leader, if any, after a term or a candidacy has ended.
     #[n(2)]
     Resigned(#[n(0)] Option<Leader>),
 }
 
 /// A candidate's position. Its only blocker is the leader, and that is omitted when the whole queue is listed.
-pub type Place = line::Place<Candidacy>;
-pub type Turn = crate::Turn<Leader, Place>;
+pub type CandidatePosition = wait_queue::WaitQueuePosition<Candidacy>;
+pub type CandidacyState = crate::ClaimState<Leader, CandidatePosition>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// There is a leader and the caller did not ask to wait. Contains the leader and the number of candidates.
     #[n(0)]
     NotElected(#[n(0)] Leader, #[n(1)] u64),
@@ -138,9 +139,9 @@ pub enum Refusal {
 
 /// The result of reading an election: the leader, and the candidates in order of succession.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct ElectionDetails {
     pub leader: Option<Leader>,
-    pub candidates: Vec<Place>,
+    pub candidates: Vec<CandidatePosition>,
     /// The total number of candidates. `candidates` may be truncated at the caller's limit.
     pub waiting: usize,
 }
@@ -148,27 +149,29 @@ pub struct Shown {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "elections";
 /// The first byte of every election key.
-pub const FAMILY: Family = Family(b'e');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'e');
 /// Maximum size of a leader's value, in bytes. Larger data belongs in a separate key.
-pub const VALUE_BYTES: usize = 64 * 1024;
+pub const MAX_VALUE_BYTES: usize = 64 * 1024;
 
 const LEADER: u8 = b'l';
 
-impl Terms for Candidacy {
-    const FAMILY: Family = FAMILY;
+impl ClaimTerms for Candidacy {
+    const RESOURCE_TYPE: ResourceType = RESOURCE_TYPE;
 }
 
-type Election = Line<Candidacy>;
-type Hold = line::Hold<Candidacy>;
+type Election = WaitQueue<Candidacy>;
+type Hold = wait_queue::Hold<Candidacy>;
 
 /// Returns the state of a session's claim. For a candidate, the cost is the distance to the nearer end of the queue.
 #[must_use]
-pub fn poll(view: View<'_>, election: &str, session: SessionId) -> Turn {
+pub fn poll(view: View<'_>, election: &str, session: SessionId) -> CandidacyState {
     let election = Election::new(election);
     match election.claim(view, session) {
-        None => Turn::Gone,
-        Some(Claimed::Hold(hold)) => Turn::Granted(leads(hold)),
-        Some(Claimed::Wait(key, waiter)) => Turn::Waiting(election.place(view, &key, waiter)),
+        None => CandidacyState::Gone,
+        Some(SessionClaim::Hold(hold)) => CandidacyState::Granted(leader_from_hold(hold)),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            CandidacyState::Waiting(election.position(view, &key, waiter))
+        }
     }
 }
 
@@ -186,19 +189,21 @@ pub fn leader(view: View<'_>, election: &str) -> Option<Leader> {
 
 /// Returns the leader's value and the revision at which it was last published.
 #[must_use]
-pub fn said(view: View<'_>, election: &str) -> Option<(Candidacy, Revision)> {
+pub fn leader_value(view: View<'_>, election: &str) -> Option<(Candidacy, Revision)> {
     let record = view.get(&leader_key(&Election::new(election)))?;
     Some((decoded::<Leader>(&record.value).candidacy, record.mod_revision))
 }
 
 /// Reads an election with its first `limit` candidates, without their blockers. An unknown election is vacant.
 #[must_use]
-pub fn read(view: View<'_>, name: &str, limit: usize) -> Shown {
+pub fn read(view: View<'_>, name: &str, limit: usize) -> ElectionDetails {
     let election = Election::new(name);
     let places = (1..).zip(election.waiters(view).take(limit));
-    Shown {
+    ElectionDetails {
         leader: leader(view, name),
-        candidates: places.map(|(position, (_, waiter))| waiter.place(position, Vec::new())).collect(),
+        candidates: places
+            .map(|(position, (_, waiter))| waiter.into_position(position, Vec::new()))
+            .collect(),
         waiting: usize::try_from(election.counts(view).waiting).unwrap_or(usize::MAX),
     }
 }
@@ -206,25 +211,29 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Shown {
 /// Lists up to `limit` names of elections that have a leader, start with `prefix` and sort after `after`.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Returns the leader after an event: `Some(None)` for a vacancy, and `None` if the event is not on the leader key.
 #[must_use]
-pub fn led(event: &Event) -> Option<Option<Leader>> {
-    let (_, _, part) = Election::of(&event.key)?;
-    (part == Part::Other(LEADER)).then(|| event.record.as_ref().map(|record| decoded(&record.value)))
+pub fn leader_after(event: &Event) -> Option<Option<Leader>> {
+    let (_, _, part) = Election::parse_key(&event.key)?;
+    (part == ClaimKeyKind::Other(LEADER)).then(|| event.record.as_ref().map(|record| decoded(&record.value)))
 }
 
 /// Identifies a session's hold or wait queue position in an election.
 #[must_use]
-pub fn stake(name: &str, session: SessionId) -> Stake {
-    Stake::under(session, names::object(FAMILY, name))
+pub fn claimed_resource(name: &str, session: SessionId) -> ClaimedResource {
+    ClaimedResource::prefix(session, names::object_prefix(RESOURCE_TYPE, name))
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Campaign(campaign) => stand(txn, campaign),
+        Operation::Campaign(campaign) => run_campaign(txn, campaign),
         Operation::Proclaim(claim, value, content_type) => proclaim(txn, &claim, value, content_type),
         Operation::Resign(claim, again) => resign(txn, &claim, again),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
@@ -233,26 +242,26 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
 }
 
 /// Checks that the fencing token belongs to the current term.
-pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
+pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRejection> {
     match leader(view, name).map(|leader| leader.token) {
         Some(current) if current == token => Ok(()),
-        current => Err(Refusal::FenceStale(current).into()),
+        current => Err(Rejection::FenceStale(current).into()),
     }
 }
 
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut elections: BTreeMap<String, (Election, u64)> = BTreeMap::new();
-    for (election, name, part) in gone.iter().filter_map(|(key, _)| Election::of(key)) {
+    for (election, name, part) in gone.iter().filter_map(|(key, _)| Election::parse_key(key)) {
         let (_, candidates) = elections.entry(name).or_insert((election, 0));
-        *candidates += u64::from(part == Part::Wait);
+        *candidates += u64::from(part == ClaimKeyKind::Wait);
     }
     for (election, candidates) in elections.into_values() {
-        election.left(txn, candidates, 0);
-        advance(txn, &election);
+        election.subtract_from_counts(txn, candidates, 0);
+        elect_next(txn, &election);
     }
 }
 
-pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
+pub(crate) fn on_timer(_: &mut Txn<'_>, _: &[u8]) {}
 
 /// All operations except campaigning and proclaiming only shorten the queue or move the leadership.
 pub(crate) fn drains(operation: &Operation) -> bool {
@@ -261,21 +270,21 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 
 /// Describes an event as `elected`, `proclaimed` or `vacant` for the election; `leading`, `resigned` or `expired` for a
 /// hold; and `waiting`, `left` or `expired` for a candidate.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
-    let (_, name, part) = Election::of(&event.key)?;
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
+    let (_, name, part) = Election::parse_key(&event.key)?;
     let claim = |op, token| {
         let session = event.record.as_ref().or(event.previous.as_ref())?.session;
-        Some(Described { family: NAME, op, name: name.clone(), item: None, session, token })
+        Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
     };
     match (part, &event.record, event.cause) {
-        (Part::Hold(_), Some(_), _) if event.previous.is_some() => None,
-        (Part::Hold(token), Some(_), _) => claim("leading", Some(token)),
-        (Part::Hold(token), None, Cause::SessionExpired) => claim("expired", Some(token)),
-        (Part::Hold(token), None, _) => claim("resigned", Some(token)),
-        (Part::Wait, Some(_), _) => claim("waiting", None),
-        (Part::Wait, None, Cause::SessionExpired) => claim("expired", None),
-        (Part::Wait, None, _) => claim("left", None),
-        (Part::Other(LEADER), record, _) => {
+        (ClaimKeyKind::Hold(_), Some(_), _) if event.previous.is_some() => None,
+        (ClaimKeyKind::Hold(token), Some(_), _) => claim("leading", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired) => claim("expired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, _) => claim("resigned", Some(token)),
+        (ClaimKeyKind::Wait, Some(_), _) => claim("waiting", None),
+        (ClaimKeyKind::Wait, None, Cause::SessionExpired) => claim("expired", None),
+        (ClaimKeyKind::Wait, None, _) => claim("left", None),
+        (ClaimKeyKind::Other(LEADER), record, _) => {
             let was = event.previous.as_ref().map(|record| decoded::<Leader>(&record.value));
             let is = record.as_ref().map(|record| decoded::<Leader>(&record.value));
             let op = match (&was, &is) {
@@ -284,9 +293,9 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
                 (_, None) => "vacant",
             };
             let (session, token) = (is.as_ref().map(|is| is.session), is.as_ref().map(|is| is.token));
-            Some(Described { family: NAME, op, name: name.clone(), item: None, session, token })
+            Some(EventDescription { family: NAME, op, name: name.clone(), item: None, session, token })
         }
-        (Part::Other(_), ..) => None,
+        (ClaimKeyKind::Other(_), ..) => None,
     }
 }
 
@@ -303,190 +312,192 @@ fn rank(candidacy: &Candidacy) -> u8 {
     u8::MAX - candidacy.priority
 }
 
-fn leads(hold: Hold) -> Leader {
+fn leader_from_hold(hold: Hold) -> Leader {
     let Hold { session, owner, terms, token, since, ordinal, .. } = hold;
     Leader { session, owner, token, since, candidacy: terms, ordinal }
 }
 
-fn stand(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreRefusal> {
+fn run_campaign(txn: &mut Txn<'_>, campaign: Campaign) -> Result<Outcome, StoreRejection> {
     let Campaign { election: name, candidacy, attach, owner, wait } = campaign;
-    bounded("election", name.len(), 1, NAME_BYTES)?;
-    bounded("owner", owner.len(), 0, NAME_BYTES)?;
-    bounded("value", candidacy.value.len(), 0, VALUE_BYTES)?;
+    check_bounds("election", name.len(), 1, NAME_BYTES)?;
+    check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
+    check_bounds("value", candidacy.value.len(), 0, MAX_VALUE_BYTES)?;
     let session = match &attach {
         Attach::Session(id) => *id,
         Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRefusal::Malformed),
+        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
     let (election, view) = (Election::new(&name), txn.view());
     // A repeated campaign refers to the same claim. A leader changes its value by proclaiming instead.
     match election.claim(view, session) {
         Some(claimed) if claimed.terms().priority != candidacy.priority => {
-            return Err(Refusal::OtherClaim(claimed.terms().priority).into());
+            return Err(Rejection::OtherClaim(claimed.terms().priority).into());
         }
-        Some(Claimed::Hold(hold)) => return Ok(Outcome::Elected(leads(hold))),
-        Some(Claimed::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(bare(election.place(view, &key, waiter))));
+        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Elected(leader_from_hold(hold))),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            return Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))));
         }
         None => {}
     }
     if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRefusal::SessionExpired(session));
+        return Err(StoreRejection::SessionExpired(session));
     }
     let mut counts = election.counts(view);
     let leader = leader(view, &name);
     if let Some(leader) = leader.as_ref().filter(|_| !wait) {
-        return Err(Refusal::NotElected(silent(leader.clone()), counts.waiting).into());
+        return Err(Rejection::NotElected(leader_without_value(leader.clone()), counts.waiting).into());
     }
-    if leader.is_some() && counts.waiting >= WAITERS {
-        return Err(Refusal::TooManyWaiters(WAITERS).into());
+    if leader.is_some() && counts.waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
     txn.attach(&attach, None)?;
     let size = KEY_OVERHEAD + 64 + name.len() + owner.len() + candidacy.value.len();
     // Reserve space for the claim, and for either the leader key or the counts.
-    txn.make_room(2 * size)?;
+    txn.check_quota(2 * size)?;
     let rank = rank(&candidacy);
     let (since, meta) = (txn.now(), "".into());
-    let waiter = Waiter { session, owner, terms: candidacy, since, meta, together: Vec::new() };
+    let waiter = WaitingClaim { session, owner, terms: candidacy, since, meta, together: Vec::new() };
     if leader.is_none() {
         return Ok(Outcome::Elected(elect(txn, &election, waiter)));
     }
-    election.join(txn, &mut counts, &waiter, rank);
+    election.enqueue(txn, &mut counts, &waiter, rank);
     election.set_counts(txn, counts);
     let view = txn.view();
-    let (key, waiter) = election.waiter(view, session).ok_or(StoreRefusal::Malformed)?;
-    Ok(Outcome::Waiting(bare(election.place(view, &key, waiter))))
+    let (key, waiter) = election.waiter(view, session).ok_or(StoreRejection::Malformed)?;
+    Ok(Outcome::Waiting(position_without_values(election.position(view, &key, waiter))))
 }
 
 /// Strips the candidates' values from a position, because replies do not include them.
-fn bare(mut place: Place) -> Place {
-    place.terms.value = Value::from(&[][..]);
-    place.blockers.iter_mut().for_each(|hold| hold.terms.value = Value::from(&[][..]));
-    place
+fn position_without_values(mut position: CandidatePosition) -> CandidatePosition {
+    position.terms.value = Value::from(&[][..]);
+    position.blockers.iter_mut().for_each(|hold| hold.terms.value = Value::from(&[][..]));
+    position
 }
 
-fn silent(mut leader: Leader) -> Leader {
+fn leader_without_value(mut leader: Leader) -> Leader {
     leader.candidacy.value = Value::from(&[][..]);
     leader
 }
 
 /// Makes `waiter` the leader and writes the leader key.
-fn elect(txn: &mut Txn<'_>, election: &Election, waiter: Waiter<Candidacy>) -> Leader {
+fn elect(txn: &mut Txn<'_>, election: &Election, waiter: WaitingClaim<Candidacy>) -> Leader {
     let mut counts = election.counts(txn.view());
-    let leader = leads(election.grant(txn, &mut counts, waiter));
+    let leader = leader_from_hold(election.grant(txn, &mut counts, waiter));
     election.set_counts(txn, counts);
-    txn.put(leader_key(election), row(&leader), ContentType::Binary, None);
+    txn.put(leader_key(election), encode_value(&leader), ContentType::Binary, None);
     leader
 }
 
 /// If there is no leader, elects the first candidate or records the vacancy. Returns the leader.
-fn advance(txn: &mut Txn<'_>, election: &Election) -> Option<Leader> {
+fn elect_next(txn: &mut Txn<'_>, election: &Election) -> Option<Leader> {
     if let Some((_, hold)) = election.holds(txn.view()).next() {
-        return Some(leads(hold));
+        return Some(leader_from_hold(hold));
     }
     let head = election.waiters(txn.view()).next().map(|(key, waiter)| (key.clone(), waiter));
     let Some((key, waiter)) = head else {
         txn.delete(&leader_key(election), Cause::Command);
-        election.tidy(txn);
+        election.delete_counts_if_idle(txn);
         return None;
     };
-    leave(txn, election, &key);
+    dequeue(txn, election, &key);
     Some(elect(txn, election, waiter))
 }
 
-fn leave(txn: &mut Txn<'_>, election: &Election, key: &Key) {
+fn dequeue(txn: &mut Txn<'_>, election: &Election, key: &Key) {
     let mut counts = election.counts(txn.view());
-    election.leave(txn, &mut counts, key);
+    election.dequeue(txn, &mut counts, key);
     election.set_counts(txn, counts);
 }
 
 /// Returns the hold of the claim's session, or rejects the operation if that session does not lead.
-fn term(view: View<'_>, election: &Election, claim: &Claim) -> Result<Hold, StoreRefusal> {
+fn current_term(view: View<'_>, election: &Election, claim: &CandidateRef) -> Result<Hold, StoreRejection> {
     match election.claim(view, claim.session) {
-        Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => Ok(hold),
-        _ => Err(Refusal::NotLeader.into()),
+        Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => Ok(hold),
+        _ => Err(Rejection::NotLeader.into()),
     }
 }
 
-fn end(txn: &mut Txn<'_>, election: &Election, hold: &Hold) -> Result<(), StoreRefusal> {
+fn end_term(txn: &mut Txn<'_>, election: &Election, hold: &Hold) -> Result<(), StoreRejection> {
     let mut counts = election.counts(txn.view());
-    election.end(txn, &mut counts, hold, Cause::Command)?;
+    election.end_hold(txn, &mut counts, hold, Cause::Command)?;
     election.set_counts(txn, counts);
     Ok(())
 }
 
 fn proclaim(
     txn: &mut Txn<'_>,
-    claim: &Claim,
+    claim: &CandidateRef,
     value: Value,
     content_type: ContentType,
-) -> Result<Outcome, StoreRefusal> {
-    bounded("value", value.len(), 0, VALUE_BYTES)?;
+) -> Result<Outcome, StoreRejection> {
+    check_bounds("value", value.len(), 0, MAX_VALUE_BYTES)?;
     let election = Election::new(&claim.election);
-    let mut hold = term(txn.view(), &election, claim)?;
-    txn.make_room(2 * value.len().saturating_sub(hold.terms.value.len()))?;
+    let mut hold = current_term(txn.view(), &election, claim)?;
+    txn.check_quota(2 * value.len().saturating_sub(hold.terms.value.len()))?;
     (hold.terms.value, hold.terms.content_type) = (value, content_type);
     election.set_hold(txn, &hold);
-    let leader = leads(hold);
-    txn.put(leader_key(&election), row(&leader), ContentType::Binary, None);
-    Ok(Outcome::Elected(silent(leader)))
+    let leader = leader_from_hold(hold);
+    txn.put(leader_key(&election), encode_value(&leader), ContentType::Binary, None);
+    Ok(Outcome::Elected(leader_without_value(leader)))
 }
 
-fn resign(txn: &mut Txn<'_>, claim: &Claim, again: bool) -> Result<Outcome, StoreRefusal> {
+fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcome, StoreRejection> {
     let election = Election::new(&claim.election);
-    if let Some(Claimed::Wait(..)) = election.claim(txn.view(), claim.session)
+    if let Some(SessionClaim::Wait(..)) = election.claim(txn.view(), claim.session)
         && claim.token.is_none()
     {
-        if again && txn.level() >= Level::TWO {
+        if again && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
             // The session has already resigned and is a candidate again.
-            return Ok(Outcome::Resigned(leader(txn.view(), &claim.election).map(silent)));
+            return Ok(Outcome::Resigned(leader(txn.view(), &claim.election).map(leader_without_value)));
         }
         return Ok(withdraw(txn, claim));
     }
-    let hold = term(txn.view(), &election, claim)?;
-    end(txn, &election, &hold)?;
+    let hold = current_term(txn.view(), &election, claim)?;
+    end_term(txn, &election, &hold)?;
     let Hold { session, owner, terms, meta, .. } = hold;
-    let waiter = Waiter { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
+    let waiter = WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
     // Elect a successor first, and only then put this session at the tail of the queue.
     let others = election.waiters(txn.view()).next().is_some();
     let successor = match (others, again) {
         (false, true) => Some(elect(txn, &election, waiter)),
-        (_, false) => advance(txn, &election),
+        (_, false) => elect_next(txn, &election),
         (true, true) => {
-            let successor = advance(txn, &election);
+            let successor = elect_next(txn, &election);
             let mut counts = election.counts(txn.view());
             let rank = rank(&waiter.terms);
-            election.join(txn, &mut counts, &waiter, rank);
+            election.enqueue(txn, &mut counts, &waiter, rank);
             election.set_counts(txn, counts);
             successor
         }
     };
-    Ok(Outcome::Resigned(successor.map(silent)))
+    Ok(Outcome::Resigned(successor.map(leader_without_value)))
 }
 
-fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
+fn withdraw(txn: &mut Txn<'_>, claim: &CandidateRef) -> Outcome {
     let election = Election::new(&claim.election);
     if let Some((key, _)) = election.waiter(txn.view(), claim.session) {
-        leave(txn, &election, &key);
+        dequeue(txn, &election, &key);
     }
-    Outcome::Resigned(leader(txn.view(), &claim.election).map(silent))
+    Outcome::Resigned(leader(txn.view(), &claim.election).map(leader_without_value))
 }
 
 /// A candidate keeps its own value. Any other session inherits the leader's value, with its session name as the owner.
-fn transfer(txn: &mut Txn<'_>, claim: &Claim, to: SessionId) -> Result<Outcome, StoreRefusal> {
+fn transfer(txn: &mut Txn<'_>, claim: &CandidateRef, to: SessionId) -> Result<Outcome, StoreRejection> {
     let (election, view) = (Election::new(&claim.election), txn.view());
-    let hold = term(view, &election, claim)?;
-    let owner = view.session(to).ok_or(StoreRefusal::SessionExpired(to))?.name.clone();
+    let hold = current_term(view, &election, claim)?;
+    let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let (terms, meta, since) = (hold.terms.clone(), hold.meta.clone(), txn.now());
     let waiter = match election.claim(view, to) {
-        None => Waiter { session: to, owner, terms, since, meta, together: Vec::new() },
-        Some(Claimed::Hold(own)) => return Ok(Outcome::Elected(silent(leads(own)))),
-        Some(Claimed::Wait(key, waiter)) => {
-            leave(txn, &election, &key);
+        None => WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new() },
+        Some(SessionClaim::Hold(own)) => {
+            return Ok(Outcome::Elected(leader_without_value(leader_from_hold(own))));
+        }
+        Some(SessionClaim::Wait(key, waiter)) => {
+            dequeue(txn, &election, &key);
             waiter
         }
     };
     txn.attach(&Attach::Session(to), None)?;
-    end(txn, &election, &hold)?;
-    Ok(Outcome::Elected(silent(elect(txn, &election, waiter))))
+    end_term(txn, &election, &hold)?;
+    Ok(Outcome::Elected(leader_without_value(elect(txn, &election, waiter))))
 }

@@ -3,18 +3,18 @@
 //! All of these ended with their epoch, and none could be mistaken for a current one. The check exists so that the
 //! client learns why its request failed.
 
-use coracle_store::{Refusal as StoreRefusal, Revision, SessionId, View};
+use coracle_store::{Rejection as StoreRejection, Revision, SessionId, View};
 
 use crate::{Operation, barrier, election, fence, group, lock, queue, semaphore, topic};
 
 /// Rejects a fencing token from an earlier epoch.
-pub(crate) fn check_token(view: View<'_>, token: Revision) -> Result<(), StoreRefusal> {
-    if view.epoch().follows(token) { Err(StoreRefusal::EpochChanged(view.epoch())) } else { Ok(()) }
+pub(crate) fn check_token(view: View<'_>, token: Revision) -> Result<(), StoreRejection> {
+    if view.epoch().starts_after(token) { Err(StoreRejection::EpochChanged(view.epoch())) } else { Ok(()) }
 }
 
 /// Rejects an operation on a claim or delivery from an earlier epoch. The store itself checks the sessions that an
 /// operation attaches something to.
-pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRefusal> {
+pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRejection> {
     let claim = |session: SessionId, token: Option<Revision>| {
         view.check_epoch(session)?;
         check_token(view, token.unwrap_or_default())
@@ -37,8 +37,8 @@ pub(crate) fn check(view: View<'_>, operation: &Operation) -> Result<(), StoreRe
             | election::Operation::Transfer(it, _),
         ) => claim(it.session, it.token),
         Operation::Barrier(
-            barrier::Operation::Leave(barrier::Claim { session: Some(session), .. })
-            | barrier::Operation::Withdraw(barrier::Claim { session: Some(session), .. }),
+            barrier::Operation::Leave(barrier::PartyRef { session: Some(session), .. })
+            | barrier::Operation::Withdraw(barrier::PartyRef { session: Some(session), .. }),
         )
         | Operation::Group(group::Operation::Leave(group::Leave { session: Some(session), .. }))
         | Operation::Queue(queue::Operation::Transfer(_, session, _)) => claim(*session, None),

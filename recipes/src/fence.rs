@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
-    Txn, View,
+    Cause, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision,
+    Selection, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::{Described, Forgotten, Named, bounded, names, sweep};
+use crate::common::{incremental, names};
+use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -25,7 +26,7 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     /// Deletes one batch of the fences whose names have a prefix.
     #[n(2)]
-    DeleteNamed(#[n(0)] Named),
+    DeleteByPrefix(#[n(0)] NamePrefix),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -37,11 +38,11 @@ pub enum Outcome {
     #[n(1)]
     Deleted(#[n(0)] Option<Revision>),
     #[n(2)]
-    DeletedNamed(#[n(0)] Forgotten),
+    DeletedByPrefix(#[n(0)] DeletedBatch),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// A greater token has been seen. Contains that token.
     #[n(0)]
     Stale(#[n(0)] Revision),
@@ -57,7 +58,7 @@ pub struct Fence {
 }
 
 #[derive(Encode, Decode)]
-struct Stored {
+struct FenceRecord {
     #[n(0)]
     token: Revision,
 }
@@ -65,7 +66,7 @@ struct Stored {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "fences";
 /// The first byte of every fence key.
-pub const FAMILY: Family = Family(b'f');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'f');
 
 /// Returns a resource's fence, or `None` if no token was ever checked against it.
 #[must_use]
@@ -76,25 +77,29 @@ pub fn read(view: View<'_>, resource: &str) -> Option<Fence> {
 /// Lists up to `limit` names of fences that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Check(resource, token) => {
-            bounded("resource", resource.len(), 1, NAME_BYTES)?;
+            check_bounds("resource", resource.len(), 1, NAME_BYTES)?;
             if token == Revision(0) {
-                return Err(StoreRefusal::OutOfBounds("token".into(), 1, 0));
+                return Err(StoreRejection::OutOfBounds("token".into(), 1, 0));
             }
             let seen = read(txn.view(), &resource).map(|fence| fence.token);
             match seen {
-                Some(seen) if seen > token => return Err(Refusal::Stale(seen).into()),
+                Some(seen) if seen > token => return Err(Rejection::Stale(seen).into()),
                 Some(seen) if seen == token => {}
                 _ => {
                     if seen.is_none() {
-                        txn.make_room(KEY_OVERHEAD + resource.len() + 16)?;
+                        txn.check_quota(KEY_OVERHEAD + resource.len() + 16)?;
                     }
-                    let stored = crate::row(&Stored { token });
+                    let stored = crate::encode_value(&FenceRecord { token });
                     txn.put(key(&resource), stored, ContentType::Binary, None);
                 }
             }
@@ -105,29 +110,29 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
             txn.delete(&key(&resource), Cause::Command);
             Ok(Outcome::Deleted(seen))
         }
-        Operation::DeleteNamed(named) => {
+        Operation::DeleteByPrefix(named) => {
             let forget = |txn: &mut Txn<'_>, name: &str| txn.delete(&key(name), Cause::Command).then_some(1);
-            sweep::forget_named(txn, FAMILY, &named, forget).map(Outcome::DeletedNamed)
+            incremental::delete_by_prefix(txn, RESOURCE_TYPE, &named, forget).map(Outcome::DeletedByPrefix)
         }
     }
 }
 
 /// Does nothing, because fences are not attached to sessions.
-pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
+pub(crate) fn on_sessions_ended(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
 /// Does nothing, because fences have no timers.
-pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
+pub(crate) fn on_timer(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
-    matches!(operation, Operation::Delete(_) | Operation::DeleteNamed(_))
+    matches!(operation, Operation::Delete(_) | Operation::DeleteByPrefix(_))
 }
 
 /// Describes an event as `raised` or `deleted`.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, _) = names::split(event.key.name())?;
     let op = if event.record.is_some() { "raised" } else { "deleted" };
     let token = event.record.as_ref().or(event.previous.as_ref()).map(|record| token(record));
-    Some(Described { family: NAME, op, name, item: None, session: None, token })
+    Some(EventDescription { family: NAME, op, name, item: None, session: None, token })
 }
 
 pub(crate) fn selection(resource: &str) -> Selection {
@@ -135,9 +140,9 @@ pub(crate) fn selection(resource: &str) -> Selection {
 }
 
 fn key(resource: &str) -> Key {
-    Key::new(FAMILY, &names::closed(resource))
+    Key::new(RESOURCE_TYPE, &names::encode(resource))
 }
 
 fn token(record: &Record) -> Revision {
-    minicbor::decode::<Stored>(&record.value).expect("a stored fence must decode").token
+    minicbor::decode::<FenceRecord>(&record.value).expect("a stored fence must decode").token
 }

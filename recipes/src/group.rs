@@ -18,12 +18,13 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
-    SessionId, Stake, Timestamp, Txn, Value, View,
+    Cause, ClaimedResource, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection,
+    ResourceType, Revision, Selection, SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::{Described, bounded, names};
+use crate::common::names;
+use crate::{EventDescription, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -71,14 +72,14 @@ pub struct Leave {
 pub enum Outcome {
     /// The group's new summary, the member's session, and whether the member is new.
     #[n(0)]
-    Joined(#[n(0)] Seen, #[n(1)] SessionId, #[n(2)] bool),
+    Joined(#[n(0)] GroupSummary, #[n(1)] SessionId, #[n(2)] bool),
     /// The group's new summary, and whether the member existed.
     #[n(1)]
-    Left(#[n(0)] Seen, #[n(1)] bool),
+    Left(#[n(0)] GroupSummary, #[n(1)] bool),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// An update without a session named an unknown member, or a leave named the wrong session.
     #[n(0)]
     NotMember,
@@ -89,7 +90,7 @@ pub enum Refusal {
 
 /// A group's size and view revision, available without reading its members. Both are 0 for an empty group.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Seen {
+pub struct GroupSummary {
     #[n(0)]
     pub size: u64,
     /// The revision at which a member last joined or left.
@@ -113,18 +114,18 @@ pub struct Member {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "groups";
 /// The first byte of every group key.
-pub const FAMILY: Family = Family(b'g');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'g');
 /// Maximum number of members of one group.
-pub const MEMBERS: u64 = 10_000;
+pub const MAX_MEMBERS: u64 = 10_000;
 /// Maximum number of slots into which a group's work can be divided.
-pub const SLOTS: u64 = 4_096;
+pub const MAX_SLOTS: u64 = 4_096;
 
 const MEMBER: u8 = b'm';
 const VIEW: u8 = b'v';
 
 /// Returns a group's size and view revision.
 #[must_use]
-pub fn read(view: View<'_>, group: &str) -> Seen {
+pub fn read(view: View<'_>, group: &str) -> GroupSummary {
     view.get(&view_key(group)).map(|record| decoded(record)).unwrap_or_default()
 }
 
@@ -133,9 +134,9 @@ pub fn members<'a>(
     view: View<'a>,
     group: &str,
 ) -> impl Iterator<Item = (String, SessionId, Member)> + use<'a> {
-    let prefix = [&names::closed(group)[..], &[MEMBER]].concat();
+    let prefix = [&names::encode(group)[..], &[MEMBER]].concat();
     let skip = prefix.len();
-    view.scan(FAMILY, &prefix).filter_map(move |(key, record)| {
+    view.scan(RESOURCE_TYPE, &prefix).filter_map(move |(key, record)| {
         let id = String::from_utf8_lossy(&key.name()[skip..]).into_owned();
         Some((id, record.session?, decoded(record)))
     })
@@ -151,31 +152,31 @@ pub fn member(view: View<'_>, group: &str, id: &str) -> Option<(SessionId, Membe
 /// Lists up to `limit` names of groups that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Selects the key that changes when a member joins or leaves, but not when a member is updated.
 #[must_use]
-pub fn turning_points(group: &str) -> Selection {
+pub fn membership_selection(group: &str) -> Selection {
     Selection::Key(view_key(group))
 }
 
 /// Selects the key of one member.
 #[must_use]
-pub fn selection_of(group: &str, id: &str) -> Selection {
+pub fn member_selection(group: &str, id: &str) -> Selection {
     Selection::Key(member_key(group, id))
 }
 
 /// Identifies a membership that lasts as long as the member is attached to `session`.
 #[must_use]
-pub fn stake(group: &str, id: &str, session: SessionId) -> Stake {
-    Stake::key(Some(session), member_key(group, id))
+pub fn claimed_resource(group: &str, id: &str, session: SessionId) -> ClaimedResource {
+    ClaimedResource::key(Some(session), member_key(group, id))
 }
 
 /// Returns the member after an event, or `None` if it left or the event is not about a member.
 #[must_use]
-pub fn said(event: &Event) -> Option<Member> {
-    member_of(&event.key)?;
+pub fn member_after(event: &Event) -> Option<Member> {
+    parse_member_key(&event.key)?;
     event.record.as_deref().map(decoded)
 }
 
@@ -185,7 +186,7 @@ pub fn said(event: &Event) -> Option<Member> {
 /// highest score wins. Every node and every version therefore computes the same assignment. When a member joins or
 /// leaves, only the slots that it gains or owned move.
 #[must_use]
-pub fn shares<S: AsRef<str>>(ids: &[S], slots: u64) -> Vec<usize> {
+pub fn assign_slots<S: AsRef<str>>(ids: &[S], slots: u64) -> Vec<usize> {
     let seeds: Vec<u64> = ids.iter().map(|id| mixed(fnv(id.as_ref().as_bytes()))).collect();
     let owner = |slot: u64| {
         let salt = mixed(slot.wrapping_add(1));
@@ -195,35 +196,39 @@ pub fn shares<S: AsRef<str>>(ids: &[S], slots: u64) -> Vec<usize> {
     (0..slots).filter_map(owner).collect()
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Join(join) => enter(txn, join),
-        Operation::Leave(leave) => depart(txn, &leave),
+        Operation::Join(join) => join_group(txn, join),
+        Operation::Leave(leave) => leave_group(txn, &leave),
     }
 }
 
 /// Updates each affected group's size once, after the store has deleted the members of ended sessions.
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut groups: BTreeMap<String, u64> = BTreeMap::new();
-    for (group, _) in gone.iter().filter_map(|(key, _)| member_of(key)) {
+    for (group, _) in gone.iter().filter_map(|(key, _)| parse_member_key(key)) {
         *groups.entry(group).or_default() += 1;
     }
     for (group, left) in groups {
         let size = read(txn.view(), &group).size;
-        count(txn, &group, size.saturating_sub(left));
+        write_summary(txn, &group, size.saturating_sub(left));
     }
 }
 
 /// Does nothing, because groups have no timers.
-pub(crate) fn due(_: &mut Txn<'_>, _: &[u8]) {}
+pub(crate) fn on_timer(_: &mut Txn<'_>, _: &[u8]) {}
 
 pub(crate) fn drains(operation: &Operation) -> bool {
     matches!(operation, Operation::Leave(_))
 }
 
 /// Describes an event as `joined`, `updated`, `left` or `expired`.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
-    let (name, id) = member_of(&event.key)?;
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
+    let (name, id) = parse_member_key(&event.key)?;
     let session = event.record.as_ref().or(event.previous.as_ref())?.session;
     let op = match (&event.record, &event.previous) {
         (Some(record), Some(previous)) if record.session == previous.session => "updated",
@@ -231,69 +236,69 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
         (None, _) if event.cause == Cause::SessionExpired => "expired",
         (None, _) => "left",
     };
-    Some(Described { family: NAME, op, name, item: Some(id), session, token: None })
+    Some(EventDescription { family: NAME, op, name, item: Some(id), session, token: None })
 }
 
 pub(crate) fn selection(group: &str) -> Selection {
-    Selection::Prefix([&[FAMILY.0][..], &names::closed(group)].concat())
+    Selection::Prefix([&[RESOURCE_TYPE.0][..], &names::encode(group)].concat())
 }
 
-fn enter(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRefusal> {
+fn join_group(txn: &mut Txn<'_>, join: Join) -> Result<Outcome, StoreRejection> {
     let Join { group, id, attach, payload, content_type, progress } = join;
-    bounded("group", group.len(), 1, NAME_BYTES)?;
-    bounded("id", id.len(), 1, NAME_BYTES)?;
-    bounded("payload", payload.len(), 0, META_BYTES)?;
-    bounded("progress", progress.unwrap_or_default().into(), 0, 100)?;
+    check_bounds("group", group.len(), 1, NAME_BYTES)?;
+    check_bounds("id", id.len(), 1, NAME_BYTES)?;
+    check_bounds("payload", payload.len(), 0, META_BYTES)?;
+    check_bounds("progress", progress.unwrap_or_default().into(), 0, 100)?;
     let before = member(txn.view(), &group, &id);
     let now = read(txn.view(), &group);
     let current = before.as_ref().map(|(session, _)| *session);
-    if before.is_none() && now.size >= MEMBERS {
-        return Err(Refusal::Full(MEMBERS).into());
+    if before.is_none() && now.size >= MAX_MEMBERS {
+        return Err(Rejection::Full(MAX_MEMBERS).into());
     }
-    let session = txn.attach(&attach, current)?.ok_or(Refusal::NotMember)?;
+    let session = txn.attach(&attach, current)?.ok_or(Rejection::NotMember)?;
     let grown = payload.len().saturating_sub(before.as_ref().map_or(0, |(_, member)| member.payload.len()));
     let keys = usize::from(before.is_none()) + usize::from(now.size == 0);
-    txn.make_room(grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
+    txn.check_quota(grown + keys * (KEY_OVERHEAD + group.len() + id.len() + 48))?;
     let moved = current != Some(session);
     let since = before.as_ref().filter(|_| !moved).map_or(txn.now(), |(_, member)| member.since);
-    let member = crate::row(&Member { payload, content_type, progress, since });
+    let member = crate::encode_value(&Member { payload, content_type, progress, since });
     txn.put(member_key(&group, &id), member, ContentType::Binary, Some(session));
-    let seen = if moved { count(txn, &group, now.size + u64::from(before.is_none())) } else { now };
+    let seen = if moved { write_summary(txn, &group, now.size + u64::from(before.is_none())) } else { now };
     Ok(Outcome::Joined(seen, session, before.is_none()))
 }
 
-fn depart(txn: &mut Txn<'_>, leave: &Leave) -> Result<Outcome, StoreRefusal> {
+fn leave_group(txn: &mut Txn<'_>, leave: &Leave) -> Result<Outcome, StoreRejection> {
     let Leave { group, id, session } = leave;
     let now = read(txn.view(), group);
     let Some((holder, _)) = member(txn.view(), group, id) else { return Ok(Outcome::Left(now, false)) };
     if session.is_some_and(|session| session != holder) {
-        return Err(Refusal::NotMember.into());
+        return Err(Rejection::NotMember.into());
     }
     txn.delete(&member_key(group, id), Cause::Command);
-    Ok(Outcome::Left(count(txn, group, now.size.saturating_sub(1)), true))
+    Ok(Outcome::Left(write_summary(txn, group, now.size.saturating_sub(1)), true))
 }
 
 /// Writes the group's size with a new view revision. An empty group has no key.
-fn count(txn: &mut Txn<'_>, group: &str, size: u64) -> Seen {
-    let seen = Seen { size, view: txn.revision() };
+fn write_summary(txn: &mut Txn<'_>, group: &str, size: u64) -> GroupSummary {
+    let seen = GroupSummary { size, view: txn.revision() };
     if size == 0 {
         txn.delete(&view_key(group), Cause::Command);
     } else {
-        txn.put(view_key(group), crate::row(&seen), ContentType::Binary, None);
+        txn.put(view_key(group), crate::encode_value(&seen), ContentType::Binary, None);
     }
     seen
 }
 
 fn view_key(group: &str) -> Key {
-    Key::new(FAMILY, &[&names::closed(group)[..], &[VIEW]].concat())
+    Key::new(RESOURCE_TYPE, &[&names::encode(group)[..], &[VIEW]].concat())
 }
 
 fn member_key(group: &str, id: &str) -> Key {
-    Key::new(FAMILY, &[&names::closed(group)[..], &[MEMBER], id.as_bytes()].concat())
+    Key::new(RESOURCE_TYPE, &[&names::encode(group)[..], &[MEMBER], id.as_bytes()].concat())
 }
 
 /// Parses a member's key into the group's name and the member's ID.
-fn member_of(key: &Key) -> Option<(String, String)> {
+fn parse_member_key(key: &Key) -> Option<(String, String)> {
     let (group, rest) = names::split(key.name())?;
     let id = rest.strip_prefix(&[MEMBER])?;
     Some((group, String::from_utf8_lossy(id).into_owned()))

@@ -14,12 +14,13 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Key, Millis, Principal, Record, Refusal as StoreRefusal, Revision,
-    Selection, Txn, Value, View,
+    Cause, ContentType, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType,
+    Revision, Selection, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::{Described, Forgotten, Named, bounded, declared, lasting, names, sweep};
+use crate::common::{declared_members, idle_ttl, incremental, names};
+use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -32,7 +33,7 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     /// Deletes one batch of the latches whose names have a prefix.
     #[n(3)]
-    DeleteNamed(#[n(0)] Named),
+    DeleteByPrefix(#[n(0)] NamePrefix),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -72,7 +73,7 @@ pub enum Outcome {
     #[n(2)]
     Deleted(#[n(0)] Latch),
     #[n(3)]
-    DeletedNamed(#[n(0)] Forgotten),
+    DeletedByPrefix(#[n(0)] DeletedBatch),
 }
 
 /// The state of a latch.
@@ -86,7 +87,7 @@ pub struct Latch {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     #[n(0)]
     NotFound,
     /// The latch exists with a different count or different members. Contains its current state.
@@ -100,9 +101,9 @@ pub enum Refusal {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "latches";
 /// The first byte of every latch key.
-pub const FAMILY: Family = Family(b'a');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'a');
 /// The maximum count.
-pub const COUNT_MAX: u64 = 10_000;
+pub const MAX_COUNT: u64 = 10_000;
 
 const LATCH: u8 = b'l';
 const CLOSED: u8 = b'o';
@@ -119,71 +120,79 @@ pub fn read(view: View<'_>, name: &str) -> Option<(Latch, Revision)> {
 #[must_use]
 pub fn missing(view: View<'_>, name: &str, limit: usize) -> Vec<String> {
     let counted = |id: &String| has_counted(view, name, id);
-    declared::list(view, FAMILY, &names::closed(name)).filter(|id| !counted(id)).take(limit).collect()
+    declared_members::list(view, RESOURCE_TYPE, &names::encode(name))
+        .filter(|id| !counted(id))
+        .take(limit)
+        .collect()
 }
 
 /// Returns how long the latch is kept after its last use, or `None` if it is kept until it is deleted.
 #[must_use]
 pub fn ttl(view: View<'_>, name: &str) -> Option<Millis> {
-    lasting::of(view, &names::object(FAMILY, name))
+    idle_ttl::get(view, &names::object_prefix(RESOURCE_TYPE, name))
 }
 
 /// Lists up to `limit` names of latches that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Selects the key that changes when the latch is created, opens or is deleted, but not on other count-downs.
 #[must_use]
-pub fn turning_points(name: &str) -> Selection {
+pub fn open_selection(name: &str) -> Selection {
     Selection::Key(key(name, CLOSED))
 }
 
 /// Returns the latch's main key, whose history shows what happened to a deleted latch.
 #[must_use]
-pub fn whole(name: &str) -> Key {
+pub fn latch_key(name: &str) -> Key {
     key(name, LATCH)
 }
 
 /// Returns the latch's state after an event on [`latch_key`], or its last state if the event deleted it.
 #[must_use]
-pub fn told(event: &Event) -> Option<Latch> {
+pub fn from_event(event: &Event) -> Option<Latch> {
     event.record.as_ref().or(event.previous.as_ref()).map(|record| decoded(record))
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Create(create) => make(txn, create),
+        Operation::Create(create) => create_latch(txn, create),
         Operation::CountDown(down) => count_down(txn, &down),
         Operation::Delete(name) => delete(txn, &name),
-        Operation::DeleteNamed(named) => {
-            let forget = |txn: &mut Txn<'_>, name: &str| read(txn.view(), name).map(|_| forget(txn, name));
-            sweep::forget_named(txn, FAMILY, &named, forget).map(Outcome::DeletedNamed)
+        Operation::DeleteByPrefix(named) => {
+            let forget =
+                |txn: &mut Txn<'_>, name: &str| read(txn.view(), name).map(|_| delete_keys(txn, name));
+            incremental::delete_by_prefix(txn, RESOURCE_TYPE, &named, forget).map(Outcome::DeletedByPrefix)
         }
     }
 }
 
 /// Does nothing, because latches are not attached to sessions.
-pub(crate) fn released(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
+pub(crate) fn on_sessions_ended(_: &mut Txn<'_>, _: &[&(Key, Arc<Record>)], _: Cause) {}
 
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    if sweep::due(txn, FAMILY, what) {
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
+    if incremental::on_timer(txn, RESOURCE_TYPE, what) {
         return;
     }
-    if let Some((name, [lasting::PART])) = names::split(what)
-        && lasting::is_over(txn, &names::object(FAMILY, &name), false)
+    if let Some((name, [idle_ttl::IDLE_TTL_TAG])) = names::split(what)
+        && idle_ttl::check_expired(txn, &names::object_prefix(RESOURCE_TYPE, &name), false)
     {
-        forget(txn, &name);
+        delete_keys(txn, &name);
     }
 }
 
 pub(crate) fn drains(operation: &Operation) -> bool {
-    matches!(operation, Operation::Delete(_) | Operation::DeleteNamed(_))
+    matches!(operation, Operation::Delete(_) | Operation::DeleteByPrefix(_))
 }
 
 /// Describes an event as `created`, `opened` or `deleted` for the latch, or `counted_down` for an ID.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
     let (op, item) = match (rest.split_first()?, &event.record) {
         ((&LATCH, _), None) => ("deleted", None),
@@ -192,81 +201,82 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
         ((&COUNTED, id), Some(_)) => ("counted_down", Some(String::from_utf8_lossy(id).into_owned())),
         _ => return None,
     };
-    Some(Described { family: NAME, op, name, item, session: None, token: None })
+    Some(EventDescription { family: NAME, op, name, item, session: None, token: None })
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
-    Selection::Prefix([&[FAMILY.0][..], &names::closed(name)].concat())
+    Selection::Prefix([&[RESOURCE_TYPE.0][..], &names::encode(name)].concat())
 }
 
-fn make(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRefusal> {
+fn create_latch(txn: &mut Txn<'_>, create: Create) -> Result<Outcome, StoreRejection> {
     let Create { latch: name, count, members, ttl } = create;
-    bounded("latch", name.len(), 1, NAME_BYTES)?;
+    check_bounds("latch", name.len(), 1, NAME_BYTES)?;
     let count = if members.is_empty() { count } else { members.len() as u64 };
-    if !(1..=COUNT_MAX).contains(&count) {
-        return Err(StoreRefusal::OutOfBounds("count".into(), COUNT_MAX, count));
+    if !(1..=MAX_COUNT).contains(&count) {
+        return Err(StoreRejection::OutOfBounds("count".into(), MAX_COUNT, count));
     }
-    let object = names::closed(&name);
+    let object = names::encode(&name);
     if let Some((latch, _)) = read(txn.view(), &name) {
-        let same = latch.count == count && declared::are(txn.view(), FAMILY, &object, &members);
+        let same =
+            latch.count == count && declared_members::equals(txn.view(), RESOURCE_TYPE, &object, &members);
         if !same {
-            return Err(Refusal::Exists(latch).into());
+            return Err(Rejection::Exists(latch).into());
         }
-        lasting::set(txn, &names::object(FAMILY, &name), ttl)?;
+        idle_ttl::set(txn, &names::object_prefix(RESOURCE_TYPE, &name), ttl)?;
         return Ok(Outcome::Latch(latch, false));
     }
     let keys = if ttl.is_some() { 4 } else { 2 };
-    txn.make_room(keys * (KEY_OVERHEAD + name.len()) + 16)?;
-    declared::set(txn, FAMILY, &object, &members)?;
+    txn.check_quota(keys * (KEY_OVERHEAD + name.len()) + 16)?;
+    declared_members::set(txn, RESOURCE_TYPE, &object, &members)?;
     let latch = Latch { count, left: count };
     write(txn, &name, latch);
     txn.put(key(&name, CLOSED), Value::from(&[][..]), ContentType::Binary, None);
-    lasting::set(txn, &names::object(FAMILY, &name), ttl)?;
+    idle_ttl::set(txn, &names::object_prefix(RESOURCE_TYPE, &name), ttl)?;
     Ok(Outcome::Latch(latch, true))
 }
 
-fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRefusal> {
+fn count_down(txn: &mut Txn<'_>, down: &CountDown) -> Result<Outcome, StoreRejection> {
     let CountDown { latch: name, id } = down;
-    bounded("id", id.len(), 1, NAME_BYTES)?;
-    let (mut latch, _) = read(txn.view(), name).ok_or(Refusal::NotFound)?;
-    if !declared::admits(txn.view(), FAMILY, &names::closed(name), id) {
-        return Err(Refusal::NotMember(id.clone()).into());
+    check_bounds("id", id.len(), 1, NAME_BYTES)?;
+    let (mut latch, _) = read(txn.view(), name).ok_or(Rejection::NotFound)?;
+    if !declared_members::admits(txn.view(), RESOURCE_TYPE, &names::encode(name), id) {
+        return Err(Rejection::NotMember(id.clone()).into());
     }
-    let counted = key_of(name, id);
+    let counted = counted_key(name, id);
     if latch.left == 0 || has_counted(txn.view(), name, id) {
         return Ok(Outcome::Counted(latch, false));
     }
-    txn.make_room(KEY_OVERHEAD + name.len() + id.len())?;
+    txn.check_quota(KEY_OVERHEAD + name.len() + id.len())?;
     txn.put(counted, Value::from(&[][..]), ContentType::Binary, None);
     latch.left -= 1;
     write(txn, name, latch);
     if latch.left == 0 {
         txn.delete(&key(name, CLOSED), Cause::Command);
     }
-    lasting::touch(txn, &names::object(FAMILY, name));
+    idle_ttl::touch(txn, &names::object_prefix(RESOURCE_TYPE, name));
     Ok(Outcome::Counted(latch, true))
 }
 
 /// Returns whether an ID has counted down this latch, ignoring keys left by a deleted latch of the same name.
 fn has_counted(view: View<'_>, name: &str, id: &str) -> bool {
     let made = |latch: &Arc<Record>| latch.create_revision;
-    view.get(&key_of(name, id)).is_some_and(|counted| {
+    view.get(&counted_key(name, id)).is_some_and(|counted| {
         view.get(&key(name, LATCH)).map(made).is_some_and(|made| counted.mod_revision >= made)
     })
 }
 
-fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRefusal> {
-    let (latch, _) = read(txn.view(), name).ok_or(Refusal::NotFound)?;
-    forget(txn, name);
+fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
+    let (latch, _) = read(txn.view(), name).ok_or(Rejection::NotFound)?;
+    delete_keys(txn, name);
     Ok(Outcome::Deleted(latch))
 }
 
 /// Deletes a latch, and returns how many keys this entry deleted. A large set of IDs is deleted by later entries.
-fn forget(txn: &mut Txn<'_>, name: &str) -> usize {
-    let object = names::object(FAMILY, name);
-    lasting::clear(txn, &object);
-    let most = sweep::step(txn);
-    let all = txn.view().under(object.clone()).map(|(key, _)| key.clone());
+fn delete_keys(txn: &mut Txn<'_>, name: &str) -> usize {
+    let object = names::object_prefix(RESOURCE_TYPE, name);
+    idle_ttl::clear(txn, &object);
+    let most = incremental::batch_size(txn);
+    let all = txn.view().with_prefix(object.clone()).map(|(key, _)| key.clone());
     let keys: Vec<Key> = all.take(most.saturating_add(1)).collect();
     if keys.len() <= most {
         for key in &keys {
@@ -274,23 +284,23 @@ fn forget(txn: &mut Txn<'_>, name: &str) -> usize {
         }
         return keys.len();
     }
-    declared::clear(txn, &object);
-    sweep::clear(txn, &object, COUNTED, Cause::Command);
+    declared_members::clear(txn, &object);
+    incremental::delete_part(txn, &object, COUNTED, Cause::Command);
     txn.delete(&key(name, LATCH), Cause::Command);
     txn.delete(&key(name, CLOSED), Cause::Command);
     most
 }
 
 fn key(name: &str, part: u8) -> Key {
-    Key::new(FAMILY, &[&names::closed(name)[..], &[part]].concat())
+    Key::new(RESOURCE_TYPE, &[&names::encode(name)[..], &[part]].concat())
 }
 
-pub(crate) fn key_of(name: &str, id: &str) -> Key {
-    Key::new(FAMILY, &[&names::closed(name)[..], &[COUNTED], id.as_bytes()].concat())
+pub(crate) fn counted_key(name: &str, id: &str) -> Key {
+    Key::new(RESOURCE_TYPE, &[&names::encode(name)[..], &[COUNTED], id.as_bytes()].concat())
 }
 
 fn write(txn: &mut Txn<'_>, name: &str, latch: Latch) {
-    txn.put(key(name, LATCH), crate::row(&latch), ContentType::Binary, None);
+    txn.put(key(name, LATCH), crate::encode_value(&latch), ContentType::Binary, None);
 }
 
 fn decoded<'b, T: Decode<'b, ()>>(record: &'b Record) -> T {

@@ -16,45 +16,40 @@
 
 #![deny(clippy::disallowed_types, clippy::disallowed_methods)]
 
+pub mod auth;
 pub mod barrier;
-mod contenders;
+mod common;
 pub mod counter;
-mod declared;
 pub mod election;
 mod epoch;
+pub mod etcd_v2;
+pub mod exists;
 pub mod fence;
 pub mod group;
-mod lasting;
 pub mod latch;
-mod line;
 pub mod lock;
-mod names;
 pub mod queue;
-pub mod rights;
 pub mod semaphore;
 pub mod service;
-pub mod stored;
-mod sweep;
-mod timer;
 pub mod topic;
-pub mod v2;
+mod wait_queue;
 
 use std::sync::Arc;
 
-use coracle_store::access::{Judge, Names, Need};
+use coracle_store::auth::{Authorizer, NameSet, RequiredPermission};
 use coracle_store::command::{Comparison, Condition as StoreCondition};
 use coracle_store::{
-    Cause, Event, Family, Key, Principal, Record, Refusal as StoreRefusal, Revision, Selection, SessionId,
-    Timestamp, Txn, Value, View,
+    Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Revision, Selection,
+    SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::encode::write::Cursor;
 use minicbor::{Decode, Encode};
 
-pub use contenders::Turn;
-pub use declared::MOST as MEMBERS;
-pub use lasting::MS as LASTING_MS;
-pub use line::{Hold, Place, Terms, reason_of_break};
-pub use sweep::{Forgotten, Named, is_over};
+pub use common::claim_state::ClaimState;
+pub use common::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
+pub use common::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
+pub use common::incremental::{DeletedBatch, NamePrefix, is_logically_deleted};
+pub use wait_queue::{ClaimTerms, Hold, WaitQueuePosition, break_reason};
 
 /// Generates, from the list of recipes, the combined operation, outcome and rejection types and the dispatch functions.
 macro_rules! recipes {
@@ -73,8 +68,8 @@ macro_rules! recipes {
 
         /// A rejection (a deterministic error) of any recipe.
         #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-        pub enum Refusal {
-            $(#[n($number)] $Recipe(#[n(0)] $module::Refusal),)*
+        pub enum Rejection {
+            $(#[n($number)] $Recipe(#[n(0)] $module::Rejection),)*
         }
 
         $(impl From<$module::Operation> for Operation {
@@ -83,7 +78,7 @@ macro_rules! recipes {
             }
         }
 
-        impl Verb for $module::Operation {
+        impl RecipeOperation for $module::Operation {
             type Outcome = $module::Outcome;
 
             fn outcome(outcome: Outcome) -> Option<Self::Outcome> {
@@ -94,25 +89,25 @@ macro_rules! recipes {
             }
         })*
 
-        $(impl From<$module::Refusal> for StoreRefusal {
-            fn from(refusal: $module::Refusal) -> Self {
-                StoreRefusal::Program(encoded(Refusal::$Recipe(refusal)).into())
+        $(impl From<$module::Rejection> for StoreRejection {
+            fn from(rejection: $module::Rejection) -> Self {
+                StoreRejection::Program(encoded(Rejection::$Recipe(rejection)).into())
             }
         })*
 
-        fn apply(txn: &mut Txn<'_>, who: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+        fn apply(txn: &mut Txn<'_>, who: &Principal, operation: Operation) -> Result<Outcome, StoreRejection> {
             match operation {
                 $(Operation::$Recipe(operation) => $module::apply(txn, who, operation).map(Outcome::$Recipe),)*
             }
         }
 
-        fn released(txn: &mut Txn<'_>, gone: &[(Key, Arc<Record>)], cause: Cause) {
-            $($module::released(txn, &of_family(gone, $module::FAMILY), cause);)*
+        fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[(Key, Arc<Record>)], cause: Cause) {
+            $($module::on_sessions_ended(txn, &of_resource_type(gone, $module::RESOURCE_TYPE), cause);)*
         }
 
-        fn due(txn: &mut Txn<'_>, family: Family, what: &[u8]) {
-            match family {
-                $($module::FAMILY => $module::due(txn, what),)*
+        fn on_timer(txn: &mut Txn<'_>, resource_type: ResourceType, what: &[u8]) {
+            match resource_type {
+                $($module::RESOURCE_TYPE => $module::on_timer(txn, what),)*
                 _ => {}
             }
         }
@@ -126,47 +121,47 @@ macro_rules! recipes {
         /// Describes an event on a recipe's key. Returns `None` for internal keys, such as the counts of a wait queue,
         /// and for the store's own resource types.
         #[must_use]
-        pub fn describe(event: &Event) -> Option<Described> {
-            match event.key.family() {
-                $($module::FAMILY => $module::describe(event),)*
+        pub fn describe(event: &Event) -> Option<EventDescription> {
+            match event.key.resource_type() {
+                $($module::RESOURCE_TYPE => $module::describe(event),)*
                 _ => None,
             }
         }
 
         /// Returns the name of a resource type. For types that have an API path, this is the path segment.
         #[must_use]
-        pub fn word(family: Family) -> &'static str {
-            match family {
-                Family::KV => "kv",
-                Family::SESSION => "sessions",
-                Family::ACCESS => "auth",
-                Family::WAITERS => "waiters",
-                Family::CLUSTER => "cluster",
-                rights::SUBSCRIPTIONS => "subscriptions",
-                timer::FAMILY => "timers",
-                $($module::FAMILY => $module::NAME,)*
+        pub fn resource_type_name(resource_type: ResourceType) -> &'static str {
+            match resource_type {
+                ResourceType::KV => "kv",
+                ResourceType::SESSION => "sessions",
+                ResourceType::AUTH => "auth",
+                ResourceType::WAITERS => "waiters",
+                ResourceType::CLUSTER => "cluster",
+                auth::SUBSCRIPTIONS => "subscriptions",
+                common::timer::RESOURCE_TYPE => "timers",
+                $($module::RESOURCE_TYPE => $module::NAME,)*
                 _ => "other",
             }
         }
 
         /// Returns the resource type of the recipe with this name.
         #[must_use]
-        pub fn family(word: &str) -> Option<Family> {
-            match word {
-                $($module::NAME => Some($module::FAMILY),)*
+        pub fn resource_type_by_name(name: &str) -> Option<ResourceType> {
+            match name {
+                $($module::NAME => Some($module::RESOURCE_TYPE),)*
                 _ => None,
             }
         }
 
         /// The names of all recipes, as they appear in API paths.
-        pub const FAMILIES: &[&str] = &[$($module::NAME),*];
+        pub const RECIPE_NAMES: &[&str] = &[$($module::NAME),*];
 
         /// Returns the keys to watch for any change to an object, such as `("locks", "deploy")`, or `None` for an
         /// unknown resource type. An empty name selects all objects of the type.
         #[must_use]
-        pub fn selection(family: &str, name: &str) -> Option<Selection> {
-            match family {
-                $($module::NAME if name.is_empty() => Some(Selection::Prefix(vec![$module::FAMILY.0])),
+        pub fn selection(resource_type: &str, name: &str) -> Option<Selection> {
+            match resource_type {
+                $($module::NAME if name.is_empty() => Some(Selection::Prefix(vec![$module::RESOURCE_TYPE.0])),
                 $module::NAME => Some($module::selection(name)),)*
                 _ => None,
             }
@@ -187,17 +182,17 @@ recipes! {
     8 Counter counter;
     9 Group group;
     10 Fence fence;
-    11 V2 v2;
+    11 V2 etcd_v2;
 }
 
 /// Returns the keys to watch for all objects of a resource type whose names start with `prefix`.
 #[must_use]
-pub fn selection_under(family: Family, prefix: &str) -> Selection {
-    Selection::Prefix([&[family.0], &*names::open(prefix)].concat())
+pub fn prefix_selection(resource_type: ResourceType, prefix: &str) -> Selection {
+    Selection::Prefix([&[resource_type.0], &*common::names::encode_prefix(prefix)].concat())
 }
 
 /// Links the operation type of one recipe to its outcome type.
-pub trait Verb: Into<Operation> {
+pub trait RecipeOperation: Into<Operation> {
     type Outcome: std::fmt::Debug;
 
     /// Extracts this recipe's outcome. Returns `None` if the outcome belongs to another recipe.
@@ -215,13 +210,13 @@ pub enum Condition {
     PermitsHeld(#[n(0)] Box<str>, #[n(1)] Revision),
     /// `elections/NAME; token=N`: the fencing token belongs to the current term.
     #[n(2)]
-    Leads(#[n(0)] Box<str>, #[n(1)] Revision),
+    IsLeader(#[n(0)] Box<str>, #[n(1)] Revision),
     /// The counter's value compares to the number in the given way. A counter that was never written is 0.
     #[n(8)]
     Counter(#[n(0)] Box<str>, #[n(1)] Comparison, #[n(2)] i64),
     /// The lock, semaphore or election with this resource type and name exists. Requires feature level 4.
     #[n(9)]
-    Stored(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    Exists(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
 
 impl Operation {
@@ -252,7 +247,7 @@ impl Outcome {
     }
 }
 
-impl Refusal {
+impl Rejection {
     /// # Errors
     /// Fails if the bytes are not a rejection that this version knows.
     pub fn decode(bytes: &[u8]) -> Result<Self, minicbor::decode::Error> {
@@ -278,20 +273,20 @@ impl Condition {
 ///
 /// This relies on the key layout: after the object's name and the tag byte, waiter keys sort in grant order.
 #[derive(Debug, Default)]
-pub struct Walk {
+pub struct PositionScanner {
     /// The last key that was counted.
-    passed: Option<Key>,
+    last_key: Option<Key>,
     /// The number of keys counted so far in that key's wait queue.
     ahead: u64,
 }
 
-impl Walk {
+impl PositionScanner {
     /// Returns a waiter's position in its wait queue, where 1 is next. Each key scanned is subtracted from `rows`.
     /// Returns `None` if `rows` is used up first; call again to continue.
     pub fn position(&mut self, view: View<'_>, key: &Key, rows: &mut usize) -> Option<u64> {
-        let Some((_, [_, rest @ ..])) = names::split(key.name()) else { return Some(1) };
-        let line = Key::new(key.family(), &key.name()[..key.name().len() - rest.len()]);
-        let passed = self.passed.take().filter(|passed| passed.as_bytes().starts_with(line.as_bytes()));
+        let Some((_, [_, rest @ ..])) = common::names::split(key.name()) else { return Some(1) };
+        let line = Key::new(key.resource_type(), &key.name()[..key.name().len() - rest.len()]);
+        let passed = self.last_key.take().filter(|passed| passed.as_bytes().starts_with(line.as_bytes()));
         if passed.is_none() {
             self.ahead = 0;
         }
@@ -303,7 +298,7 @@ impl Walk {
             (last, *rows) = (Some(other), *rows - 1);
         }
         self.ahead += (most - *rows) as u64;
-        self.passed = last.cloned().or(passed);
+        self.last_key = last.cloned().or(passed);
         (*rows > 0).then_some(self.ahead + 1)
     }
 }
@@ -312,71 +307,89 @@ impl Walk {
 pub struct Recipes;
 
 impl coracle_store::Program for Recipes {
-    fn apply(&self, txn: &mut Txn<'_>, who: &Principal, operation: &[u8]) -> Result<Vec<u8>, StoreRefusal> {
-        let operation = minicbor::decode(operation).map_err(|_| StoreRefusal::Malformed)?;
+    fn apply(
+        &self,
+        txn: &mut Txn<'_>,
+        principal: &Principal,
+        operation: &[u8],
+    ) -> Result<Vec<u8>, StoreRejection> {
+        let operation = minicbor::decode(operation).map_err(|_| StoreRejection::Malformed)?;
         epoch::check(txn.view(), &operation)?;
-        apply(txn, who, operation).map(encoded).map_err(|refusal| rights::discreet(txn.view(), who, refusal))
+        apply(txn, principal, operation)
+            .map(encoded)
+            .map_err(|rejection| auth::redact_rejection(txn.view(), principal, rejection))
     }
 
-    fn judge(&self, judge: Judge<'_>, operation: &[u8]) -> Result<(), StoreRefusal> {
-        rights::operation(judge, &minicbor::decode(operation).map_err(|_| StoreRefusal::Malformed)?)
+    fn authorize(&self, authorizer: Authorizer<'_>, operation: &[u8]) -> Result<(), StoreRejection> {
+        auth::authorize_operation(
+            authorizer,
+            &minicbor::decode(operation).map_err(|_| StoreRejection::Malformed)?,
+        )
     }
 
-    fn judge_condition(&self, judge: Judge<'_>, condition: &[u8]) -> Result<(), StoreRefusal> {
-        rights::condition(judge, &minicbor::decode(condition).map_err(|_| StoreRefusal::Malformed)?)
+    fn authorize_condition(
+        &self,
+        authorizer: Authorizer<'_>,
+        condition: &[u8],
+    ) -> Result<(), StoreRejection> {
+        auth::authorize_condition(
+            authorizer,
+            &minicbor::decode(condition).map_err(|_| StoreRejection::Malformed)?,
+        )
     }
 
-    fn holding(&self, key: &Key) -> Need {
-        rights::holding(key)
+    fn permission_to_hold(&self, key: &Key) -> RequiredPermission {
+        auth::required_to_hold(key)
     }
 
-    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<Names>> {
-        rights::awaited(view, key)
+    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<NameSet>> {
+        auth::awaited_objects(view, key)
     }
 
-    fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), StoreRefusal> {
-        let condition = minicbor::decode(condition).map_err(|_| StoreRefusal::Malformed)?;
-        if let Condition::LockHeld(_, token) | Condition::PermitsHeld(_, token) | Condition::Leads(_, token) =
-            condition
+    fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), StoreRejection> {
+        let condition = minicbor::decode(condition).map_err(|_| StoreRejection::Malformed)?;
+        if let Condition::LockHeld(_, token)
+        | Condition::PermitsHeld(_, token)
+        | Condition::IsLeader(_, token) = condition
         {
             epoch::check_token(view, token)?;
         }
         match condition {
             Condition::LockHeld(name, token) => lock::check(view, &name, token),
             Condition::PermitsHeld(name, token) => semaphore::check(view, &name, token),
-            Condition::Leads(name, token) => election::check(view, &name, token),
+            Condition::IsLeader(name, token) => election::check(view, &name, token),
             Condition::Counter(name, is, than) => counter::check(view, &name, is, than),
-            Condition::Stored(family, name) if stored::object(view, &family, &name) => Ok(()),
-            Condition::Stored(..) => Err(lock::Refusal::Gone.into()),
+            Condition::Exists(resource_type, name) if exists::object(view, &resource_type, &name) => Ok(()),
+            Condition::Exists(..) => Err(lock::Rejection::Gone.into()),
         }
     }
 
     fn released(&self, txn: &mut Txn<'_>, gone: &[(Key, Arc<Record>)], cause: Cause) {
-        released(txn, gone, cause);
+        on_sessions_ended(txn, gone, cause);
     }
 
     fn restored(&self, txn: &mut Txn<'_>) {
-        barrier::restored(txn);
-        queue::restored(txn);
-        topic::restored(txn);
+        barrier::on_restore(txn);
+        queue::on_restore(txn);
+        topic::on_restore(txn);
     }
 
     fn advance(&self, txn: &mut Txn<'_>) {
-        for _ in 0..timer::SLICE {
-            if timer::is_enough(txn) {
+        for _ in 0..common::timer::MAX_FIRED_PER_ENTRY {
+            if common::timer::is_over_budget(txn) {
                 break;
             }
-            let Some((family, what)) = timer::pop(txn) else { break };
-            due(txn, family, &what);
+            let Some((resource_type, what)) = common::timer::pop(txn) else { break };
+            on_timer(txn, resource_type, &what);
         }
     }
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
-        timer::next(view)
+        common::timer::next(view)
     }
 
-    fn is_over(&self, view: View<'_>, key: &Key) -> bool {
-        is_over(view, key)
+    fn has_ended(&self, view: View<'_>, key: &Key) -> bool {
+        is_logically_deleted(view, key)
     }
 
     fn drains(&self, operation: &[u8]) -> bool {
@@ -386,7 +399,7 @@ impl coracle_store::Program for Recipes {
 
 /// A readable description of a recipe's event. Used for `/v1/events` and to list what a session holds.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Described {
+pub struct EventDescription {
     /// The resource type, such as `locks`.
     pub family: &'static str,
     /// What happened, such as `acquired`, `waiting` or `released`.
@@ -399,8 +412,8 @@ pub struct Described {
     pub token: Option<Revision>,
 }
 
-fn of_family(gone: &[(Key, Arc<Record>)], family: Family) -> Vec<&(Key, Arc<Record>)> {
-    gone.iter().filter(|(key, _)| key.family() == family).collect()
+fn of_resource_type(gone: &[(Key, Arc<Record>)], resource_type: ResourceType) -> Vec<&(Key, Arc<Record>)> {
+    gone.iter().filter(|(key, _)| key.resource_type() == resource_type).collect()
 }
 
 fn encoded(value: impl Encode<()>) -> Vec<u8> {
@@ -411,7 +424,7 @@ fn encoded(value: impl Encode<()>) -> Vec<u8> {
 }
 
 /// Encodes the value of a key. Most values are short, and are encoded on the stack to avoid a temporary allocation.
-fn row(value: &impl Encode<()>) -> Value {
+fn encode_value(value: &impl Encode<()>) -> Value {
     let mut short = Cursor::new([0; 256]);
     match minicbor::encode(value, &mut short) {
         Ok(()) => short.get_ref()[..short.position()].into(),
@@ -420,9 +433,9 @@ fn row(value: &impl Encode<()>) -> Value {
 }
 
 /// Rejects a length or number that is outside `least..=most`. `what` names it in the rejection.
-fn bounded(what: &str, actual: usize, least: usize, most: usize) -> Result<(), StoreRefusal> {
+fn check_bounds(what: &str, actual: usize, least: usize, most: usize) -> Result<(), StoreRejection> {
     if (least..=most).contains(&actual) {
         return Ok(());
     }
-    Err(StoreRefusal::OutOfBounds(what.into(), actual.clamp(least, most) as u64, actual as u64))
+    Err(StoreRejection::OutOfBounds(what.into(), actual.clamp(least, most) as u64, actual as u64))
 }

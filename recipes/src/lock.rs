@@ -17,37 +17,39 @@
 //! every queue and every lock admits it.
 
 mod acquire;
-mod advance;
 mod config;
-mod cycle;
+mod deadlock;
+mod grant;
 mod operation;
 
 use std::sync::Arc;
 
 use coracle_store::command::Attach;
 use coracle_store::{
-    Cause, Event, Family, Flaw, Key, Level, Principal, Record, Refusal as StoreRefusal, Revision, Selection,
-    SessionId, Stake, Timestamp, Txn, View,
+    Cause, ClaimedResource, Event, FeatureLevel, InjectedBug, Key, Principal, Record,
+    Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
-use crate::line::{Claimed, Counts, Line, Part, Terms};
-use crate::{Described, bounded, line, names, sweep};
+use crate::common::{incremental, names};
+use crate::wait_queue::{ClaimCounts, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue};
+use crate::{EventDescription, check_bounds, wait_queue};
 use coracle_store::limits::NAME_BYTES;
 
-pub use crate::line::{HOLDERS, WAITERS};
-pub use config::{Closure, Rule, closure};
-pub use cycle::Link;
+pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
+pub use config::{ClosureRule, LockClosure, closure};
+pub use deadlock::DeadlockLink;
 pub use operation::{
-    Acquire, AcquireMany, Claim, Config, Hold, Mode, Operation, Outcome, Place, Refusal, Turn, TurnOfMany,
+    Acquire, AcquireMany, Config, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
+    MultiLockClaimState, Operation, Outcome, Rejection,
 };
 
 /// The result of reading a lock: its holders, and its waiters in grant order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct LockDetails {
     /// The first [`MAX_LISTED_HOLDERS`] holders.
     pub holders: Vec<Hold>,
     pub more_holders: bool,
-    pub waiters: Vec<Place>,
+    pub waiters: Vec<LockPosition>,
     /// The total number of waiters. `waiters` may be truncated at the caller's limit.
     pub waiting: usize,
     pub config: Option<Config>,
@@ -58,67 +60,69 @@ pub struct Shown {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "locks";
 /// The first byte of every lock key.
-pub const FAMILY: Family = Family(b'l');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'l');
 /// Maximum number of locks in one claim.
-pub const TOGETHER: usize = 32;
+pub const MAX_LOCKS_PER_CLAIM: usize = 32;
 /// Maximum `lock_delay` (how long a lock stays closed after an expiry), in milliseconds.
-pub const DELAY_MS: u64 = 60_000;
+pub const MAX_LOCK_DELAY_MS: u64 = 60_000;
 /// Maximum `min_hold` and `max_hold`, in milliseconds.
-pub const HOLD_MS: u64 = 86_400_000;
+pub const MAX_HOLD_MS: u64 = 86_400_000;
 
-impl Terms for Mode {
-    const FAMILY: Family = FAMILY;
+impl ClaimTerms for Mode {
+    const RESOURCE_TYPE: ResourceType = RESOURCE_TYPE;
 
-    fn shares(&self, other: &Self) -> bool {
+    fn is_compatible_with(&self, other: &Self) -> bool {
         (*self, *other) == (Self::Shared, Self::Shared)
     }
 }
 
-type Lock = Line<Mode>;
+type Lock = WaitQueue<Mode>;
 
 /// Returns the state of a session's claim. For a waiter, the cost is the distance to the nearer end of the queue.
 #[must_use]
-pub fn poll(view: View<'_>, lock: &str, session: SessionId) -> Turn {
+pub fn poll(view: View<'_>, lock: &str, session: SessionId) -> LockClaimState {
     let lock = Lock::new(lock);
     match lock.claim(view, session) {
-        None => Turn::Gone,
-        Some(Claimed::Hold(hold)) => Turn::Granted(hold),
-        Some(Claimed::Wait(key, waiter)) => Turn::Waiting(advance::place(&lock, view, &key, waiter)),
+        None => LockClaimState::Gone,
+        Some(SessionClaim::Hold(hold)) => LockClaimState::Granted(hold),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            LockClaimState::Waiting(grant::position(&lock, view, &key, waiter))
+        }
     }
 }
 
 /// Returns the state of a session's request to convert its hold to `mode`.
 #[must_use]
-pub fn poll_convert(view: View<'_>, lock: &str, session: SessionId, mode: Mode) -> Turn {
+pub fn poll_convert(view: View<'_>, lock: &str, session: SessionId, mode: Mode) -> LockClaimState {
     match (poll(view, lock, session), Lock::new(lock).waiter(view, session)) {
-        (Turn::Granted(hold), Some((key, waiter))) if hold.terms != mode => {
-            Turn::Waiting(advance::place_of_convert(&Lock::new(lock), view, &key, waiter))
+        (LockClaimState::Granted(hold), Some((key, waiter))) if hold.terms != mode => {
+            LockClaimState::Waiting(grant::upgrade_position(&Lock::new(lock), view, &key, waiter))
         }
-        (Turn::Granted(hold), None) if hold.terms != mode => Turn::Gone,
+        (LockClaimState::Granted(hold), None) if hold.terms != mode => LockClaimState::Gone,
         (turn, _) => turn,
     }
 }
 
 /// Returns the state of a session's claim on several locks.
 #[must_use]
-pub fn poll_many(view: View<'_>, names: &[Box<str>], session: SessionId) -> TurnOfMany {
+pub fn poll_many(view: View<'_>, names: &[Box<str>], session: SessionId) -> MultiLockClaimState {
     let mut holds = Vec::new();
-    let mut farthest: Option<Place> = None;
+    let mut farthest: Option<LockPosition> = None;
     for name in names {
         match poll(view, name, session) {
-            Turn::Gone => return TurnOfMany::Gone,
-            Turn::Granted(hold) => holds.push((name.clone(), hold)),
-            Turn::Waiting(place) => {
+            LockClaimState::Gone => return MultiLockClaimState::Gone,
+            LockClaimState::Granted(hold) => holds.push((name.clone(), hold)),
+            LockClaimState::Waiting(position) => {
                 farthest = Some(match farthest.take() {
-                    Some(other) => advance::farther(other, place),
-                    None => place,
+                    Some(other) => grant::merge_positions(other, position),
+                    None => position,
                 });
             }
         }
     }
     match farthest {
-        Some(place) => TurnOfMany::Waiting(place),
-        None => TurnOfMany::Granted(holds),
+        Some(position) => MultiLockClaimState::Waiting(position),
+        None => MultiLockClaimState::Granted(holds),
     }
 }
 
@@ -138,16 +142,16 @@ pub fn prefix(lock: &str) -> Vec<u8> {
 /// Reads a lock with its first `limit` waiters. Returns `None` if it has no holders, waiters or configuration and is
 /// not closed. The positions list no blockers, because those are the holders.
 #[must_use]
-pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
+pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<LockDetails> {
     let lock = Lock::new(name);
     let (holders, more_holders) = lock.first_holds(view);
     let places = (1..).zip(lock.waiters(view).take(limit));
-    let waiters: Vec<Place> =
-        places.map(|(position, (_, waiter))| waiter.place(position, Vec::new())).collect();
+    let waiters: Vec<LockPosition> =
+        places.map(|(position, (_, waiter))| waiter.into_position(position, Vec::new())).collect();
     let waiting = usize::try_from(lock.counts(view).waiting).unwrap_or(usize::MAX);
-    let (config, closed_until) = (config::of(&lock, view), config::closed(&lock, view));
+    let (config, closed_until) = (config::get(&lock, view), config::closed_until(&lock, view));
     let is_there = !holders.is_empty() || waiting > 0 || config.is_some() || closed_until.is_some();
-    is_there.then_some(Shown { holders, more_holders, waiters, waiting, config, closed_until })
+    is_there.then_some(LockDetails { holders, more_holders, waiters, waiting, config, closed_until })
 }
 
 /// Returns the length of a lock's wait queue. The cost does not depend on the length.
@@ -159,20 +163,24 @@ pub fn waiting(view: View<'_>, name: &str) -> u64 {
 /// Lists up to `limit` names of locks that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Identifies a session's hold or wait queue position on a lock.
 #[must_use]
-pub fn stake(name: &str, session: SessionId) -> Stake {
-    Stake::under(session, names::object(FAMILY, name))
+pub fn claimed_resource(name: &str, session: SessionId) -> ClaimedResource {
+    ClaimedResource::prefix(session, names::object_prefix(RESOURCE_TYPE, name))
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Acquire(wanted) if wanted.convert => acquire::convert(txn, wanted),
-        Operation::Acquire(wanted) => acquire::acquire(txn, wanted),
-        Operation::AcquireMany(wanted) => acquire::acquire_many(txn, wanted),
+        Operation::Acquire(request) if request.convert => acquire::convert(txn, request),
+        Operation::Acquire(request) => acquire::acquire(txn, request),
+        Operation::AcquireMany(request) => acquire::acquire_many(txn, request),
         Operation::Release(claim) => release(txn, &claim),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
@@ -182,21 +190,23 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
 }
 
 /// Checks that the fencing token belongs to a current hold of the lock.
-pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
+pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRejection> {
     let lock = Lock::new(name);
-    if lock.hold_of(view, token).is_some() || (Flaw::GuardTakesOldToken.is_on() && !lock.is_idle(view)) {
+    if lock.hold_by_token(view, token).is_some()
+        || (InjectedBug::GuardTakesOldToken.is_on() && !lock.is_idle(view))
+    {
         return Ok(());
     }
-    Err(Refusal::FenceStale(lock.holds(view).next_back().map(|(_, hold)| hold.token)).into())
+    Err(Rejection::FenceStale(lock.holds(view).next_back().map(|(_, hold)| hold.token)).into())
 }
 
 /// Corrects the counts and grants the next waiters, after the store has deleted the claims of ended sessions.
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
-    advance::released(txn, gone, cause);
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
+    grant::on_sessions_ended(txn, gone, cause);
 }
 
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    config::due(txn, what);
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
+    config::on_timer(txn, what);
 }
 
 /// All operations except acquiring and configuring only shorten the queue or move a hold.
@@ -214,12 +224,13 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// - hold: `acquired`, `converted`, `counted`, `overdue`, `released`, `broken`, `expired`
 /// - waiter: `waiting`, `left` (withdrawn, or granted if the same change has `acquired`), `expired`
 /// - lock: `closed`, `open`, `configured`
-pub(crate) fn describe(event: &Event) -> Option<Described> {
-    let (_, name, part) = Lock::of(&event.key)?;
-    let hold =
-        |record: &Option<Arc<Record>>| record.as_ref().map(|record| line::decoded::<Hold>(&record.value));
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
+    let (_, name, part) = Lock::parse_key(&event.key)?;
+    let hold = |record: &Option<Arc<Record>>| {
+        record.as_ref().map(|record| wait_queue::decoded::<Hold>(&record.value))
+    };
     let (op, token) = match (part, &event.record, event.cause) {
-        (Part::Hold(token), Some(_), _) => {
+        (ClaimKeyKind::Hold(token), Some(_), _) => {
             let op = match (hold(&event.previous), hold(&event.record)) {
                 (Some(was), Some(is)) if was.terms != is.terms => "converted",
                 (Some(was), Some(is)) if !was.overdue && is.overdue => "overdue",
@@ -228,110 +239,111 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
             };
             (op, Some(token))
         }
-        (Part::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
-        (Part::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
-        (Part::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
-        (Part::Wait, Some(_), _) => ("waiting", None),
-        (Part::Wait, None, Cause::SessionExpired) => ("expired", None),
-        (Part::Wait, None, _) => ("left", None),
-        (Part::Other(config::CLOSED), Some(_), _) => ("closed", None),
-        (Part::Other(config::CLOSED), None, _) => ("open", None),
-        (Part::Other(config::CONFIG), ..) => ("configured", None),
-        (Part::Other(_), ..) => return None,
+        (ClaimKeyKind::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
+        (ClaimKeyKind::Wait, Some(_), _) => ("waiting", None),
+        (ClaimKeyKind::Wait, None, Cause::SessionExpired) => ("expired", None),
+        (ClaimKeyKind::Wait, None, _) => ("left", None),
+        (ClaimKeyKind::Other(config::CLOSED), Some(_), _) => ("closed", None),
+        (ClaimKeyKind::Other(config::CLOSED), None, _) => ("open", None),
+        (ClaimKeyKind::Other(config::CONFIG), ..) => ("configured", None),
+        (ClaimKeyKind::Other(_), ..) => return None,
     };
     let session = event.record.as_ref().or(event.previous.as_ref())?.session;
-    Some(Described { family: NAME, op, name, item: None, session, token })
+    Some(EventDescription { family: NAME, op, name, item: None, session, token })
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(prefix(name))
 }
 
-fn release(txn: &mut Txn<'_>, claim: &Claim) -> Result<Outcome, StoreRefusal> {
+fn release(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Result<Outcome, StoreRejection> {
     let lock = Lock::new(&claim.lock);
     let ended = match lock.claim(txn.view(), claim.session) {
-        Some(Claimed::Wait(key, waiter)) if claim.token.is_none() => {
-            return Ok(Outcome::Freed(Vec::new(), advance::leave(txn, lock, &key, &waiter)));
+        Some(SessionClaim::Wait(key, waiter)) if claim.token.is_none() => {
+            return Ok(Outcome::Freed(Vec::new(), grant::withdraw(txn, lock, &key, &waiter)));
         }
-        Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
-        _ => return Err(Refusal::NotHolder.into()),
+        Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
+        _ => return Err(Rejection::NotHolder.into()),
     };
     if ended.count > 1 {
         let hold = Hold { count: ended.count - 1, ..ended };
         lock.set_hold(txn, &hold);
         return Ok(Outcome::StillHeld(hold));
     }
-    if lock.has_at_most(txn.view(), 1) {
+    if lock.has_at_most_keys(txn.view(), 1) {
         // The hold is the lock's only key, so there are no waiters to grant and no configuration to apply.
-        lock.end(txn, &mut Counts::default(), &ended, Cause::Command)?;
+        lock.end_hold(txn, &mut ClaimCounts::default(), &ended, Cause::Command)?;
         config::clear_overdue(txn, &lock, &ended);
         return Ok(Outcome::Freed(vec![ended], Vec::new()));
     }
-    advance::end(txn, &lock, &ended, Cause::Command)?;
-    Ok(Outcome::Freed(vec![ended], advance::advance(txn, lock)))
+    grant::end_hold(txn, &lock, &ended, Cause::Command)?;
+    Ok(Outcome::Freed(vec![ended], grant::grant_waiters(txn, lock)))
 }
 
-fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
+fn withdraw(txn: &mut Txn<'_>, claim: &LockClaimRef) -> Outcome {
     let lock = Lock::new(&claim.lock);
     match lock.waiter(txn.view(), claim.session) {
         // If a writer gives up, the readers behind it can join the current readers.
-        Some((key, waiter)) => Outcome::Freed(Vec::new(), advance::leave(txn, lock, &key, &waiter)),
+        Some((key, waiter)) => Outcome::Freed(Vec::new(), grant::withdraw(txn, lock, &key, &waiter)),
         None => Outcome::Freed(Vec::new(), Vec::new()),
     }
 }
 
 /// Transfers a hold to the session `to`. If that session was waiting, it keeps the owner and note of its own claim.
 /// Otherwise it inherits the hold's note, and its session name becomes the owner.
-fn transfer(txn: &mut Txn<'_>, claim: &Claim, to: SessionId) -> Result<Outcome, StoreRefusal> {
+fn transfer(txn: &mut Txn<'_>, claim: &LockClaimRef, to: SessionId) -> Result<Outcome, StoreRejection> {
     let (lock, view) = (Lock::new(&claim.lock), txn.view());
     let hold = match lock.claim(view, claim.session) {
-        Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
-        _ => return Err(Refusal::NotHolder.into()),
+        Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
+        _ => return Err(Rejection::NotHolder.into()),
     };
-    let owner = view.session(to).ok_or(StoreRefusal::SessionExpired(to))?.name.clone();
+    let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = lock.counts(view);
     let (terms, meta, since) = (hold.terms, hold.meta.clone(), txn.now());
-    let mut claimant = line::Waiter { session: to, owner, terms, since, meta, together: Vec::new() };
+    let mut claimant =
+        wait_queue::WaitingClaim { session: to, owner, terms, since, meta, together: Vec::new() };
     match lock.claim(view, to) {
         None => {}
-        Some(Claimed::Wait(_, waiter)) if !waiter.together.is_empty() => {
-            return Err(Refusal::OtherClaim(claim.lock.clone()).into());
+        Some(SessionClaim::Wait(_, waiter)) if !waiter.together.is_empty() => {
+            return Err(Rejection::OtherClaim(claim.lock.clone()).into());
         }
-        Some(Claimed::Wait(place, waiter)) if waiter.terms == hold.terms => {
-            lock.leave(txn, &mut counts, &place);
+        Some(SessionClaim::Wait(position, waiter)) if waiter.terms == hold.terms => {
+            lock.dequeue(txn, &mut counts, &position);
             claimant = waiter;
         }
-        Some(Claimed::Wait(_, waiter)) => return Err(Refusal::ModeMismatch(waiter.terms).into()),
-        Some(Claimed::Hold(own)) => return Err(Refusal::Held(vec![own], counts.waiting).into()),
+        Some(SessionClaim::Wait(_, waiter)) => return Err(Rejection::ModeMismatch(waiter.terms).into()),
+        Some(SessionClaim::Hold(own)) => return Err(Rejection::Held(vec![own], counts.waiting).into()),
     }
     txn.attach(&Attach::Session(to), None)?;
     lock.set_counts(txn, counts);
-    advance::end_now(txn, &lock, &hold, Cause::Command)?;
-    let mut granted = vec![advance::grant(txn, &lock, claimant)];
-    granted.extend(advance::advance(txn, lock));
-    cycle::check(txn.view(), to)?;
+    grant::end_hold_without_delay(txn, &lock, &hold, Cause::Command)?;
+    let mut granted = vec![grant::grant_directly(txn, &lock, claimant)];
+    granted.extend(grant::grant_waiters(txn, lock));
+    deadlock::check(txn.view(), to)?;
     Ok(Outcome::Freed(vec![hold], granted))
 }
 
-fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRefusal> {
-    bounded("reason", reason.len(), 0, NAME_BYTES)?;
+fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRejection> {
+    check_bounds("reason", reason.len(), 0, NAME_BYTES)?;
     let lock = Lock::new(name);
-    let most = sweep::step(txn);
+    let most = incremental::batch_size(txn);
     let holds = lock.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
     let mut holds: Vec<Hold> = holds.collect();
-    let was_closed = txn.level() >= Level::FOUR && config::open(txn, &lock);
+    let was_closed = txn.level() >= FeatureLevel::EPOCHS && config::reopen(txn, &lock);
     if holds.is_empty() && !was_closed {
-        return Err(Refusal::NotFound.into());
+        return Err(Rejection::NotFound.into());
     }
     if holds.len() > most {
         holds.truncate(most);
         lock.break_all(txn, reason)?;
-        advance::forget_converting(txn, &lock);
-        return Ok(Outcome::BrokenMany(holds, advance::advance(txn, lock)));
+        grant::cancel_upgrade(txn, &lock);
+        return Ok(Outcome::BrokenMany(holds, grant::grant_waiters(txn, lock)));
     }
     for hold in &holds {
-        advance::end_now(txn, &lock, hold, Cause::Broken)?;
-        lock.note_broken(txn, hold, reason);
+        grant::end_hold_without_delay(txn, &lock, hold, Cause::Broken)?;
+        lock.record_break_reason(txn, hold, reason);
     }
-    Ok(Outcome::Freed(holds, advance::advance(txn, lock)))
+    Ok(Outcome::Freed(holds, grant::grant_waiters(txn, lock)))
 }

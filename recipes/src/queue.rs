@@ -27,124 +27,125 @@
 mod admin;
 mod backlog;
 pub mod barrier;
-mod control;
 mod dedup;
 mod delete;
 mod delivery;
-mod desk;
 mod dropped;
-mod former;
-mod generation;
 mod keys;
-mod line;
-mod look;
+mod legacy;
 mod operation;
 mod outcome;
-mod pages;
-mod progress;
+mod pagination;
+mod read;
 mod receive;
 mod redrive;
 mod send;
 mod settle;
 mod state;
-mod time;
-mod turn;
+mod timers;
+mod txn;
+mod wait_queue;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, Event, Family, Key, Millis, Principal, Record, Refusal as StoreRefusal, Selection, Txn, Value,
-    View,
+    Cause, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
+    Value, View,
 };
 use minicbor::{Decode, Encode};
 
-use crate::{Described, bounded, names};
+use crate::common::names;
+use crate::{EventDescription, check_bounds};
 pub use backlog::{Backlog, backlog};
-pub use barrier::{Barrier, Generation};
-use keys::{Keys, Part};
-pub use keys::{MessageId, Ticket};
-pub use look::{
-    Consumer, Found, Item, OneConsumer, Standing, State, Statistics, Turn, ahead, consumer, consumers, find,
-    flights, is_current, moved, of_messages, receipts, said, watched_consumer,
+pub use barrier::progress::{
+    BarrierProgress, OwnItemState, broadcast, items, own_item_state, own_item_watch_keys, progress,
+    release_selections, slot_of,
 };
+pub use barrier::{BarrierQueueConfig, Generation};
+pub use keys::{MessageId, Ticket};
+use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,
 };
-pub use outcome::{Death, Delivered, Delivery, Ordinal, Outcome, Refusal, Sent};
-pub use pages::{Messages, messages, positions};
-pub use progress::{Own, Progress, broadcast, items, own, progress, slot_of, watched_own, watched_releases};
-pub(crate) use redrive::dead_letters;
-pub use state::{Role, Terms};
+pub use outcome::{DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent};
+pub use pagination::{MessageQuery, messages, positions};
+pub use read::{
+    ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
+    Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, find, in_flight_keys,
+    is_current, is_message_event, receipts, sent_value, state_transition, waiting_receivers,
+};
+pub(crate) use redrive::dead_letter_source;
+pub use state::{BarrierMessageRole, QueueReceiveOptions};
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "queues";
 /// The first byte of every queue key.
-pub const FAMILY: Family = Family(b'q');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'q');
 /// The suffix of a dead-letter queue's name.
-pub const DEAD: &str = ".dead";
+pub const DEAD_LETTER_SUFFIX: &str = ".dead";
 /// Maximum number of receivers that wait on one queue.
-pub const WAITERS: u64 = 10_000;
+pub const MAX_WAITERS: u64 = 10_000;
 /// Maximum number of messages in one send.
-pub const BATCH: usize = 1_000;
+pub const MAX_SEND_BATCH: usize = 1_000;
 /// Maximum number of messages in one receive, and of receipts in one ack, nack or renew.
-pub const RECEIVE: usize = 100;
+pub const MAX_RECEIVE_BATCH: usize = 100;
 /// A receive stops after the message that brings the total size of the values to this many bytes.
-pub const RECEIVE_BYTES: usize = 1024 * 1024;
+pub const MAX_RECEIVE_BYTES: usize = 1024 * 1024;
 /// Maximum number of messages that one entry purges, redrives or expires.
-pub const SLICE: usize = 1_000;
+pub const MAX_MESSAGES_PER_ENTRY: usize = 1_000;
 /// Maximum number of headers of a message.
-pub const HEADERS: usize = 32;
+pub const MAX_HEADERS: usize = 32;
 /// The maximum of all durations of a queue: delays, windows and retention.
-pub const SPAN: Millis = Millis(366 * 24 * 3_600_000);
+pub const MAX_DURATION: Millis = Millis(366 * 24 * 3_600_000);
 /// Messages assigned to a waiting receiver are requeued if it does not collect them within this time.
-pub const COLLECT: Millis = Millis(1_000);
+pub const COLLECT_TIMEOUT: Millis = Millis(1_000);
 /// The minimum visibility timeout.
-pub const VISIBILITY: Millis = Millis(1_000);
+pub const MIN_VISIBILITY: Millis = Millis(1_000);
 
 /// Returns the state of the waiting receiver with this ticket.
 #[must_use]
-pub fn turn(view: View<'_>, queue: &str, ticket: Ticket) -> Turn {
-    look::turn(view, queue, ticket)
+pub fn receiver_state(view: View<'_>, queue: &str, ticket: Ticket) -> ReceiverState {
+    read::receiver_state(view, queue, ticket)
 }
 
 /// Reads a queue's statistics. Returns `None` if it has no messages, waiters, configuration or dropped count.
 #[must_use]
 pub fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
-    look::read(view, queue)
+    read::read(view, queue)
 }
 
 /// Returns the queue's effective configuration.
 #[must_use]
 pub fn config(view: View<'_>, queue: &str) -> Config {
-    let keys = Keys::new(queue);
-    progress::whole(view, &keys, look::config(view, &keys, queue))
+    let keys = QueueKeys::new(queue);
+    barrier::progress::with_large_fields(view, &keys, read::config(view, &keys, queue))
 }
 
 /// Returns the configuration that applies if the queue is not configured.
 #[must_use]
-pub fn plain(queue: &str) -> Config {
-    look::plain(queue)
+pub fn default_config(queue: &str) -> Config {
+    read::default_config(queue)
 }
 
 /// Returns the key that a waiting receiver watches. It is deleted when messages are assigned to the receiver.
 #[must_use]
-pub fn watched(queue: &str, ticket: Ticket) -> Key {
-    Keys::new(queue).waiter(ticket)
+pub fn waiter_key(queue: &str, ticket: Ticket) -> Key {
+    QueueKeys::new(queue).waiter(ticket)
 }
 
 /// Lists up to `limit` names of queues that have keys, start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn list(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 pub(crate) fn apply(
     txn: &mut Txn<'_>,
-    who: &Principal,
+    principal: &Principal,
     operation: Operation,
-) -> Result<Outcome, StoreRefusal> {
+) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Send(wanted) => send::send(txn, wanted),
         Operation::Receive(wanted) => receive::receive(txn, wanted),
@@ -156,63 +157,63 @@ pub(crate) fn apply(
         Operation::Remove(queue, id) => admin::remove(txn, &queue, id),
         Operation::Purge(queue, until, in_flight) => admin::purge(txn, &queue, until, in_flight),
         Operation::Redrive(queue, to, limit, after) => {
-            redrive::redrive(txn, who, &queue, to.as_deref(), limit, after)
+            redrive::redrive(txn, principal, &queue, to.as_deref(), limit, after)
         }
         Operation::Configure(queue, config) => admin::configure(txn, &queue, config),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
         Operation::Transfer(queue, from, to) => admin::transfer(txn, &queue, from, to),
-        Operation::Control(control) => control::control(txn, control),
+        Operation::Control(control) => barrier::control::control(txn, control),
         Operation::Delete(queue) => delete::delete(txn, &queue),
     }
 }
 
 /// A key that the store deleted because its session ended.
-struct Gone<'g> {
-    part: Part,
+struct DetachedKey<'g> {
+    part: QueueKeyKind,
     key: &'g Key,
     record: &'g Record,
 }
 
 /// Handles ended sessions: removes their receivers, requeues their messages and activates the next consumer.
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
-    let mut queues: BTreeMap<String, Vec<Gone<'_>>> = BTreeMap::new();
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
+    let mut queues: BTreeMap<String, Vec<DetachedKey<'_>>> = BTreeMap::new();
     for (key, record) in gone.iter().map(|gone| (&gone.0, &gone.1)) {
-        if let Some((name, part)) = Keys::of(key) {
-            queues.entry(name).or_default().push(Gone { part, key, record });
+        if let Some((name, part)) = QueueKeys::parse(key) {
+            queues.entry(name).or_default().push(DetachedKey { part, key, record });
         }
     }
-    receive::released(txn, &queues);
+    receive::on_sessions_ended(txn, &queues);
     for (name, gone) in queues {
-        settle::released(txn, &name, &gone, cause);
+        settle::on_sessions_ended(txn, &name, &gone, cause);
     }
 }
 
 /// Handles a restore: requeues all in-flight messages without counting a failure, and renumbers the generations.
-pub(crate) fn restored(txn: &mut Txn<'_>) {
+pub(crate) fn on_restore(txn: &mut Txn<'_>) {
     let mut queues: BTreeMap<String, Vec<Receipt>> = BTreeMap::new();
-    for (key, record) in txn.view().scan(FAMILY, &[]) {
-        match Keys::of(key) {
-            Some((name, Part::Flight(id))) => {
-                let delivery = decoded::<state::Flight>(&record.value).delivery;
+    for (key, record) in txn.view().scan(RESOURCE_TYPE, &[]) {
+        match QueueKeys::parse(key) {
+            Some((name, QueueKeyKind::InFlight(id))) => {
+                let delivery = decoded::<state::InFlightMessage>(&record.value).delivery;
                 queues.entry(name).or_default().push(Receipt { id, delivery });
             }
-            Some((name, Part::Generation(_))) => {
+            Some((name, QueueKeyKind::Generation(_))) => {
                 queues.entry(name).or_default();
             }
             _ => {}
         }
     }
     for (name, receipts) in queues {
-        let mut desk = desk::Desk::open(txn, &name);
-        desk.count_anew();
-        settle::take_back(&mut desk, &receipts);
-        desk.finish();
+        let mut queue_txn = txn::QueueTxn::open(txn, &name);
+        queue_txn.renumber_generation();
+        settle::requeue_uncounted(&mut queue_txn, &receipts);
+        queue_txn.finish();
     }
 }
 
 /// Handles one of a queue's timers.
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    time::due(txn, what);
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
+    timers::on_timer(txn, what);
 }
 
 /// Receiving and settling only shorten a queue or move its messages, so they work when the store is full.
@@ -243,68 +244,70 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// - active consumer of a `single_active` queue: `consumer`, `consumer_left`
 /// - queue: `configured`, `unconfigured`
 /// - generation of a barrier queue: `filling`, `released`, `broken`, `done`
-pub(crate) fn describe(event: &Event) -> Option<Described> {
-    let (name, part) = Keys::of(&event.key)?;
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
+    let (name, part) = QueueKeys::parse(&event.key)?;
     let record = event.record.as_ref().or(event.previous.as_ref())?;
     let (op, item) = match (part, event.record.is_some()) {
-        (Part::Body(id), true) => ("sent", Some(id)),
-        (Part::Body(id), false) => ("removed", Some(id)),
-        (Part::Delayed(id), true) => ("delayed", Some(id)),
-        (Part::Flight(id), true) if look::is_delivery(record, event.previous.as_deref()) => {
+        (QueueKeyKind::Body(id), true) => ("sent", Some(id)),
+        (QueueKeyKind::Body(id), false) => ("removed", Some(id)),
+        (QueueKeyKind::Delayed(id), true) => ("delayed", Some(id)),
+        (QueueKeyKind::InFlight(id), true) if read::is_delivery(record, event.previous.as_deref()) => {
             ("received", Some(id))
         }
         // The session did not settle the message: the delivery timed out, or the message was removed.
-        (Part::Flight(id), false) if event.cause == Cause::Broken && record.session.is_some() => {
+        (QueueKeyKind::InFlight(id), false) if event.cause == Cause::Broken && record.session.is_some() => {
             ("taken", Some(id))
         }
         // An item of a barrier queue that is attached to a session.
-        (Part::Ready(place), true) if event.previous.is_none() && record.session.is_some() => {
+        (QueueKeyKind::Ready(place), true) if event.previous.is_none() && record.session.is_some() => {
             ("arrived", Some(place.id))
         }
-        (Part::Ready(place), true) if look::was_delivered(record) => ("ready", Some(place.id)),
-        (Part::Waiter, true) => ("waiting", None),
-        (Part::Waiter, false) => ("left", None),
-        (Part::Active, true) => ("consumer", None),
-        (Part::Active, false) => ("consumer_left", None),
-        (Part::Config, true) => ("configured", None),
-        (Part::Config, false) => ("unconfigured", None),
-        (Part::Generation(_), there) => (look::told(record, event.previous.as_deref(), there)?, None),
+        (QueueKeyKind::Ready(place), true) if read::was_delivered(record) => ("ready", Some(place.id)),
+        (QueueKeyKind::Waiter, true) => ("waiting", None),
+        (QueueKeyKind::Waiter, false) => ("left", None),
+        (QueueKeyKind::Active, true) => ("consumer", None),
+        (QueueKeyKind::Active, false) => ("consumer_left", None),
+        (QueueKeyKind::Config, true) => ("configured", None),
+        (QueueKeyKind::Config, false) => ("unconfigured", None),
+        (QueueKeyKind::Generation(_), there) => {
+            (read::generation_event_name(record, event.previous.as_deref(), there)?, None)
+        }
         _ => return None,
     };
     let item = item.map(|id| id.to_string());
-    Some(Described { family: NAME, op, name, item, session: record.session, token: None })
+    Some(EventDescription { family: NAME, op, name, item, session: record.session, token: None })
 }
 
 /// Returns whether a key is a delivery from before its queue was deleted, and awaits cleanup.
-pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
-    let Some((name, Part::Flight(_))) = Keys::of(key) else { return false };
-    Keys::life_of(key) != Keys::of_queue(view, &name).life
+pub(crate) fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
+    let Some((name, QueueKeyKind::InFlight(_))) = QueueKeys::parse(key) else { return false };
+    QueueKeys::incarnation_of(key) != QueueKeys::current(view, &name).incarnation
 }
 
 /// If `key` is a waiting receiver, returns the name of its queue.
-pub(crate) fn awaited(key: &Key) -> Option<String> {
-    Keys::of(key).filter(|(_, part)| *part == Part::Waiter).map(|(name, _)| name)
+pub(crate) fn awaited_name(key: &Key) -> Option<String> {
+    QueueKeys::parse(key).filter(|(_, part)| *part == QueueKeyKind::Waiter).map(|(name, _)| name)
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
-    Selection::Prefix(Keys::new(name).prefix().as_bytes().to_vec())
+    Selection::Prefix(QueueKeys::new(name).prefix().as_bytes().to_vec())
 }
 
 /// Checks the length of a queue's name, leaving space for the dead-letter suffix.
-fn check_queue(name: &str) -> Result<(), StoreRefusal> {
-    let room = if name.ends_with(DEAD) { 0 } else { DEAD.len() };
-    bounded("queue", name.len(), 1, NAME_BYTES - room)
+fn check_queue(name: &str) -> Result<(), StoreRejection> {
+    let room = if name.ends_with(DEAD_LETTER_SUFFIX) { 0 } else { DEAD_LETTER_SUFFIX.len() };
+    check_bounds("queue", name.len(), 1, NAME_BYTES - room)
 }
 
-fn span(what: &str, span: Millis, least: u64) -> Result<(), StoreRefusal> {
-    if (least..=SPAN.0).contains(&span.0) {
+fn check_duration(what: &str, span: Millis, least: u64) -> Result<(), StoreRejection> {
+    if (least..=MAX_DURATION.0).contains(&span.0) {
         return Ok(());
     }
-    Err(StoreRefusal::OutOfBounds(what.into(), span.0.clamp(least, SPAN.0), span.0))
+    Err(StoreRejection::OutOfBounds(what.into(), span.0.clamp(least, MAX_DURATION.0), span.0))
 }
 
 fn encoded(value: impl Encode<()>) -> Value {
-    crate::row(&value)
+    crate::encode_value(&value)
 }
 
 fn decoded<'b, T: Decode<'b, ()>>(value: &'b [u8]) -> T {

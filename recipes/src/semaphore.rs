@@ -19,25 +19,31 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ContentType, Event, Family, Flaw, Key, Level, Principal, Record, Refusal as StoreRefusal,
-    Revision, Selection, SessionId, Stake, Txn, View,
+    Cause, ClaimedResource, ContentType, Event, FeatureLevel, InjectedBug, Key, Principal, Record,
+    Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Txn, View,
 };
 
-use crate::line::{self, Claimed, Counts, Line, Part, Terms, Waiter, decoded};
-use crate::{Described, bounded, names, row, sweep};
+use crate::common::{incremental, names};
+use crate::wait_queue::{
+    self, ClaimCounts, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue, WaitingClaim, decoded,
+};
+use crate::{EventDescription, check_bounds, encode_value};
 
-pub use crate::line::{HOLDERS, WAITERS};
-pub use operation::{Acquire, Claim, Hold, Limit, Operation, Outcome, Permits, Place, Refusal, Turn};
+pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
+pub use operation::{
+    Acquire, Hold, Limit, Operation, Outcome, PermitClaimRef, Permits, Rejection, SemaphoreClaimState,
+    SemaphorePosition,
+};
 
 /// The result of reading a semaphore.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct SemaphoreDetails {
     pub limit: u64,
     pub free: u64,
     /// The first [`MAX_LISTED_HOLDERS`] holders.
     pub holders: Vec<Hold>,
     pub more_holders: bool,
-    pub waiters: Vec<Place>,
+    pub waiters: Vec<SemaphorePosition>,
     /// The total number of waiters. `waiters` may be truncated at the caller's limit.
     pub waiting: usize,
 }
@@ -45,31 +51,33 @@ pub struct Shown {
 /// The name of the resource type in API paths.
 pub const NAME: &str = "semaphores";
 /// The first byte of every semaphore key.
-pub const FAMILY: Family = Family(b'm');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'm');
 /// The maximum limit of a semaphore.
-pub const PERMITS: u64 = 1_000_000;
+pub const MAX_PERMITS: u64 = 1_000_000;
 
 const LIMIT: u8 = b's';
 const RANK: u8 = 0;
 
-impl Terms for Permits {
-    const FAMILY: Family = FAMILY;
+impl ClaimTerms for Permits {
+    const RESOURCE_TYPE: ResourceType = RESOURCE_TYPE;
 
     fn units(&self) -> u64 {
         self.0
     }
 }
 
-type Semaphore = Line<Permits>;
+type Semaphore = WaitQueue<Permits>;
 
 /// Returns the state of a session's claim. For a waiter, the cost is the distance to the nearer end of the queue.
 #[must_use]
-pub fn poll(view: View<'_>, semaphore: &str, session: SessionId) -> Turn {
+pub fn poll(view: View<'_>, semaphore: &str, session: SessionId) -> SemaphoreClaimState {
     let semaphore = Semaphore::new(semaphore);
     match semaphore.claim(view, session) {
-        None => Turn::Gone,
-        Some(Claimed::Hold(hold)) => Turn::Granted(hold),
-        Some(Claimed::Wait(key, waiter)) => Turn::Waiting(semaphore.place(view, &key, waiter)),
+        None => SemaphoreClaimState::Gone,
+        Some(SessionClaim::Hold(hold)) => SemaphoreClaimState::Granted(hold),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            SemaphoreClaimState::Waiting(semaphore.position(view, &key, waiter))
+        }
     }
 }
 
@@ -87,18 +95,18 @@ pub fn prefix(semaphore: &str) -> Vec<u8> {
 
 /// Reads a semaphore with its first `limit` waiters. The positions list no blockers.
 #[must_use]
-pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
+pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<SemaphoreDetails> {
     let semaphore = Semaphore::new(name);
     let counts = semaphore.counts(view);
     let Limit { limit: permits, .. } = limit_of(&semaphore, view)?;
     let places = (1..).zip(semaphore.waiters(view).take(limit));
     let (holders, more_holders) = semaphore.first_holds(view);
-    Some(Shown {
+    Some(SemaphoreDetails {
         limit: permits,
         free: permits.saturating_sub(counts.used),
         holders,
         more_holders,
-        waiters: places.map(|(position, (_, waiter))| waiter.place(position, Vec::new())).collect(),
+        waiters: places.map(|(position, (_, waiter))| waiter.into_position(position, Vec::new())).collect(),
         waiting: usize::try_from(counts.waiting).unwrap_or(usize::MAX),
     })
 }
@@ -106,18 +114,22 @@ pub fn read(view: View<'_>, name: &str, limit: usize) -> Option<Shown> {
 /// Lists up to `limit` names of semaphores that start with `prefix` and sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    names::list(view, FAMILY, prefix, after, limit)
+    names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
 /// Identifies a session's hold or wait queue position on a semaphore.
 #[must_use]
-pub fn stake(name: &str, session: SessionId) -> Stake {
-    Stake::under(session, names::object(FAMILY, name))
+pub fn claimed_resource(name: &str, session: SessionId) -> ClaimedResource {
+    ClaimedResource::prefix(session, names::object_prefix(RESOURCE_TYPE, name))
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
-        Operation::Acquire(wanted) => acquire(txn, wanted),
+        Operation::Acquire(request) => acquire(txn, request),
         Operation::Release(claim) => release(txn, &claim),
         Operation::Withdraw(claim) => Ok(withdraw(txn, &claim)),
         Operation::Transfer(claim, to) => transfer(txn, &claim, to),
@@ -127,42 +139,42 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
 }
 
 /// Checks that the fencing token belongs to a current hold.
-pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRefusal> {
+pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), StoreRejection> {
     let semaphore = Semaphore::new(name);
-    if semaphore.hold_of(view, token).is_some() {
+    if semaphore.hold_by_token(view, token).is_some() {
         return Ok(());
     }
-    Err(Refusal::FenceStale(semaphore.holds(view).next_back().map(|(_, hold)| hold.token)).into())
+    Err(Rejection::FenceStale(semaphore.holds(view).next_back().map(|(_, hold)| hold.token)).into())
 }
 
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
     let mut semaphores: BTreeMap<String, (Semaphore, u64, u64)> = BTreeMap::new();
     for (key, record) in gone {
-        let Some((semaphore, name, part)) = Semaphore::of(key) else { continue };
+        let Some((semaphore, name, part)) = Semaphore::parse_key(key) else { continue };
         let (semaphore, waiters, units) = semaphores.entry(name).or_insert((semaphore, 0, 0));
         match part {
-            Part::Wait => *waiters += 1,
+            ClaimKeyKind::Wait => *waiters += 1,
             // The permits of a hold that was already broken are no longer counted.
-            Part::Hold(token) if semaphore.stands(txn.view(), token) => {
+            ClaimKeyKind::Hold(token) if semaphore.is_hold_valid(txn.view(), token) => {
                 *units += decoded::<Hold>(&record.value).terms.0;
             }
-            Part::Hold(_) | Part::Other(_) => {}
+            ClaimKeyKind::Hold(_) | ClaimKeyKind::Other(_) => {}
         }
     }
     let mut granted = Vec::new();
     for (semaphore, waiters, units) in semaphores.into_values() {
-        semaphore.left(txn, waiters, units);
-        move_up(txn, &semaphore, &mut granted);
+        semaphore.subtract_from_counts(txn, waiters, units);
+        grant_waiters_into(txn, &semaphore, &mut granted);
     }
 }
 
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     let Some((name, rest)) = names::split(what) else { return };
     let semaphore = Semaphore::new(&name);
     match rest.first() {
-        Some(&line::HOLD) => semaphore.clear_broken(txn, |_, _| {}),
-        Some(&line::WAIT) => drop(advance(txn, &semaphore)),
-        _ => line::forget_reason(txn, FAMILY, what),
+        Some(&wait_queue::HOLD) => semaphore.delete_broken_batch(txn, |_, _| {}),
+        Some(&wait_queue::WAIT) => drop(grant_waiters(txn, &semaphore)),
+        _ => wait_queue::delete_break_reason(txn, RESOURCE_TYPE, what),
     }
 }
 
@@ -173,22 +185,22 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 
 /// Describes an event as `acquired`, `released`, `broken` or `expired` for a hold; `waiting`, `left`, `broken` (it
 /// wants more than the limit) or `expired` for a waiter; and `limited` for the semaphore.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
-    let (_, name, part) = Semaphore::of(&event.key)?;
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
+    let (_, name, part) = Semaphore::parse_key(&event.key)?;
     let (op, token) = match (part, &event.record, event.cause) {
-        (Part::Hold(token), Some(_), _) => ("acquired", Some(token)),
-        (Part::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
-        (Part::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
-        (Part::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
-        (Part::Wait, Some(_), _) => ("waiting", None),
-        (Part::Wait, None, Cause::SessionExpired) => ("expired", None),
-        (Part::Wait, None, Cause::Broken) => ("broken", None),
-        (Part::Wait, None, _) => ("left", None),
-        (Part::Other(LIMIT), Some(_), _) => ("limited", None),
-        (Part::Other(_), ..) => return None,
+        (ClaimKeyKind::Hold(token), Some(_), _) => ("acquired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::Broken) => ("broken", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::SessionExpired) => ("expired", Some(token)),
+        (ClaimKeyKind::Hold(token), None, Cause::Command | Cause::SessionClosed) => ("released", Some(token)),
+        (ClaimKeyKind::Wait, Some(_), _) => ("waiting", None),
+        (ClaimKeyKind::Wait, None, Cause::SessionExpired) => ("expired", None),
+        (ClaimKeyKind::Wait, None, Cause::Broken) => ("broken", None),
+        (ClaimKeyKind::Wait, None, _) => ("left", None),
+        (ClaimKeyKind::Other(LIMIT), Some(_), _) => ("limited", None),
+        (ClaimKeyKind::Other(_), ..) => return None,
     };
     let session = event.record.as_ref().or(event.previous.as_ref())?.session;
-    Some(Described { family: NAME, op, name, item: None, session, token })
+    Some(EventDescription { family: NAME, op, name, item: None, session, token })
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
@@ -200,201 +212,211 @@ fn limit_of(semaphore: &Semaphore, view: View<'_>) -> Option<Limit> {
 }
 
 fn set_limit(txn: &mut Txn<'_>, semaphore: &Semaphore, limit: Limit) {
-    txn.put(semaphore.part(LIMIT), row(&limit), ContentType::Binary, None);
+    txn.put(semaphore.part(LIMIT), encode_value(&limit), ContentType::Binary, None);
 }
 
-fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, StoreRefusal> {
-    let Acquire { semaphore: name, permits, limit: given, attach, owner, meta, wait } = wanted;
-    bounded("semaphore", name.len(), 1, NAME_BYTES)?;
-    bounded("owner", owner.len(), 0, NAME_BYTES)?;
-    bounded("meta", meta.len(), 0, META_BYTES)?;
+fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
+    let Acquire { semaphore: name, permits, limit: given, attach, owner, meta, wait } = request;
+    check_bounds("semaphore", name.len(), 1, NAME_BYTES)?;
+    check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
+    check_bounds("meta", meta.len(), 0, META_BYTES)?;
     in_range("permits", permits)?;
     given.map_or(Ok(()), |limit| in_range("limit", limit))?;
     let session = match &attach {
         Attach::Session(id) => *id,
         Attach::Private(open) => open.id,
-        Attach::None | Attach::Keep => return Err(StoreRefusal::Malformed),
+        Attach::None | Attach::Keep => return Err(StoreRejection::Malformed),
     };
     let (semaphore, view) = (Semaphore::new(&name), txn.view());
     // A repeated request refers to the same claim, even if the limit has changed since.
     match semaphore.claim(view, session) {
         Some(claimed) if claimed.terms().0 != permits => {
-            return Err(Refusal::OtherClaim(claimed.terms().0).into());
+            return Err(Rejection::OtherClaim(claimed.terms().0).into());
         }
-        Some(Claimed::Hold(hold)) => return Ok(Outcome::Held(hold)),
-        Some(Claimed::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(semaphore.place(view, &key, waiter)));
+        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Held(hold)),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            return Ok(Outcome::Waiting(semaphore.position(view, &key, waiter)));
         }
         None => {}
     }
     let known = limit_of(&semaphore, view);
     let limit = match (known, given) {
         (Some(Limit { limit, .. }), Some(given)) if limit != given => {
-            return Err(Refusal::LimitMismatch(limit).into());
+            return Err(Rejection::LimitMismatch(limit).into());
         }
         (Some(limit), _) => limit,
-        (None, Some(limit)) => Limit { limit, stays: false },
-        (None, None) => return Err(Refusal::NotFound.into()),
+        (None, Some(limit)) => Limit { limit, is_configured: false },
+        (None, None) => return Err(Rejection::NotFound.into()),
     };
     if permits > limit.limit {
-        return Err(Refusal::LimitMismatch(limit.limit).into());
+        return Err(Rejection::LimitMismatch(limit.limit).into());
     }
     if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRefusal::SessionExpired(session));
+        return Err(StoreRejection::SessionExpired(session));
     }
     let mut counts = semaphore.counts(view);
     let free = counts.waiting == 0 && fits(counts, permits, limit);
     if !free && !wait {
         let left = limit.limit.saturating_sub(counts.used);
-        return Err(Refusal::Exhausted(
+        return Err(Rejection::Exhausted(
             semaphore.blockers(view, &Permits(permits), None),
             left,
             counts.waiting,
         )
         .into());
     }
-    if !free && counts.waiting >= WAITERS {
-        return Err(Refusal::TooManyWaiters(WAITERS).into());
+    if !free && counts.waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
     txn.attach(&attach, None)?;
     let made = if known.is_none() { 2 * (KEY_OVERHEAD + name.len()) } else { 0 };
-    txn.make_room(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
+    txn.check_quota(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + made)?;
     if known.is_none() {
         set_limit(txn, &semaphore, limit);
     }
     let terms = Permits(permits);
-    let waiter = Waiter { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
+    let waiter = WaitingClaim { session, owner, terms, since: txn.now(), meta, together: Vec::new() };
     let outcome = if free {
         Outcome::Held(semaphore.grant(txn, &mut counts, waiter))
     } else {
         let blockers = semaphore.blockers(txn.view(), &waiter.terms, None);
-        semaphore.join(txn, &mut counts, &waiter, RANK);
-        Outcome::Waiting(waiter.place(counts.waiting, blockers))
+        semaphore.enqueue(txn, &mut counts, &waiter, RANK);
+        Outcome::Waiting(waiter.into_position(counts.waiting, blockers))
     };
     semaphore.set_counts(txn, counts);
     Ok(outcome)
 }
 
-fn in_range(what: &str, number: u64) -> Result<(), StoreRefusal> {
-    if (1..=PERMITS).contains(&number) {
+fn in_range(what: &str, number: u64) -> Result<(), StoreRejection> {
+    if (1..=MAX_PERMITS).contains(&number) {
         return Ok(());
     }
-    Err(StoreRefusal::OutOfBounds(what.into(), number.clamp(1, PERMITS), number))
+    Err(StoreRejection::OutOfBounds(what.into(), number.clamp(1, MAX_PERMITS), number))
 }
 
-fn fits(counts: Counts, permits: u64, limit: Limit) -> bool {
-    let permits = if Flaw::PermitsBeyondLimit.is_on() { 1 } else { permits };
+fn fits(counts: ClaimCounts, permits: u64, limit: Limit) -> bool {
+    let permits = if InjectedBug::PermitsBeyondLimit.is_on() { 1 } else { permits };
     counts.used.saturating_add(permits) <= limit.limit
 }
 
-fn advance(txn: &mut Txn<'_>, semaphore: &Semaphore) -> Vec<Hold> {
+fn grant_waiters(txn: &mut Txn<'_>, semaphore: &Semaphore) -> Vec<Hold> {
     let mut granted = Vec::new();
-    move_up(txn, semaphore, &mut granted);
+    grant_waiters_into(txn, semaphore, &mut granted);
     granted
 }
 
 /// Grants waiters from the head of the queue while they fit. Deletes an idle semaphore's limit unless it was
 /// configured.
-fn move_up(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Vec<Hold>) {
+fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Vec<Hold>) {
     let Some(limit) = limit_of(semaphore, txn.view()) else { return };
     let mut counts = semaphore.counts(txn.view());
     let (before, mut left) = (granted.len(), 0);
     while let Some((key, waiter)) = semaphore.first_waiter(txn.view()) {
         // The first waiter is granted by the entry that frees the permits, however many semaphores it affects.
         let done = granted.len() + left;
-        if done > before && done >= sweep::step(txn) {
-            sweep::go_on(txn, FAMILY, &semaphore.timer(&[line::WAIT]));
+        if done > before && done >= incremental::batch_size(txn) {
+            incremental::schedule_continuation(
+                txn,
+                RESOURCE_TYPE,
+                &semaphore.timer_payload(&[wait_queue::WAIT]),
+            );
             break;
         }
-        if waiter.terms.0 > limit.limit && txn.level() >= Level::TWO {
-            semaphore.turn_away(txn, &mut counts, &key);
+        if waiter.terms.0 > limit.limit && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+            semaphore.evict(txn, &mut counts, &key);
             left += 1;
         } else if fits(counts, waiter.terms.0, limit) {
-            granted.push(semaphore.grant_waiting(txn, &mut counts, &key, waiter));
+            granted.push(semaphore.grant_waiter(txn, &mut counts, &key, waiter));
         } else {
             break;
         }
     }
     semaphore.set_counts(txn, counts);
-    semaphore.tidy(txn);
-    if !limit.stays && semaphore.is_idle(txn.view()) {
+    semaphore.delete_counts_if_idle(txn);
+    if !limit.is_configured && semaphore.is_idle(txn.view()) {
         txn.delete(&semaphore.part(LIMIT), Cause::Command);
     }
 }
 
 /// Removes one batch of the waiters that want more than `limit`, from anywhere in the queue. Any others are removed
 /// when they reach the head.
-fn turn_away(txn: &mut Txn<'_>, semaphore: &Semaphore, limit: u64) {
+fn evict_oversized(txn: &mut Txn<'_>, semaphore: &Semaphore, limit: u64) {
     let mut counts = semaphore.counts(txn.view());
     let line = semaphore.waiters(txn.view()).filter(|(_, waiter)| waiter.terms.0 > limit);
-    let places: Vec<Key> = line.map(|(key, _)| key.clone()).take(sweep::step(txn)).collect();
+    let places: Vec<Key> = line.map(|(key, _)| key.clone()).take(incremental::batch_size(txn)).collect();
     for place in &places {
-        semaphore.turn_away(txn, &mut counts, place);
+        semaphore.evict(txn, &mut counts, place);
     }
     semaphore.set_counts(txn, counts);
 }
 
-fn end(txn: &mut Txn<'_>, semaphore: &Semaphore, hold: &Hold, cause: Cause) -> Result<(), StoreRefusal> {
+fn end_hold(
+    txn: &mut Txn<'_>,
+    semaphore: &Semaphore,
+    hold: &Hold,
+    cause: Cause,
+) -> Result<(), StoreRejection> {
     let mut counts = semaphore.counts(txn.view());
-    semaphore.end(txn, &mut counts, hold, cause)?;
+    semaphore.end_hold(txn, &mut counts, hold, cause)?;
     semaphore.set_counts(txn, counts);
     Ok(())
 }
 
-fn release(txn: &mut Txn<'_>, claim: &Claim) -> Result<Outcome, StoreRefusal> {
+fn release(txn: &mut Txn<'_>, claim: &PermitClaimRef) -> Result<Outcome, StoreRejection> {
     let semaphore = Semaphore::new(&claim.semaphore);
     let ended = match semaphore.claim(txn.view(), claim.session) {
-        Some(Claimed::Wait(..)) if claim.token.is_none() => return Ok(withdraw(txn, claim)),
-        Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
-        _ => return Err(Refusal::NotHolder.into()),
+        Some(SessionClaim::Wait(..)) if claim.token.is_none() => return Ok(withdraw(txn, claim)),
+        Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
+        _ => return Err(Rejection::NotHolder.into()),
     };
-    end(txn, &semaphore, &ended, Cause::Command)?;
-    Ok(Outcome::Freed(vec![ended], advance(txn, &semaphore)))
+    end_hold(txn, &semaphore, &ended, Cause::Command)?;
+    Ok(Outcome::Freed(vec![ended], grant_waiters(txn, &semaphore)))
 }
 
-fn withdraw(txn: &mut Txn<'_>, claim: &Claim) -> Outcome {
+fn withdraw(txn: &mut Txn<'_>, claim: &PermitClaimRef) -> Outcome {
     let semaphore = Semaphore::new(&claim.semaphore);
     let Some((key, _)) = semaphore.waiter(txn.view(), claim.session) else {
         return Outcome::Freed(Vec::new(), Vec::new());
     };
     let mut counts = semaphore.counts(txn.view());
-    semaphore.leave(txn, &mut counts, &key);
+    semaphore.dequeue(txn, &mut counts, &key);
     semaphore.set_counts(txn, counts);
     // The waiters behind a large request may fit now.
-    Outcome::Freed(Vec::new(), advance(txn, &semaphore))
+    Outcome::Freed(Vec::new(), grant_waiters(txn, &semaphore))
 }
 
-fn transfer(txn: &mut Txn<'_>, claim: &Claim, to: SessionId) -> Result<Outcome, StoreRefusal> {
+fn transfer(txn: &mut Txn<'_>, claim: &PermitClaimRef, to: SessionId) -> Result<Outcome, StoreRejection> {
     let (semaphore, view) = (Semaphore::new(&claim.semaphore), txn.view());
     let hold = match semaphore.claim(view, claim.session) {
-        Some(Claimed::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
-        _ => return Err(Refusal::NotHolder.into()),
+        Some(SessionClaim::Hold(hold)) if claim.token.is_none_or(|token| token == hold.token) => hold,
+        _ => return Err(Rejection::NotHolder.into()),
     };
-    let owner = view.session(to).ok_or(StoreRefusal::SessionExpired(to))?.name.clone();
+    let owner = view.session(to).ok_or(StoreRejection::SessionExpired(to))?.name.clone();
     let mut counts = semaphore.counts(view);
     let (meta, since) = (hold.meta.clone(), txn.now());
-    let mut claimant = Waiter { session: to, owner, terms: hold.terms, since, meta, together: Vec::new() };
+    let mut claimant =
+        WaitingClaim { session: to, owner, terms: hold.terms, since, meta, together: Vec::new() };
     match semaphore.claim(view, to) {
         None => {}
-        Some(Claimed::Wait(key, waiter)) if waiter.terms == hold.terms => {
-            semaphore.leave(txn, &mut counts, &key);
+        Some(SessionClaim::Wait(key, waiter)) if waiter.terms == hold.terms => {
+            semaphore.dequeue(txn, &mut counts, &key);
             claimant = waiter;
         }
-        Some(claimed) => return Err(Refusal::OtherClaim(claimed.terms().0).into()),
+        Some(claimed) => return Err(Rejection::OtherClaim(claimed.terms().0).into()),
     }
     txn.attach(&Attach::Session(to), None)?;
-    semaphore.end(txn, &mut counts, &hold, Cause::Command)?;
+    semaphore.end_hold(txn, &mut counts, &hold, Cause::Command)?;
     let mut granted = vec![semaphore.grant(txn, &mut counts, claimant)];
     semaphore.set_counts(txn, counts);
-    granted.extend(advance(txn, &semaphore));
+    granted.extend(grant_waiters(txn, &semaphore));
     Ok(Outcome::Freed(vec![hold], granted))
 }
 
-fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRefusal> {
-    bounded("reason", reason.len(), 0, NAME_BYTES)?;
+fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, StoreRejection> {
+    check_bounds("reason", reason.len(), 0, NAME_BYTES)?;
     let semaphore = Semaphore::new(name);
-    let Some(limit) = limit_of(&semaphore, txn.view()) else { return Err(Refusal::NotFound.into()) };
-    let most = sweep::step(txn);
+    let Some(limit) = limit_of(&semaphore, txn.view()) else { return Err(Rejection::NotFound.into()) };
+    let most = incremental::batch_size(txn);
     let holds = semaphore.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
     let mut holds: Vec<Hold> = holds.collect();
     let are_many = holds.len() > most;
@@ -402,33 +424,33 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
         holds.truncate(most);
         semaphore.break_all(txn, reason)?;
         let counts = semaphore.counts(txn.view());
-        semaphore.set_counts(txn, Counts { used: 0, ..counts });
+        semaphore.set_counts(txn, ClaimCounts { used: 0, ..counts });
     } else {
         for hold in &holds {
-            end(txn, &semaphore, hold, Cause::Broken)?;
-            semaphore.note_broken(txn, hold, reason);
+            end_hold(txn, &semaphore, hold, Cause::Broken)?;
+            semaphore.record_break_reason(txn, hold, reason);
         }
     }
-    if limit.stays {
-        set_limit(txn, &semaphore, Limit { stays: false, ..limit });
+    if limit.is_configured {
+        set_limit(txn, &semaphore, Limit { is_configured: false, ..limit });
     }
-    let granted = advance(txn, &semaphore);
+    let granted = grant_waiters(txn, &semaphore);
     Ok(if are_many { Outcome::BrokenMany(holds, granted) } else { Outcome::Freed(holds, granted) })
 }
 
-fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, StoreRefusal> {
-    bounded("semaphore", name.len(), 1, NAME_BYTES)?;
+fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, StoreRejection> {
+    check_bounds("semaphore", name.len(), 1, NAME_BYTES)?;
     in_range("limit", limit)?;
     let semaphore = Semaphore::new(name);
     let before = limit_of(&semaphore, txn.view());
     let is_new = before.is_none();
     if is_new {
-        txn.make_room(KEY_OVERHEAD + name.len() + 16)?;
+        txn.check_quota(KEY_OVERHEAD + name.len() + 16)?;
     }
-    set_limit(txn, &semaphore, Limit { limit, stays: true });
-    if txn.level() >= Level::TWO && before.is_some_and(|before| limit < before.limit) {
-        turn_away(txn, &semaphore, limit);
+    set_limit(txn, &semaphore, Limit { limit, is_configured: true });
+    if txn.level() >= FeatureLevel::UNIQUE_TOKENS && before.is_some_and(|before| limit < before.limit) {
+        evict_oversized(txn, &semaphore, limit);
     }
-    let granted = advance(txn, &semaphore);
+    let granted = grant_waiters(txn, &semaphore);
     Ok(Outcome::Configured(limit, is_new, granted))
 }

@@ -23,10 +23,10 @@
 //! retention removes are reported as a gap. Messages that are superseded by a newer one with the same key, or whose own
 //! TTL ends, are not.
 
-mod burial;
+mod dead_letters;
 mod delivery;
-mod former;
 mod lag;
+mod legacy;
 mod log;
 mod losses;
 mod lost_keys;
@@ -35,53 +35,58 @@ mod read;
 mod receive;
 mod retention;
 mod subject;
-mod subscriber;
 mod subscription;
+mod subscription_keys;
 
 use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, VALUE_BYTES};
 use coracle_store::{
-    Cause, Event, Family, Key, Level, Principal, Record, Refusal as StoreRefusal, Selection, Txn, View,
+    Cause, Event, FeatureLevel, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection,
+    Txn, View,
 };
 
-use crate::{Described, bounded, names};
+use crate::common::names;
+use crate::{EventDescription, check_bounds};
 pub use delivery::{
-    Dead, Delivery, Nack, RECEIPTS, RECEIVE, Receipt, Receive, Received, Settle, is_current, receipts,
+    DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
+    is_current, receipts,
 };
-pub use lag::{LAG, Lag, Lags, Slice};
-use log::Topic;
-pub use log::{Log, MESSAGE_OVERHEAD, Position};
-pub use losses::{heard, lost};
-pub use operation::{Draft, Message, Operation, Outcome, Publish, Refusal};
+pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG};
+use log::TopicHandle;
+pub use log::{MESSAGE_OVERHEAD, MessagePosition, TopicState};
+pub use losses::{find_gap, latest_loss_number};
+pub use operation::{Message, NewTopicMessage, Operation, Outcome, Publish, Rejection};
+pub use read::names;
 pub use read::{
-    Ahead, Found, Reach, Shown, ahead, before_last, before_time, bounds, kept_before, message, messages,
-    names, newest, oldest, read,
+    LocatedMessage, ScanLimits, TopicDetails, TopicScan, before_last, before_time, bounds, kept_before,
+    message, message_selection, newest, oldest, read, read_after,
 };
-use retention::Came;
-pub use retention::{Overflow, PER_KEY, Retention};
-pub use subject::{covers, is_pattern, is_subject, is_topic, stem};
-use subscriber::Part;
+use retention::PublishSummary;
+pub use retention::{MAX_PER_KEY, Overflow, Retention};
+pub use subject::{covers, is_pattern, is_subject, is_topic, literal_prefix};
+pub use subscription::names as subscriptions;
 pub use subscription::{
-    DELIVERIES, IN_FLIGHT_MAX, Mode, Name, Pending, SUBSCRIPTIONS, Settings, Start, Subscription,
-    VISIBILITY_MS, consumer, dead_letter, flights, names as subscriptions, pending, read as subscription,
-    wake,
+    MAX_DELIVERIES, MAX_IN_FLIGHT, MAX_SUBSCRIPTIONS, Mode, PendingScan, Settings, Start, Subscription,
+    SubscriptionName, VISIBILITY_MS, consumer, dead_letter, in_flight_keys, pending, read as subscription,
+    wake_selection,
 };
+use subscription_keys::SubscriptionKeyKind;
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "topics";
 /// The first byte of every topic key.
-pub const FAMILY: Family = Family(b'p');
+pub const RESOURCE_TYPE: ResourceType = ResourceType(b'p');
 /// Maximum number of messages in one publish.
-pub const BATCH: usize = 1_000;
+pub const MAX_PUBLISH_BATCH: usize = 1_000;
 /// Maximum total size of the bodies and headers of one publish, in bytes.
-pub const BATCH_BYTES: usize = 1024 * 1024;
+pub const MAX_PUBLISH_BYTES: usize = 1024 * 1024;
 /// Maximum number of messages that one entry of a topic deletion removes.
-const DELETE_SLICE: u64 = 1_024;
+const DELETE_BATCH: u64 = 1_024;
 /// Maximum number of subscriptions that one entry of a topic deletion removes.
-const UNSUBSCRIBE_SLICE: usize = 8;
+const UNSUBSCRIBE_BATCH: usize = 8;
 
-impl Draft {
+impl NewTopicMessage {
     /// Returns the size that the message will count towards `max_bytes`.
     pub(crate) fn size(&self) -> u64 {
         size(&self.body, self.key.as_deref(), &self.headers)
@@ -102,18 +107,22 @@ fn headers_size<T: AsRef<str>>(headers: &[(T, T)]) -> usize {
     headers.iter().map(|(name, value)| name.as_ref().len() + value.as_ref().len()).sum()
 }
 
-pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> Result<Outcome, StoreRefusal> {
+pub(crate) fn apply(
+    txn: &mut Txn<'_>,
+    _: &Principal,
+    operation: Operation,
+) -> Result<Outcome, StoreRejection> {
     match operation {
         Operation::Publish(publish) => self::publish(txn, publish),
         Operation::Configure(name, retention) => configure(txn, &name, retention),
         Operation::Delete(name) => delete(txn, &name),
         Operation::Subscribe(name, settings, start) => subscription::subscribe(txn, &name, settings, start),
         Operation::Unsubscribe(name) if subscription::unsubscribe(txn, &name) => Ok(Outcome::Unsubscribed),
-        Operation::Unsubscribe(_) => Err(Refusal::NoSubscription.into()),
+        Operation::Unsubscribe(_) => Err(Rejection::NoSubscription.into()),
         Operation::Receive(receive) => receive::receive(txn, &receive),
         Operation::Settle(name, receipts, how) => delivery::settle(txn, &name, &receipts, &how),
         Operation::Ack(name, receipt) => match delivery::settle(txn, &name, &[receipt], &Settle::Ack)? {
-            Outcome::Settled(settled, _) if settled == [false] => Err(Refusal::Stale.into()),
+            Outcome::Settled(settled, _) if settled == [false] => Err(Rejection::Stale.into()),
             outcome => Ok(outcome),
         },
         Operation::Seek(name, start) => subscription::seek(txn, &name, start),
@@ -121,33 +130,40 @@ pub(crate) fn apply(txn: &mut Txn<'_>, _: &Principal, operation: Operation) -> R
 }
 
 /// Requeues the unsettled deliveries of ended sessions.
-pub(crate) fn released(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
-    let deliveries = gone.iter().filter_map(|(key, record)| of_subscription(key, record));
-    delivery::released(txn, &deliveries.collect::<Vec<_>>(), cause);
+pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
+    let deliveries = gone.iter().filter_map(|(key, record)| parse_subscription_key(key, record));
+    delivery::on_sessions_ended(txn, &deliveries.collect::<Vec<_>>(), cause);
 }
 
 /// Handles a restore: requeues the remaining in-flight deliveries as if their sessions had been closed.
-pub(crate) fn restored(txn: &mut Txn<'_>) {
-    let all = txn.view().scan(FAMILY, &[]).filter_map(|(key, record)| of_subscription(key, record));
-    let is_out = |(_, part, key, record): &(Name, Part, Key, Arc<Record>)| {
-        let is_handed_out = || log::decoded::<subscriber::InFlight>(&record.value).delivered.0 > 0;
-        matches!(part, Part::InFlight) && is_handed_out() && !is_over(txn.view(), key)
+pub(crate) fn on_restore(txn: &mut Txn<'_>) {
+    let all =
+        txn.view().scan(RESOURCE_TYPE, &[]).filter_map(|(key, record)| parse_subscription_key(key, record));
+    let is_out = |(_, part, key, record): &(SubscriptionName, SubscriptionKeyKind, Key, Arc<Record>)| {
+        let is_handed_out = || log::decoded::<subscription_keys::InFlight>(&record.value).delivered.0 > 0;
+        matches!(part, SubscriptionKeyKind::InFlight)
+            && is_handed_out()
+            && !is_logically_deleted(txn.view(), key)
     };
     let deliveries: Vec<_> = all.filter(is_out).collect();
     for (_, _, key, _) in &deliveries {
         txn.delete(key, Cause::Command);
     }
-    delivery::released(txn, &deliveries, Cause::SessionClosed);
+    delivery::on_sessions_ended(txn, &deliveries, Cause::SessionClosed);
 }
 
-fn of_subscription(key: &Key, record: &Arc<Record>) -> Option<(Name, Part, Key, Arc<Record>)> {
+fn parse_subscription_key(
+    key: &Key,
+    record: &Arc<Record>,
+) -> Option<(SubscriptionName, SubscriptionKeyKind, Key, Arc<Record>)> {
     let (subject, rest) = names::split(key.name())?;
-    let (name, part) = subscriber::of(&subject, rest.strip_prefix(&[subscriber::SUBSCRIPTION])?)?;
+    let (name, part) =
+        subscription_keys::parse_key(&subject, rest.strip_prefix(&[subscription_keys::SUBSCRIPTION])?)?;
     Some((name, part, key.clone(), record.clone()))
 }
 
-pub(crate) fn due(txn: &mut Txn<'_>, what: &[u8]) {
-    retention::due(txn, what);
+pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
+    retention::on_timer(txn, what);
 }
 
 pub(crate) fn drains(operation: &Operation) -> bool {
@@ -164,7 +180,7 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 
 /// Describes an event as `published` or `dropped` for a message; `configured` or `reset` for a topic; `subscribed` or
 /// `unsubscribed` for a subscription; and `delivered` or `returned` for a delivery.
-pub(crate) fn describe(event: &Event) -> Option<Described> {
+pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
     let (&part, rest) = rest.split_first().filter(|_| !name.is_empty())?;
     let there = event.record.is_some();
@@ -174,96 +190,111 @@ pub(crate) fn describe(event: &Event) -> Option<Described> {
             (op, Some(log::last_number(&event.key).to_string()))
         }
         log::CONFIG => (if there { "configured" } else { "reset" }, None),
-        subscriber::SUBSCRIPTION => {
-            let (of, part) = subscriber::of(&name, rest)?;
+        subscription_keys::SUBSCRIPTION => {
+            let (of, part) = subscription_keys::parse_key(&name, rest)?;
             let op = match (part, there) {
-                (Part::Record, true) if event.previous.is_none() => "subscribed",
-                (Part::Record, false) => "unsubscribed",
-                (Part::InFlight, true) if event.previous.is_none() => "delivered",
-                (Part::Returned, true) => "returned",
-                (Part::Record | Part::InFlight | Part::Returned | Part::Consumer, _) => return None,
+                (SubscriptionKeyKind::Record, true) if event.previous.is_none() => "subscribed",
+                (SubscriptionKeyKind::Record, false) => "unsubscribed",
+                (SubscriptionKeyKind::InFlight, true) if event.previous.is_none() => "delivered",
+                (SubscriptionKeyKind::Returned, true) => "returned",
+                (
+                    SubscriptionKeyKind::Record
+                    | SubscriptionKeyKind::InFlight
+                    | SubscriptionKeyKind::Returned
+                    | SubscriptionKeyKind::Consumer,
+                    _,
+                ) => return None,
             };
             (op, Some(of.name.into()))
         }
         _ => return None,
     };
     let session = event.record.as_ref().and_then(|record| record.session);
-    Some(Described { family: NAME, op, name, item, session, token: None })
+    Some(EventDescription { family: NAME, op, name, item, session, token: None })
 }
 
 /// Returns whether a key is a delivery that awaits cleanup, because its subscription was deleted or has a new
 /// incarnation.
-pub(crate) fn is_over(view: View<'_>, key: &Key) -> bool {
-    let Some((subject, [subscriber::SUBSCRIPTION, rest @ ..])) = names::split(key.name()) else {
+pub(crate) fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
+    let Some((subject, [subscription_keys::SUBSCRIPTION, rest @ ..])) = names::split(key.name()) else {
         return false;
     };
-    let Some((name, Part::InFlight)) = subscriber::of(&subject, rest) else { return false };
-    let mut subscriber = name.subscriber();
-    subscriber.load(view).is_none() || !key.as_bytes().starts_with(subscriber.flights().as_bytes())
+    let Some((name, SubscriptionKeyKind::InFlight)) = subscription_keys::parse_key(&subject, rest) else {
+        return false;
+    };
+    let mut keys = name.keys();
+    keys.load(view).is_none() || !key.as_bytes().starts_with(keys.all_in_flight().as_bytes())
 }
 
 pub(crate) fn selection(name: &str) -> Selection {
-    Selection::Prefix(Topic::new(name).prefix().to_vec())
+    Selection::Prefix(TopicHandle::new(name).prefix().to_vec())
 }
 
-fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRefusal> {
+fn publish(txn: &mut Txn<'_>, publish: Publish) -> Result<Outcome, StoreRejection> {
     let Publish { topic: name, messages, expect_last_seq } = publish;
     check_topic(&name)?;
-    bounded("publish_messages", messages.len(), 1, BATCH)?;
+    check_bounds("publish_messages", messages.len(), 1, MAX_PUBLISH_BATCH)?;
     messages.iter().try_for_each(check_draft)?;
     let bytes: usize = messages.iter().map(|m| m.body.len() + headers_size(&m.headers)).sum();
-    bounded("publish_bytes", bytes, 0, BATCH_BYTES)?;
-    let topic = Topic::new(&name);
+    check_bounds("publish_bytes", bytes, 0, MAX_PUBLISH_BYTES)?;
+    let topic = TopicHandle::new(&name);
     let mut log = topic.open(txn);
     if let Some(expected) = expect_last_seq {
         check_last_seq(txn, &topic, &log, expected)?;
     }
     let retention = topic.retention(txn.view()).unwrap_or_default();
-    if !retention.admits(messages.len(), messages.iter().map(Draft::size).sum()) {
-        return Err(Refusal::TooLarge.into());
+    if !retention.admits(messages.len(), messages.iter().map(NewTopicMessage::size).sum()) {
+        return Err(Rejection::TooLarge.into());
     }
-    let (before, count, came) = (log.bytes, messages.len() as u64, Came::of(&messages));
+    let (before, count, published) = (log.bytes, messages.len() as u64, PublishSummary::of(&messages));
     topic.append(txn, &mut log, messages);
     let (first, last) = (log.last_seq + 1 - count, log.last_seq);
-    retention::enforce(txn, &topic, &mut log, &retention, &came)?;
+    retention::enforce(txn, &topic, &mut log, &retention, &published)?;
     if log.bytes > before {
         // The new messages, and any that retention removed for them, are already counted in the quota.
-        txn.make_room(1)?;
+        txn.check_quota(1)?;
     }
-    topic.settle(txn, log);
+    topic.save(txn, log);
     Ok(Outcome::Published(first, last))
 }
 
 /// Checks `expect_last_seq`. 0 also matches a topic that has had no publish since it was created.
-fn check_last_seq(txn: &Txn<'_>, topic: &Topic<'_>, log: &Log, expected: u64) -> Result<(), StoreRefusal> {
-    let actual = if txn.level() >= Level::TWO {
+fn check_last_seq(
+    txn: &Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &TopicState,
+    expected: u64,
+) -> Result<(), StoreRejection> {
+    let actual = if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
         log.last_seq
     } else {
         topic.log(txn.view()).map_or(0, |log| log.last_seq)
     };
-    if expected == actual || (expected == 0 && log.is_untouched() && txn.level() >= Level::TWO) {
+    if expected == actual
+        || (expected == 0 && log.is_unpublished() && txn.level() >= FeatureLevel::UNIQUE_TOKENS)
+    {
         return Ok(());
     }
-    Err(Refusal::LastSeq(actual).into())
+    Err(Rejection::LastSeq(actual).into())
 }
 
-fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Result<Outcome, StoreRefusal> {
+fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Result<Outcome, StoreRejection> {
     check_topic(name)?;
     if let Some(Retention { max_age, max_bytes, max_messages, max_per_key, .. }) = &retention {
         let positive = |what, bound: Option<u64>| {
             let actual = bound.map_or(1, |bound| usize::try_from(bound).unwrap_or(usize::MAX));
-            bounded(what, actual, 1, usize::MAX)
+            check_bounds(what, actual, 1, usize::MAX)
         };
         positive("max_age", max_age.map(|age| age.0))?;
         positive("max_bytes", *max_bytes)?;
         positive("max_messages", *max_messages)?;
         let per_key = max_per_key.map_or(1, |most| usize::try_from(most).unwrap_or(usize::MAX));
-        bounded("max_per_key", per_key, 1, usize::try_from(PER_KEY).unwrap_or(usize::MAX))?;
+        check_bounds("max_per_key", per_key, 1, usize::try_from(MAX_PER_KEY).unwrap_or(usize::MAX))?;
     }
-    let topic = Topic::new(name);
+    let topic = TopicHandle::new(name);
     let before = topic.retention(txn.view());
     if retention.is_some() && before.is_none() {
-        txn.make_room(KEY_OVERHEAD + name.len() + 32)?;
+        txn.check_quota(KEY_OVERHEAD + name.len() + 32)?;
     }
     if retention != before {
         topic.set_retention(txn, retention.as_ref());
@@ -271,49 +302,50 @@ fn configure(txn: &mut Txn<'_>, name: &str, retention: Option<Retention>) -> Res
     let bounds = retention.unwrap_or_default();
     let mut log = topic.open(txn);
     if before.as_ref() != Some(&bounds) {
-        retention::changed(txn, &topic, &mut log, &bounds);
-        topic.settle(txn, log);
+        retention::on_config_change(txn, &topic, &mut log, &bounds);
+        topic.save(txn, log);
     }
     Ok(Outcome::Configured(before.is_none(), bounds))
 }
 
-fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRefusal> {
-    let topic = Topic::new(name);
-    let subscriptions = subscription::names(txn.view(), name, None, UNSUBSCRIBE_SLICE);
+fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
+    let topic = TopicHandle::new(name);
+    let subscriptions = subscription::names(txn.view(), name, None, UNSUBSCRIBE_BATCH);
     let known = topic.log(txn.view());
     if known.is_none() && subscriptions.is_empty() {
-        return Err(Refusal::NoTopic.into());
+        return Err(Rejection::NoTopic.into());
     }
     for subscription in &subscriptions {
-        let name = Name { subject: name.into(), name: subscription.as_str().into() };
+        let name = SubscriptionName { subject: name.into(), name: subscription.as_str().into() };
         subscription::unsubscribe(txn, &name);
     }
     let mut messages = 0;
     if let Some(mut log) = known {
         topic.set_retention(txn, None);
-        let slice = if txn.level() < Level::TWO { former::DELETE_SLICE } else { DELETE_SLICE };
+        let slice =
+            if txn.level() < FeatureLevel::UNIQUE_TOKENS { legacy::DELETE_BATCH } else { DELETE_BATCH };
         while messages < slice && topic.drop_oldest(txn, &mut log) {
             messages += 1;
         }
-        topic.settle(txn, log);
+        topic.save(txn, log);
     }
-    let more = topic.log(txn.view()).is_some() || subscriptions.len() == UNSUBSCRIBE_SLICE;
+    let more = topic.log(txn.view()).is_some() || subscriptions.len() == UNSUBSCRIBE_BATCH;
     Ok(Outcome::Deleted(messages, subscriptions.len() as u64, more))
 }
 
-fn check_topic(name: &str) -> Result<(), StoreRefusal> {
-    bounded("topic", name.len(), 1, NAME_BYTES)?;
-    if subject::is_topic(name) { Ok(()) } else { Err(Refusal::NoSubject(name.into()).into()) }
+fn check_topic(name: &str) -> Result<(), StoreRejection> {
+    check_bounds("topic", name.len(), 1, NAME_BYTES)?;
+    if subject::is_topic(name) { Ok(()) } else { Err(Rejection::NoSubject(name.into()).into()) }
 }
 
-fn check_draft(draft: &Draft) -> Result<(), StoreRefusal> {
-    bounded("message_bytes", draft.body.len(), 0, VALUE_BYTES)?;
-    bounded("headers", headers_size(&draft.headers), 0, META_BYTES)?;
+fn check_draft(draft: &NewTopicMessage) -> Result<(), StoreRejection> {
+    check_bounds("message_bytes", draft.body.len(), 0, VALUE_BYTES)?;
+    check_bounds("headers", headers_size(&draft.headers), 0, META_BYTES)?;
     if let Some(key) = &draft.key {
-        bounded("key", key.len(), 1, NAME_BYTES)?;
+        check_bounds("key", key.len(), 1, NAME_BYTES)?;
     }
     if draft.ttl.is_some_and(|ttl| ttl.0 == 0) || draft.dead.is_some() {
-        return Err(StoreRefusal::Malformed);
+        return Err(StoreRejection::Malformed);
     }
     Ok(())
 }

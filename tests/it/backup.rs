@@ -1,8 +1,8 @@
 //! Tests what a backup contains, which nodes can serve it, and that an incomplete file never looks like a valid backup.
 
-mod broken;
 mod incarnations;
-mod readers;
+mod invalid;
+mod resource_limits;
 mod rotation;
 mod stale;
 
@@ -71,7 +71,7 @@ async fn live_with_every_family(url: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_gives_every_family_at_one_revision() {
+async fn follower_backup_has_every_resource_type_at_one_revision() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (folder, url) = (cluster.folder(), cluster.nodes[follower].url());
@@ -101,7 +101,7 @@ async fn a_follower_gives_every_family_at_one_revision() {
     let mut verify = command(folder, "", "snapshot verify -");
     let piped = verify.stdin(fs::File::open(folder.join("piped")).unwrap()).output().await.unwrap();
     assert_eq!(serde_json::from_slice::<Value>(&piped.stdout).unwrap()["state_hash"], found["state_hash"]);
-    let reply = cluster.nodes[leader].http().get("/v1/snapshot").patience(wait::PATIENCE).expect(200).await;
+    let reply = cluster.nodes[leader].http().get("/v1/snapshot").timeout(wait::TIMEOUT).expect(200).await;
     assert_eq!(found["revision"], reply.revision());
     fs::write(folder.join("got"), reply.body).unwrap();
     let line = String::from_utf8(printed(folder, &url, "snapshot save curled --curl").await).unwrap();
@@ -115,7 +115,7 @@ async fn a_follower_gives_every_family_at_one_revision() {
 
 /// Each transaction makes one revision and two keys, so a state of several moments would not add up.
 #[tokio::test(flavor = "multi_thread")]
-async fn under_writes_it_has_all_that_was_acknowledged_and_no_half() {
+async fn backup_under_load_has_all_acknowledged_writes_and_no_partial_ones() {
     let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (folder, url, http) = (cluster.folder(), cluster.nodes[follower].url(), cluster.nodes[leader].http());
@@ -126,7 +126,7 @@ async fn under_writes_it_has_all_that_was_acknowledged_and_no_half() {
                 |end| serde_json::json!({"op": "put", "key": format!("{end}/{n}"), "value": "v".repeat(500)});
             let body = serde_json::json!({"then": [put("a"), put("z")]}).to_string();
             // A loaded machine may change its leader.
-            let reply = http.post("/v1/txn", body).patience(wait::PATIENCE).send().await;
+            let reply = http.post("/v1/txn", body).timeout(wait::TIMEOUT).send().await;
             if let Some(reply) = reply.ok().filter(|reply| reply.status == 200) {
                 acknowledged.store(reply.revision(), Ordering::Relaxed);
             }
@@ -135,7 +135,7 @@ async fn under_writes_it_has_all_that_was_acknowledged_and_no_half() {
     let save = async {
         let mut last = 0;
         for _ in 0..4 {
-            let before = wait::until("more writes", wait::PATIENCE, || async {
+            let before = wait::until("more writes", wait::TIMEOUT, || async {
                 let now = acknowledged.load(Ordering::Relaxed);
                 ensure!(now > last + 10, "{now}");
                 Ok(now)
@@ -153,7 +153,7 @@ async fn under_writes_it_has_all_that_was_acknowledged_and_no_half() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_no_place_for_a_file_is_named_and_left_alone() {
+async fn invalid_destination_is_reported_and_left_unchanged() {
     let cluster = Cluster::start(1).await;
     let (folder, url) = (&cluster.folder().join("here"), &cluster.nodes[0].url());
     fs::create_dir(folder).unwrap();

@@ -2,11 +2,23 @@
 //!
 //! A module belongs here only if it takes a few seconds and needs no other program and no privilege.
 
-mod crash;
-mod formats;
-mod idempotency;
-mod joining;
-mod locks;
-mod signals;
-mod startup;
-mod timeouts;
+mod api {
+    mod idempotency;
+}
+mod cluster {
+    mod join;
+    mod timeouts;
+}
+mod faults {
+    mod crash;
+}
+mod process {
+    mod signals;
+    mod startup;
+}
+mod recipes {
+    mod locks;
+}
+mod storage {
+    mod formats;
+}

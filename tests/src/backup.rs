@@ -11,25 +11,25 @@ use rand::distr::{Alphanumeric, SampleString};
 use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::http::Http;
+use crate::http::HttpClient;
 use crate::node::Node;
 use crate::{program, wait};
 
 /// The maximum bytes and keys of one transaction.
-const TOGETHER: (usize, usize) = (1 << 20, 128);
+const TXN_LIMITS: (usize, usize) = (1 << 20, 128);
 /// Length of the random text that values are cut from. It exceeds LZ4's 64 KiB window, so values do not compress.
 const LETTERS: usize = 4 << 20;
 /// Number of concurrent transactions.
 const LOADERS: usize = 4;
 /// Number of background clients that put and get keys. They sleep for `PAUSE` between rounds.
-const OTHERS: usize = 4;
+const BACKGROUND_CLIENTS: usize = 4;
 const PAUSE: Duration = Duration::from_millis(2);
 /// How long their baseline latency is measured before the backup.
-const BEFORE: Duration = Duration::from_secs(5);
+const BASELINE_DURATION: Duration = Duration::from_secs(5);
 
 /// The size of the data set. It consists of random letters, which LZ4 cannot compress.
 #[derive(Clone, Copy, Debug)]
-pub struct Backup {
+pub struct BackupBenchmark {
     pub bytes: usize,
     /// Size of each value in bytes.
     pub size: usize,
@@ -37,28 +37,28 @@ pub struct Backup {
 
 /// What was measured.
 #[derive(Clone, Copy, Debug)]
-pub struct Figures {
+pub struct BackupResults {
     pub file_bytes: u64,
     /// From the start of the command to its end.
     pub saved: Duration,
     pub verified: Duration,
     /// Time from the start of the restore until a node is ready with the restored data.
     pub restored: Duration,
-    pub before: Others,
-    pub during: Others,
+    pub before: ClientLatencies,
+    pub during: ClientLatencies,
     /// By how much the node's resident memory had grown at the end of the save.
     pub grown: u64,
 }
 
 /// Latencies of the background clients.
 #[derive(Clone, Copy, Debug)]
-pub struct Others {
+pub struct ClientLatencies {
     pub rounds: usize,
     pub put_p99: Duration,
     pub get_p99: Duration,
 }
 
-impl std::fmt::Display for Figures {
+impl std::fmt::Display for BackupResults {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self { file_bytes, saved, verified, restored, before, during, grown } = self;
         let (file, grown) = (file_bytes >> 20, grown >> 20);
@@ -77,7 +77,7 @@ impl std::fmt::Display for Figures {
     }
 }
 
-impl Backup {
+impl BackupBenchmark {
     #[must_use]
     pub fn keys(self) -> usize {
         self.bytes.div_ceil(self.size.max(1))
@@ -87,8 +87,8 @@ impl Backup {
     ///
     /// # Errors
     /// If a write fails.
-    pub async fn load(self, http: &Http) -> Result<()> {
-        let together = (TOGETHER.0 / self.size.max(1)).clamp(1, TOGETHER.1);
+    pub async fn load(self, http: &HttpClient) -> Result<()> {
+        let together = (TXN_LIMITS.0 / self.size.max(1)).clamp(1, TXN_LIMITS.1);
         // Drawing or escaping each value would take minutes in a debug build.
         let letters = &Alphanumeric.sample_string(&mut rand::rng(), LETTERS.min(self.bytes) + self.size);
         let writes = (0..self.keys()).step_by(together).map(|start| async move {
@@ -98,7 +98,7 @@ impl Backup {
             };
             let puts: Vec<_> = (start..(start + together).min(self.keys())).map(put).collect();
             let body = format!(r#"{{"then":[{}]}}"#, puts.join(","));
-            let reply = http.post("/v1/txn", body).patience(wait::PATIENCE).send().await?;
+            let reply = http.post("/v1/txn", body).timeout(wait::TIMEOUT).send().await?;
             ensure!(reply.status == 200, "{reply:?}");
             Ok(())
         });
@@ -109,34 +109,37 @@ impl Backup {
     ///
     /// # Errors
     /// If anything fails, or the file does not have all keys.
-    pub async fn measure(self) -> Result<Figures> {
+    pub async fn measure(self) -> Result<BackupResults> {
         let quota = (self.bytes + 256 * self.keys() + (64 << 20)).to_string();
         let mut cluster = Cluster::start_with(1, &["--quota", &quota, "--request-timeout", "1m"]).await;
         let (node, file) = (&cluster.nodes[0], cluster.folder().join("backup.snap"));
         self.load(node.http()).await.context("load")?;
-        at_rest(node.http()).await?;
-        let ((), before) = beside(node.http(), tokio::time::sleep(BEFORE)).await?;
+        wait_for_checkpoint(node.http()).await?;
+        let ((), before) =
+            with_background_clients(node.http(), tokio::time::sleep(BASELINE_DURATION)).await?;
         let (resident, url) = (node.resident_bytes(), node.url());
-        let (saved, during) = beside(node.http(), timed(&["save", "-u", &url], &file)).await?;
+        let (saved, during) =
+            with_background_clients(node.http(), time_snapshot_command(&["save", "-u", &url], &file)).await?;
         let grown = node.resident_bytes().saturating_sub(resident);
-        let ((saved, _), (verified, found)) = (saved?, timed(&["verify"], &file).await?);
-        ensure!(found["families"]["kv"]["records"] == self.keys() + OTHERS, "{found}");
+        let ((saved, _), (verified, found)) = (saved?, time_snapshot_command(&["verify"], &file).await?);
+        ensure!(found["families"]["kv"]["records"] == self.keys() + BACKGROUND_CLIENTS, "{found}");
         let file_bytes = file.metadata()?.len();
         cluster.nodes[0].kill9();
         let (mut new, start) = (Node::new("n2", cluster.folder()), Instant::now());
-        timed(&["restore", "--name", "n2", "--data", &new.data().to_string_lossy()], &file).await?;
+        time_snapshot_command(&["restore", "--name", "n2", "--data", &new.data().to_string_lossy()], &file)
+            .await?;
         new.restart().await;
         let (restored, count) =
             (start.elapsed(), new.http().get("/v1/kv?prefix=bulk/&count_only=true").send().await?);
         ensure!(count.json()["count"] == self.keys(), "{count:?}");
-        Ok(Figures { file_bytes, saved, verified, restored, before, during, grown })
+        Ok(BackupResults { file_bytes, saved, verified, restored, before, during, grown })
     }
 }
 
 /// Waits until the data is in a checkpoint, because writing one would distort the baseline latency.
-async fn at_rest(http: &Http) -> Result<()> {
+async fn wait_for_checkpoint(http: &HttpClient) -> Result<()> {
     let loaded = http.get("/v1/cluster").send().await?.number("applied_index");
-    wait::until("a checkpoint of the load", 5 * wait::PATIENCE, || async {
+    wait::until("a checkpoint of the load", 5 * wait::TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let index =
             metrics.lines().find_map(|line| line.strip_prefix("coracle_checkpoint_index ")?.parse().ok());
@@ -148,7 +151,7 @@ async fn at_rest(http: &Http) -> Result<()> {
 }
 
 /// How long `coracle snapshot … FILE` takes, and what it prints.
-async fn timed(words: &[&str], file: &Path) -> Result<(Duration, Value)> {
+async fn time_snapshot_command(words: &[&str], file: &Path) -> Result<(Duration, Value)> {
     let start = Instant::now();
     let output =
         tokio::process::Command::new(program::path()).arg("snapshot").args(words).arg(file).output().await?;
@@ -157,9 +160,13 @@ async fn timed(words: &[&str], file: &Path) -> Result<(Duration, Value)> {
 }
 
 /// Measures the latency of background clients while `work` runs.
-async fn beside<T>(http: &Http, work: impl Future<Output = T>) -> Result<(T, Others)> {
+async fn with_background_clients<T>(
+    http: &HttpClient,
+    work: impl Future<Output = T>,
+) -> Result<(T, ClientLatencies)> {
     let stop = Arc::new(AtomicBool::new(false));
-    let callers: Vec<_> = (0..OTHERS).map(|n| tokio::spawn(call(http.clone(), n, stop.clone()))).collect();
+    let callers: Vec<_> =
+        (0..BACKGROUND_CLIENTS).map(|n| tokio::spawn(call(http.clone(), n, stop.clone()))).collect();
     let done = work.await;
     stop.store(true, Ordering::Relaxed);
     let (mut puts, mut gets) = (Vec::new(), Vec::new());
@@ -173,17 +180,17 @@ async fn beside<T>(http: &Http, work: impl Future<Output = T>) -> Result<(T, Oth
         times.sort_unstable();
         times[times.len() * 99 / 100]
     };
-    Ok((done, Others { rounds: puts.len(), put_p99: p99(puts), get_p99: p99(gets) }))
+    Ok((done, ClientLatencies { rounds: puts.len(), put_p99: p99(puts), get_p99: p99(gets) }))
 }
 
 /// Times puts and gets until `stop` is set, and at least once.
-async fn call(http: Http, number: usize, stop: Arc<AtomicBool>) -> Result<Vec<(Duration, Duration)>> {
+async fn call(http: HttpClient, number: usize, stop: Arc<AtomicBool>) -> Result<Vec<(Duration, Duration)>> {
     let (path, mut times) = (format!("/v1/kv/other/{number}"), Vec::new());
     while times.is_empty() || !stop.load(Ordering::Relaxed) {
         let start = Instant::now();
-        let put = http.put(&path, "x").patience(wait::PATIENCE).send().await?;
+        let put = http.put(&path, "x").timeout(wait::TIMEOUT).send().await?;
         let between = Instant::now();
-        let get = http.get(&path).patience(wait::PATIENCE).send().await?;
+        let get = http.get(&path).timeout(wait::TIMEOUT).send().await?;
         ensure!(put.status < 300 && get.status == 200, "{put:?} {get:?}");
         times.push((between - start, between.elapsed()));
         tokio::time::sleep(PAUSE).await;

@@ -23,7 +23,7 @@ pub fn install_crypto() {
 }
 
 /// A certificate authority and the folder its files go to.
-pub struct Authority {
+pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     folder: PathBuf,
     name: String,
@@ -31,13 +31,13 @@ pub struct Authority {
 
 /// A certificate with its key, as files.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub struct TestCertificate {
     pub certificate: PathBuf,
     pub key: PathBuf,
     serial: u64,
 }
 
-impl Identity {
+impl TestCertificate {
     /// Returns the certificate and key as one PEM document.
     ///
     /// # Panics
@@ -48,7 +48,7 @@ impl Identity {
     }
 }
 
-impl Authority {
+impl TestCa {
     /// # Panics
     /// If it cannot be made.
     #[must_use]
@@ -72,13 +72,13 @@ impl Authority {
 
     /// Issues a server and client certificate for 127.0.0.1 and localhost.
     #[must_use]
-    pub fn issue(&self, name: &str) -> Identity {
+    pub fn issue(&self, name: &str) -> TestCertificate {
         self.issue_with(name, |_| {})
     }
 
     /// Issues a certificate that expired in 2001.
     #[must_use]
-    pub fn issue_expired(&self, name: &str) -> Identity {
+    pub fn issue_expired(&self, name: &str) -> TestCertificate {
         self.issue_with(name, |params| {
             params.not_before = date_time_ymd(2000, 1, 1);
             params.not_after = date_time_ymd(2001, 1, 1);
@@ -87,13 +87,13 @@ impl Authority {
 
     /// Issues a certificate that expires on January 1 of `year`.
     #[must_use]
-    pub fn issue_until(&self, name: &str, year: i32) -> Identity {
+    pub fn issue_until(&self, name: &str, year: i32) -> TestCertificate {
         self.issue_with(name, |params| params.not_after = date_time_ymd(year, 1, 1))
     }
 
     /// Writes its revocation list, always to the same file.
     #[must_use]
-    pub fn revoke(&self, revoked: &[&Identity]) -> PathBuf {
+    pub fn revoke(&self, revoked: &[&TestCertificate]) -> PathBuf {
         self.revoke_until(2100, revoked)
     }
 
@@ -102,8 +102,8 @@ impl Authority {
     /// # Panics
     /// If it cannot be made.
     #[must_use]
-    pub fn revoke_until(&self, year: i32, revoked: &[&Identity]) -> PathBuf {
-        let entry = |one: &&Identity| RevokedCertParams {
+    pub fn revoke_until(&self, year: i32, revoked: &[&TestCertificate]) -> PathBuf {
+        let entry = |one: &&TestCertificate| RevokedCertParams {
             serial_number: one.serial.into(),
             revocation_time: date_time_ymd(2000, 1, 1),
             reason_code: None,
@@ -123,7 +123,7 @@ impl Authority {
         file
     }
 
-    fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> Identity {
+    fn issue_with(&self, name: &str, change: impl FnOnce(&mut CertificateParams)) -> TestCertificate {
         let names = vec!["localhost".to_owned(), "127.0.0.1".to_owned()];
         let mut params = CertificateParams::new(names).expect("good names");
         params.distinguished_name.push(DnType::CommonName, name);
@@ -134,7 +134,7 @@ impl Authority {
         change(&mut params);
         let key = KeyPair::generate().expect("a key");
         let certificate = params.signed_by(&key, &self.issuer).expect("signed");
-        let identity = Identity {
+        let identity = TestCertificate {
             certificate: self.folder.join(format!("{name}.crt.pem")),
             key: self.folder.join(format!("{name}.key.pem")),
             serial,

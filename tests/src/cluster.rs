@@ -7,9 +7,9 @@ use std::time::Duration;
 use anyhow::{anyhow, ensure};
 use tempfile::TempDir;
 
-use crate::http::Http;
-use crate::log::Log;
-use crate::node::{Node, START};
+use crate::event_log::EventLog;
+use crate::http::HttpClient;
+use crate::node::{Node, START_TIMEOUT};
 use crate::wait;
 
 /// The nodes `n1`, `n2`, … of one cluster, including those that joined later.
@@ -29,7 +29,7 @@ impl Cluster {
     pub async fn start_with(count: usize, arguments: &[&str]) -> Self {
         let mut cluster = Self::prepare(count);
         for node in &mut cluster.nodes {
-            node.add(arguments);
+            node.add_args(arguments);
         }
         for node in &mut cluster.nodes {
             node.start();
@@ -48,9 +48,9 @@ impl Cluster {
         let mut nodes: Vec<Node> = (1..=count).map(|n| Node::new(&format!("n{n}"), folder.path())).collect();
         if count > 1 {
             let founder = |node: &Node| format!("{}={}", node.name, node.peer_address());
-            let founders = nodes.iter().map(founder).collect::<Vec<_>>().join(",");
+            let initial_members = nodes.iter().map(founder).collect::<Vec<_>>().join(",");
             for node in &mut nodes {
-                node.add(&["--initial-cluster", &founders]);
+                node.add_args(&["--initial-cluster", &initial_members]);
             }
         }
         Self { nodes, folder }
@@ -64,22 +64,23 @@ impl Cluster {
     /// Waits until every running node is ready.
     pub async fn ready(&mut self) {
         for node in &mut self.nodes {
-            if node.runs() {
+            if node.is_running() {
                 node.ready().await;
             }
         }
     }
 
     #[must_use]
-    pub fn https(&self) -> Vec<Http> {
+    pub fn clients(&self) -> Vec<HttpClient> {
         self.nodes.iter().map(|node| node.http().clone()).collect()
     }
 
     /// Waits until all running nodes agree on a running leader, and returns its index.
     pub async fn leader(&mut self) -> usize {
-        let running: Vec<usize> = (0..self.nodes.len()).filter(|&index| self.nodes[index].runs()).collect();
+        let running: Vec<usize> =
+            (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
         let nodes = &self.nodes;
-        wait::until("all agree on a leader", START, || async {
+        wait::until("all agree on a leader", START_TIMEOUT, || async {
             let (mut leaders, mut found) = (BTreeSet::new(), None);
             for &index in &running {
                 let status = nodes[index].status().await?;
@@ -101,19 +102,19 @@ impl Cluster {
     pub async fn follower(&mut self) -> usize {
         let leader = self.leader().await;
         let count = self.nodes.len();
-        (0..count).find(|&index| index != leader && self.nodes[index].runs()).expect("a second node")
+        (0..count).find(|&index| index != leader && self.nodes[index].is_running()).expect("a second node")
     }
 
     /// Reads the event log of every running node, checks that all are equal, and returns it.
     ///
     /// # Panics
     /// If two nodes differ.
-    pub async fn one_log(&mut self) -> Log {
+    pub async fn agreed_event_log(&mut self) -> EventLog {
         self.converged().await;
         let mut logs = Vec::new();
         for node in &mut self.nodes {
-            if node.runs() {
-                logs.push((node.name.clone(), Log::read(node.http()).await));
+            if node.is_running() {
+                logs.push((node.name.clone(), EventLog::read(node.http()).await));
             }
         }
         let (first, log) = logs.pop().expect("a running node");
@@ -126,7 +127,8 @@ impl Cluster {
 
     /// Waits until all running nodes have the same revision and state hash, and returns both.
     pub async fn converged(&mut self) -> (u64, String) {
-        let running: Vec<usize> = (0..self.nodes.len()).filter(|&index| self.nodes[index].runs()).collect();
+        let running: Vec<usize> =
+            (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
         let nodes = &self.nodes;
         wait::until("all nodes have one state", Duration::from_secs(20), || async {
             let mut states = BTreeSet::new();

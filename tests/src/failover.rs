@@ -5,22 +5,22 @@ use std::time::{Duration, Instant};
 use anyhow::Result;
 
 use crate::cluster::Cluster;
-use crate::http::Http;
-use crate::volume::Volume;
+use crate::http::HttpClient;
+use crate::key_dataset::KeyDataset;
 
 /// The data that is written while a node is down.
-const MISSED: Volume = Volume { keys: 10_000, bytes: 256 };
+const MISSED: KeyDataset = KeyDataset { keys: 10_000, bytes: 256 };
 
 /// The measured durations, each sorted in ascending order.
 #[derive(Clone, Debug, Default)]
-pub struct Figures {
+pub struct FailoverResults {
     /// From `kill -9` to the next acknowledged write.
     pub pauses: Vec<Duration>,
     /// Time from the process start until the node is ready and has caught up.
     pub rejoins: Vec<Duration>,
 }
 
-impl std::fmt::Display for Figures {
+impl std::fmt::Display for FailoverResults {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         for (what, times) in [("no write for", &self.pauses), ("rejoined in", &self.rejoins)] {
             let [median, p95, worst] =
@@ -35,16 +35,16 @@ impl std::fmt::Display for Figures {
 ///
 /// # Errors
 /// If a write fails while there is a leader.
-pub async fn measure(kills: u32) -> Result<Figures> {
+pub async fn measure(kills: u32) -> Result<FailoverResults> {
     let mut cluster = Cluster::start(3).await;
-    let (nodes, mut figures) = (cluster.https(), Figures::default());
+    let (nodes, mut figures) = (cluster.clients(), FailoverResults::default());
     for _ in 0..kills.max(1) {
         let leader = cluster.leader().await;
         // This is the worst case, because the followers have just heard from the leader.
         nodes[leader].put("/v1/kv/probe", "x").send().await?;
         let killed = Instant::now();
         cluster.nodes[leader].kill9();
-        until_a_write(&nodes, leader).await;
+        time_until_write_succeeds(&nodes, leader).await;
         figures.pauses.push(killed.elapsed());
         MISSED.load(&nodes[cluster.leader().await]).await?;
         let started = Instant::now();
@@ -61,7 +61,7 @@ pub async fn measure(kills: u32) -> Result<Figures> {
 ///
 /// # Panics
 /// If none is.
-pub async fn until_a_write(nodes: &[Http], except: usize) -> Duration {
+pub async fn time_until_write_succeeds(nodes: &[HttpClient], except: usize) -> Duration {
     let start = Instant::now();
     let mut node = except;
     loop {
@@ -69,7 +69,7 @@ pub async fn until_a_write(nodes: &[Http], except: usize) -> Duration {
         if node == except {
             continue;
         }
-        let call = nodes[node].put("/v1/kv/probe", "x").patience(Duration::from_secs(1));
+        let call = nodes[node].put("/v1/kv/probe", "x").timeout(Duration::from_secs(1));
         if call.send().await.is_ok_and(|reply| reply.status < 300) {
             return start.elapsed();
         }

@@ -34,12 +34,12 @@ pub fn restore(copied: &Path, place: &Path) {
 /// # Panics
 /// If the folder cannot be read.
 #[must_use]
-pub fn ending(folder: &Path, suffix: &str) -> Vec<PathBuf> {
+pub fn with_suffix(folder: &Path, suffix: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
-            found.extend(ending(&path, suffix));
+            found.extend(with_suffix(&path, suffix));
         } else if path.to_string_lossy().ends_with(suffix) {
             found.push(path);
         }
@@ -53,7 +53,7 @@ pub fn ending(folder: &Path, suffix: &str) -> Vec<PathBuf> {
 /// # Panics
 /// If it cannot be read.
 #[must_use]
-pub fn written(path: &Path) -> usize {
+pub fn used_length(path: &Path) -> usize {
     let bytes = fs::read(path).expect("a file");
     bytes.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1)
 }
@@ -62,7 +62,7 @@ pub fn written(path: &Path) -> usize {
 ///
 /// # Panics
 /// If it cannot.
-pub fn flip(path: &Path, offset: usize) {
+pub fn flip_byte(path: &Path, offset: usize) {
     let mut bytes = fs::read(path).expect("a file");
     bytes[offset] ^= 0x40;
     fs::write(path, bytes).expect("written");

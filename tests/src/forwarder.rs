@@ -10,7 +10,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 /// Selects connections by the first bytes received on them.
-type Choice = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
+type ConnectionFilter = Box<dyn Fn(&[u8]) -> bool + Send + Sync>;
 
 /// A TCP forwarder on a loopback port. Dropping it closes its connections.
 pub struct Forwarder {
@@ -21,7 +21,7 @@ pub struct Forwarder {
 
 struct State {
     target: String,
-    unplugged: Choice,
+    unplugged: ConnectionFilter,
     /// The first bytes of each connection, and its socket towards the target.
     connections: Vec<Weak<(Vec<u8>, Socket)>>,
 }
@@ -47,7 +47,7 @@ impl Forwarder {
     }
 
     /// Changes the target for new connections. Open connections are not affected.
-    pub fn turn_to(&self, target: String) {
+    pub fn set_target(&self, target: String) {
         self.state.send_modify(|state| state.target = target);
     }
 
@@ -56,7 +56,7 @@ impl Forwarder {
     ///
     /// # Panics
     /// If the kernel does not support socket filters.
-    pub fn unplug(&self, choice: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
+    pub fn drop_traffic(&self, choice: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
         /// `BPF_RET | BPF_K`: keep so many bytes of each packet.
         const KEEP: u16 = 6;
         self.state.send_modify(|state| {

@@ -46,7 +46,7 @@ pub enum Action {
 
 /// The content of a successful response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum ActionResult {
     Written { version: u64 },
     Deleted(u64),
     Succeeded(bool),
@@ -61,11 +61,11 @@ pub enum Answer {
 pub enum Outcome {
     Ok {
         revision: u64,
-        answer: Answer,
+        answer: ActionResult,
     },
     /// The request was rejected and had no effect. `current` is the key's revision at `revision`, as the error reported
     /// it.
-    No {
+    Rejected {
         code: String,
         revision: Option<u64>,
         current: Option<u64>,
@@ -103,9 +103,12 @@ impl Op {
     pub fn changed(&self) -> bool {
         let Outcome::Ok { answer, .. } = &self.outcome else { return false };
         match answer {
-            Answer::Written { .. } | Answer::Succeeded(_) | Answer::Granted { .. } | Answer::Released => true,
-            Answer::Deleted(count) => *count > 0,
-            Answer::Item(_) | Answer::Items(_) => false,
+            ActionResult::Written { .. }
+            | ActionResult::Succeeded(_)
+            | ActionResult::Granted { .. }
+            | ActionResult::Released => true,
+            ActionResult::Deleted(count) => *count > 0,
+            ActionResult::Item(_) | ActionResult::Items(_) => false,
         }
     }
 
@@ -127,7 +130,7 @@ impl Op {
 
 /// A node's report of its term and leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sample {
+pub struct LeaderSample {
     /// The node's member ID.
     pub node: usize,
     pub term: u64,
@@ -139,7 +142,7 @@ pub struct Sample {
 pub struct History {
     pub ops: Vec<Op>,
     /// Each node's samples are in chronological order.
-    pub samples: Vec<Sample>,
+    pub samples: Vec<LeaderSample>,
 }
 
 impl History {
@@ -161,7 +164,7 @@ impl History {
         for op in &self.ops {
             let ended = match &op.outcome {
                 Outcome::Ok { .. } => "ok".to_owned(),
-                Outcome::No { code, .. } => code.clone(),
+                Outcome::Rejected { code, .. } => code.clone(),
                 Outcome::Unknown { why } => format!("? {why}"),
             };
             *counts.entry(format!("{} {ended}", op.kind())).or_default() += 1;

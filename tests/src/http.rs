@@ -9,17 +9,17 @@ use reqwest::header::HeaderMap;
 use serde_json::Value;
 
 /// The default request timeout, which is longer than a node may take to respond. After it, the outcome is unknown.
-const PATIENCE: Duration = Duration::from_secs(12);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// An HTTP client for one node.
 #[derive(Clone, Debug)]
-pub struct Http {
+pub struct HttpClient {
     base: String,
     client: reqwest::Client,
     pace: Option<Duration>,
 }
 
-impl Http {
+impl HttpClient {
     /// `base` is such as `http://127.0.0.1:7070`.
     #[must_use]
     pub fn new(base: &str) -> Self {
@@ -55,32 +55,32 @@ impl Http {
     }
 
     #[must_use]
-    pub fn get(&self, path: &str) -> Call {
+    pub fn get(&self, path: &str) -> TestRequest {
         self.call(Method::GET, path)
     }
 
     #[must_use]
-    pub fn put(&self, path: &str, body: impl Into<Bytes>) -> Call {
+    pub fn put(&self, path: &str, body: impl Into<Bytes>) -> TestRequest {
         self.call(Method::PUT, path).body(body)
     }
 
     #[must_use]
-    pub fn post(&self, path: &str, body: impl Into<Bytes>) -> Call {
+    pub fn post(&self, path: &str, body: impl Into<Bytes>) -> TestRequest {
         self.call(Method::POST, path).body(body)
     }
 
     #[must_use]
-    pub fn delete(&self, path: &str) -> Call {
+    pub fn delete(&self, path: &str) -> TestRequest {
         self.call(Method::DELETE, path)
     }
 
     #[must_use]
-    pub fn call(&self, method: Method, path: &str) -> Call {
+    pub fn call(&self, method: Method, path: &str) -> TestRequest {
         let line = format!("{method} {}{path}", self.base);
-        Call {
+        TestRequest {
             request: self.client.request(method, format!("{}{path}", self.base)),
             line,
-            patience: PATIENCE,
+            timeout: REQUEST_TIMEOUT,
             pace: self.pace,
         }
     }
@@ -89,19 +89,24 @@ impl Http {
     ///
     /// # Errors
     /// If there is no response.
-    pub async fn stream(&self, method: Method, path: &str) -> Result<Frames> {
-        self.stream_of(method, path, "").await
+    pub async fn stream(&self, method: Method, path: &str) -> Result<FrameReader> {
+        self.stream_with_body(method, path, "").await
     }
 
     /// Like [`Self::stream`], with a request body.
     ///
     /// # Errors
     /// If there is no response.
-    pub async fn stream_of(&self, method: Method, path: &str, body: impl Into<Bytes>) -> Result<Frames> {
+    pub async fn stream_with_body(
+        &self,
+        method: Method,
+        path: &str,
+        body: impl Into<Bytes>,
+    ) -> Result<FrameReader> {
         let line = format!("{method} {}{path}", self.base);
         let sent = self.client.request(method, format!("{}{path}", self.base)).body(body.into()).send();
-        let response = tokio::time::timeout(PATIENCE, sent).await.with_context(|| line.clone())??;
-        Ok(Frames {
+        let response = tokio::time::timeout(REQUEST_TIMEOUT, sent).await.with_context(|| line.clone())??;
+        Ok(FrameReader {
             status: response.status().as_u16(),
             headers: response.headers().clone(),
             response,
@@ -114,7 +119,7 @@ impl Http {
     ///
     /// # Panics
     /// If it does not.
-    pub async fn watch(&self, path: &str) -> Frames {
+    pub async fn watch(&self, path: &str) -> FrameReader {
         let frames = self.stream(Method::GET, path).await.expect("a stream");
         assert_eq!(frames.status, 200, "{path}: {:?}", frames.line);
         frames
@@ -122,14 +127,14 @@ impl Http {
 }
 
 /// A request before it is sent.
-pub struct Call {
+pub struct TestRequest {
     request: reqwest::RequestBuilder,
     line: String,
-    patience: Duration,
+    timeout: Duration,
     pace: Option<Duration>,
 }
 
-impl Call {
+impl TestRequest {
     #[must_use]
     pub fn header(mut self, name: &str, value: &str) -> Self {
         self.request = self.request.header(name, value);
@@ -145,25 +150,30 @@ impl Call {
 
     /// Sets the timeout for the whole response.
     #[must_use]
-    pub fn patience(mut self, patience: Duration) -> Self {
-        self.patience = patience;
+    pub fn timeout(mut self, timeout: Duration) -> Self {
+        self.timeout = timeout;
         self
     }
 
     /// # Errors
     /// If the connection fails or breaks, or the request times out.
-    pub async fn send(self) -> Result<Reply> {
+    pub async fn send(self) -> Result<TestResponse> {
         if let Some(pace) = self.pace {
             tokio::time::sleep(pace.mul_f64(rand::random())).await;
         }
         let answer = async {
             let response = self.request.send().await?;
             let (status, headers) = (response.status().as_u16(), response.headers().clone());
-            anyhow::Ok(Reply { status, headers, body: response.bytes().await?, line: self.line.clone() })
+            anyhow::Ok(TestResponse {
+                status,
+                headers,
+                body: response.bytes().await?,
+                line: self.line.clone(),
+            })
         };
-        match tokio::time::timeout(self.patience, answer).await {
+        match tokio::time::timeout(self.timeout, answer).await {
             Ok(answer) => answer.with_context(|| self.line.clone()),
-            Err(_) => Err(anyhow!("no answer within {:?}: {}", self.patience, self.line)),
+            Err(_) => Err(anyhow!("no answer within {:?}: {}", self.timeout, self.line)),
         }
     }
 
@@ -171,7 +181,7 @@ impl Call {
     ///
     /// # Panics
     /// If it has another, or there is none.
-    pub async fn expect(self, status: u16) -> Reply {
+    pub async fn expect(self, status: u16) -> TestResponse {
         let reply = self.send().await.unwrap_or_else(|error| panic!("{error:#}"));
         assert_eq!(reply.status, status, "{} answered {:?}", reply.line, reply);
         reply
@@ -181,7 +191,7 @@ impl Call {
     ///
     /// # Panics
     /// If it is not.
-    pub async fn refused(self, status: u16, code: &str) -> Reply {
+    pub async fn expect_error(self, status: u16, code: &str) -> TestResponse {
         let reply = self.expect(status).await;
         reply.check_problem();
         assert_eq!(reply.code(), code, "{reply:?}");
@@ -191,14 +201,14 @@ impl Call {
 
 /// A complete response.
 #[derive(Clone)]
-pub struct Reply {
+pub struct TestResponse {
     pub status: u16,
     pub headers: HeaderMap,
     pub body: Bytes,
     line: String,
 }
 
-impl Reply {
+impl TestResponse {
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
@@ -241,7 +251,7 @@ impl Reply {
     /// # Panics
     /// If the field is missing or not a string.
     #[must_use]
-    pub fn member(&self, member: &str) -> String {
+    pub fn string(&self, member: &str) -> String {
         self.json()[member].as_str().unwrap_or_else(|| panic!("no text {member} in {self:?}")).to_owned()
     }
 
@@ -265,7 +275,7 @@ impl Reply {
     }
 }
 
-impl std::fmt::Debug for Reply {
+impl std::fmt::Debug for TestResponse {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let text: String = self.text().chars().take(600).collect();
         write!(f, "{} -> {} {text:?}", self.line, self.status)
@@ -273,7 +283,7 @@ impl std::fmt::Debug for Reply {
 }
 
 /// A stream of lines, each a JSON object.
-pub struct Frames {
+pub struct FrameReader {
     pub status: u16,
     pub headers: HeaderMap,
     response: reqwest::Response,
@@ -281,12 +291,12 @@ pub struct Frames {
     line: String,
 }
 
-impl Frames {
+impl FrameReader {
     /// Returns the next line, or `None` if the stream has ended or failed.
     ///
     /// # Panics
     /// If none comes within the time.
-    pub async fn line_within(&mut self, patience: Duration) -> Option<String> {
+    pub async fn line_within(&mut self, timeout: Duration) -> Option<String> {
         let next = async {
             let mut searched = 0;
             loop {
@@ -301,17 +311,17 @@ impl Frames {
                 }
             }
         };
-        tokio::time::timeout(patience, next)
+        tokio::time::timeout(timeout, next)
             .await
-            .unwrap_or_else(|_| panic!("no line within {patience:?} from {}", self.line))
+            .unwrap_or_else(|_| panic!("no line within {timeout:?} from {}", self.line))
     }
 
     /// The next frame; `None` at the end.
     ///
     /// # Panics
     /// If no frame arrives in time, or it is not JSON.
-    pub async fn next_within(&mut self, patience: Duration) -> Option<Value> {
-        let line = self.line_within(patience).await?;
+    pub async fn next_within(&mut self, timeout: Duration) -> Option<Value> {
+        let line = self.line_within(timeout).await?;
         Some(serde_json::from_str(&line).unwrap_or_else(|error| panic!("{error} in the frame {line:?}")))
     }
 
@@ -325,8 +335,8 @@ impl Frames {
     ///
     /// # Panics
     /// If the stream ends before.
-    pub async fn until(&mut self, kind: &str, patience: Duration) -> Value {
-        let end = std::time::Instant::now() + patience;
+    pub async fn until(&mut self, kind: &str, timeout: Duration) -> Value {
+        let end = std::time::Instant::now() + timeout;
         loop {
             let left = end.saturating_duration_since(std::time::Instant::now());
             let frame = self.next_within(left).await;

@@ -4,19 +4,20 @@
 //! JSON, not with the crates that serialized them, so that bugs in those crates are visible.
 
 pub mod backup;
-pub mod cables;
 pub mod certificates;
 pub mod check;
 pub mod cluster;
+pub mod event_log;
 pub mod failover;
 pub mod files;
 pub mod forwarder;
 pub mod history;
 pub mod http;
+pub mod key_dataset;
 pub mod load;
-pub mod log;
-pub mod mass;
+pub mod mass_expiry;
 pub mod node;
+pub mod peer_links;
 pub mod ports;
 pub mod program;
 pub mod raw;
@@ -26,5 +27,4 @@ pub mod seed;
 pub mod sizing;
 pub mod skip;
 pub mod small_disk;
-pub mod volume;
 pub mod wait;

@@ -11,11 +11,11 @@ use anyhow::{Result, ensure};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-use crate::http::{Http, Reply};
+use crate::http::{HttpClient, TestResponse};
 use crate::{ports, program, wait};
 
 /// The time within which a node must start.
-pub const START: Duration = Duration::from_secs(30);
+pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A running or stopped node. Dropping it kills its process.
 pub struct Node {
@@ -27,13 +27,13 @@ pub struct Node {
     data: PathBuf,
     log: PathBuf,
     /// Length of the log file at the last start.
-    before: usize,
+    log_offset: usize,
     arguments: Vec<OsString>,
     variables: Vec<(String, String)>,
     /// The binary to run instead of the one under test.
     pub program: Option<PathBuf>,
     process: Option<Child>,
-    http: Http,
+    http: HttpClient,
 }
 
 impl Node {
@@ -48,23 +48,23 @@ impl Node {
             peer,
             data: folder.join(name),
             log: folder.join(format!("{name}.log")),
-            before: 0,
+            log_offset: 0,
             arguments: Vec::new(),
             variables: Vec::new(),
             program: None,
             process: None,
-            http: Http::new(&format!("http://127.0.0.1:{listen}")),
+            http: HttpClient::new(&format!("http://127.0.0.1:{listen}")),
         }
     }
 
     /// Adds `serve` arguments, which apply from the next start.
     #[must_use]
-    pub fn with<S: AsRef<str>>(mut self, arguments: &[S]) -> Self {
-        self.add(arguments);
+    pub fn with_args<S: AsRef<str>>(mut self, arguments: &[S]) -> Self {
+        self.add_args(arguments);
         self
     }
 
-    pub fn add<S: AsRef<str>>(&mut self, arguments: &[S]) {
+    pub fn add_args<S: AsRef<str>>(&mut self, arguments: &[S]) {
         self.arguments.extend(arguments.iter().map(|argument| OsString::from(argument.as_ref())));
     }
 
@@ -74,7 +74,7 @@ impl Node {
     }
 
     /// Removes a flag that has no value.
-    pub fn remove(&mut self, flag: &str) {
+    pub fn remove_flag(&mut self, flag: &str) {
         self.arguments.retain(|argument| argument != flag);
     }
 
@@ -83,12 +83,12 @@ impl Node {
     }
 
     /// Replaces the HTTP client, for example with one that uses TLS.
-    pub fn set_http(&mut self, http: Http) {
+    pub fn set_http(&mut self, http: HttpClient) {
         self.http = http;
     }
 
     #[must_use]
-    pub fn http(&self) -> &Http {
+    pub fn http(&self) -> &HttpClient {
         &self.http
     }
 
@@ -113,7 +113,7 @@ impl Node {
     pub fn move_to(&mut self, host: &str) {
         host.clone_into(&mut self.host);
         (self.listen, self.peer) = (ports::reserve(), ports::reserve());
-        self.http = Http::new(&format!("http://{}", self.address()));
+        self.http = HttpClient::new(&format!("http://{}", self.address()));
     }
 
     #[must_use]
@@ -129,8 +129,8 @@ impl Node {
 
     /// Returns the node's output since its last start.
     #[must_use]
-    pub fn said(&self) -> String {
-        self.log().split_off(self.before)
+    pub fn log_since_start(&self) -> String {
+        self.log().split_off(self.log_offset)
     }
 
     /// Returns the arguments with which `coracle` is started.
@@ -152,7 +152,8 @@ impl Node {
         assert!(self.process.is_none(), "{} runs already", self.name);
         let output = open_log(&self.log);
         // Not read: a test may have put a pipe there.
-        self.before = std::fs::metadata(&self.log).map_or(0, |log| usize::try_from(log.len()).unwrap_or(0));
+        self.log_offset =
+            std::fs::metadata(&self.log).map_or(0, |log| usize::try_from(log.len()).unwrap_or(0));
         let program = self.program.clone().unwrap_or_else(program::path);
         let mut command = Command::new(&program);
         command.args(self.command_line()).stdin(Stdio::null());
@@ -170,16 +171,20 @@ impl Node {
     /// # Panics
     /// If that takes too long.
     pub async fn ready(&mut self) {
-        let end = Instant::now() + START;
+        let end = Instant::now() + START_TIMEOUT;
         loop {
             if let Some(status) = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
             {
                 panic!("{} ended with {status}:\n{}", self.name, last_lines(&self.log(), 40));
             }
-            let answer = self.http.get("/readyz").patience(Duration::from_secs(2)).send().await;
+            let answer = self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await;
             match answer {
                 Ok(reply) if reply.status == 200 => return,
-                other => assert!(Instant::now() < end, "{} not ready within {START:?}: {other:?}", self.name),
+                other => assert!(
+                    Instant::now() < end,
+                    "{} not ready within {START_TIMEOUT:?}: {other:?}",
+                    self.name
+                ),
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -195,15 +200,15 @@ impl Node {
     ///
     /// # Panics
     /// If it does not in time, or does not run.
-    pub async fn ended(&mut self, patience: Duration) -> ExitStatus {
-        let end = Instant::now() + patience;
+    pub async fn wait_for_exit(&mut self, timeout: Duration) -> ExitStatus {
+        let end = Instant::now() + timeout;
         let process = self.process.as_mut().expect("the process was started");
         loop {
             if let Some(status) = process.try_wait().expect("a process of ours") {
                 self.process = None;
                 return status;
             }
-            assert!(Instant::now() < end, "{} still runs after {patience:?}", self.name);
+            assert!(Instant::now() < end, "{} still runs after {timeout:?}", self.name);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -212,27 +217,27 @@ impl Node {
     ///
     /// # Panics
     /// If it keeps running, exits successfully, is killed by a signal, or panics.
-    pub async fn refuses_to_start(&mut self) -> String {
-        let (status, said) = self.ends_by_itself().await;
-        assert!(!status.success(), "{} ended well:\n{said}", self.name);
-        said
+    pub async fn expect_start_failure(&mut self) -> String {
+        let (status, output) = self.run_to_exit().await;
+        assert!(!status.success(), "{} ended well:\n{output}", self.name);
+        output
     }
 
     /// Starts the node, expects it to exit, and returns its exit status and output.
     ///
     /// # Panics
     /// If it keeps running, is killed by a signal, or panics.
-    pub async fn ends_by_itself(&mut self) -> (ExitStatus, String) {
+    pub async fn run_to_exit(&mut self) -> (ExitStatus, String) {
         self.start();
-        let status = self.ended(START).await;
-        let said = self.said();
-        assert!(status.signal().is_none(), "{} ended with {status}:\n{said}", self.name);
-        assert!(!said.contains("panicked"), "{said}");
-        (status, said)
+        let status = self.wait_for_exit(START_TIMEOUT).await;
+        let output = self.log_since_start();
+        assert!(status.signal().is_none(), "{} ended with {status}:\n{output}", self.name);
+        assert!(!output.contains("panicked"), "{output}");
+        (status, output)
     }
 
     #[must_use]
-    pub fn runs(&mut self) -> bool {
+    pub fn is_running(&mut self) -> bool {
         self.process.as_mut().is_some_and(|process| matches!(process.try_wait(), Ok(None)))
     }
 
@@ -268,7 +273,7 @@ impl Node {
     /// If it does not.
     pub async fn terminate(&mut self) {
         self.signal(Signal::TERM);
-        let status = self.ended(Duration::from_secs(20)).await;
+        let status = self.wait_for_exit(Duration::from_secs(20)).await;
         assert!(status.success(), "{} ended with {status}:\n{}", self.name, last_lines(&self.log(), 20));
     }
 
@@ -284,7 +289,7 @@ impl Node {
     /// # Errors
     /// If it does not answer.
     pub async fn status(&self) -> Result<Value> {
-        let reply = self.http.get("/v1/cluster").patience(Duration::from_secs(3)).send().await?;
+        let reply = self.http.get("/v1/cluster").timeout(Duration::from_secs(3)).send().await?;
         ensure!(reply.status == 200, "{reply:?}");
         Ok(reply.json())
     }
@@ -294,8 +299,8 @@ impl Node {
     /// # Errors
     /// If it does not answer.
     pub async fn state(&self) -> Result<(u64, String)> {
-        let reply: Reply =
-            self.http.get("/v1/maintenance/hash").patience(Duration::from_secs(3)).send().await?;
+        let reply: TestResponse =
+            self.http.get("/v1/maintenance/hash").timeout(Duration::from_secs(3)).send().await?;
         ensure!(reply.status == 200, "{reply:?}");
         let json = reply.json();
         let hash = json["hash"].as_str().or(json["state_hash"].as_str()).unwrap_or_default().to_owned();
@@ -304,8 +309,8 @@ impl Node {
     }
 
     /// Waits until the node reports a leader, and returns the leader's ID.
-    pub async fn sees_a_leader(&self) -> String {
-        wait::until(&format!("{} sees a leader", self.name), START, || async {
+    pub async fn wait_for_leader(&self) -> String {
+        wait::until(&format!("{} sees a leader", self.name), START_TIMEOUT, || async {
             let status = self.status().await?;
             status["leader"].as_str().map(str::to_owned).ok_or_else(|| anyhow::anyhow!("{status}"))
         })
@@ -328,7 +333,7 @@ impl Node {
     /// # Panics
     /// If the process does not run.
     #[must_use]
-    pub fn processor_time(&self) -> Duration {
+    pub fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("it runs");
         let user_and_system = stat.rsplit_once(") ").expect("a name").1.split(' ').skip(11).take(2);
         Duration::from_millis(

@@ -10,17 +10,18 @@ use std::sync::Mutex;
 const FIRST: u16 = 20_000;
 const COUNT: u16 = 10_000;
 /// `CORACLE_TEST_PORTS=FIRST-LAST` selects another range, for machines on which the default one is in use.
-const OTHERS: &str = "CORACLE_TEST_PORTS";
+const RANGE_VARIABLE: &str = "CORACLE_TEST_PORTS";
 
 /// Files of the ports this process owns.
 static OWNED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
 /// The first of the ports to choose from, and how many there are.
 fn range() -> (u16, u16) {
-    let Ok(others) = std::env::var(OTHERS) else { return (FIRST, COUNT) };
+    let Ok(others) = std::env::var(RANGE_VARIABLE) else { return (FIRST, COUNT) };
     let numbers =
         others.split_once('-').and_then(|(first, last)| Some((first.parse().ok()?, last.parse().ok()?)));
-    let (first, last): (u16, u16) = numbers.unwrap_or_else(|| panic!("{OTHERS} is FIRST-LAST, not {others}"));
+    let (first, last): (u16, u16) =
+        numbers.unwrap_or_else(|| panic!("{RANGE_VARIABLE} is FIRST-LAST, not {others}"));
     (first, last - first + 1)
 }
 
@@ -30,7 +31,7 @@ fn range() -> (u16, u16) {
 /// If there is none.
 #[must_use]
 pub fn reserve() -> u16 {
-    reserve_in_a_row(1)
+    reserve_consecutive(1)
 }
 
 /// Reserves `length` consecutive ports, and returns the first.
@@ -38,7 +39,7 @@ pub fn reserve() -> u16 {
 /// # Panics
 /// If there are none.
 #[must_use]
-pub fn reserve_in_a_row(length: u16) -> u16 {
+pub fn reserve_consecutive(length: u16) -> u16 {
     let folder = std::env::temp_dir().join("coracle-test-ports");
     std::fs::create_dir_all(&folder).expect("the folder for the locks of ports");
     let take = |port: u16| {

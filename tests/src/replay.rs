@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::log::Log;
+use crate::event_log::EventLog;
 
 /// A key as it was after one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Replay {
 impl Replay {
     /// Replays the log. Also returns its own inconsistencies in order, uniqueness, versions and previous revisions.
     #[must_use]
-    pub fn of(log: &Log) -> (Self, Vec<String>) {
+    pub fn of(log: &EventLog) -> (Self, Vec<String>) {
         let (mut replay, mut wrong) = (Self::default(), Vec::new());
         for change in &log.changes {
             if change.revision <= replay.revision {

@@ -5,9 +5,9 @@ use std::future::Future;
 use std::time::{Duration, Instant};
 
 /// The default deadline. It is far longer than any machine needs, so it expires only if the condition never holds.
-pub const PATIENCE: Duration = Duration::from_mins(1);
+pub const TIMEOUT: Duration = Duration::from_mins(1);
 /// The polling interval.
-const PAUSE: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Polls `look` until it returns `Ok`. At the deadline, the panic message includes its last error.
 ///
@@ -16,19 +16,19 @@ const PAUSE: Duration = Duration::from_millis(20);
 pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     what: &str,
     deadline: Duration,
-    mut look: impl FnMut() -> F,
+    mut check: impl FnMut() -> F,
 ) -> T {
     let end = Instant::now() + deadline;
     let mut failure = "no answer to any look".to_owned();
     loop {
         let left = end.saturating_duration_since(Instant::now());
-        match tokio::time::timeout(left.max(PAUSE), look()).await {
+        match tokio::time::timeout(left.max(POLL_INTERVAL), check()).await {
             Ok(Ok(value)) => return value,
             Ok(Err(error)) => failure = error.to_string(),
             // The deadline interrupted this attempt, so keep the previous, more informative error.
             Err(_) => {}
         }
         assert!(Instant::now() < end, "not within {deadline:?}: {what}; last: {failure}");
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

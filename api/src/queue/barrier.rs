@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value::optional_members;
+use crate::types::value::optional_fields;
 use crate::{Instant, Span, Value};
 
 /// A barrier queue's configuration: when a generation is released, and how it is delivered.
@@ -156,7 +156,7 @@ struct FinalizerWire {
 
 impl From<Finalizer> for FinalizerWire {
     fn from(finalizer: Finalizer) -> Self {
-        let (value, value_base64, content_type) = optional_members(finalizer.value.as_ref());
+        let (value, value_base64, content_type) = optional_fields(finalizer.value.as_ref());
         Self { value, value_base64, content_type }
     }
 }
@@ -166,7 +166,7 @@ impl TryFrom<FinalizerWire> for Finalizer {
 
     fn try_from(wire: FinalizerWire) -> Result<Self, String> {
         let FinalizerWire { value, value_base64, content_type } = wire;
-        let value = Value::from_optional_members((value, value_base64, content_type));
+        let value = Value::from_optional_fields((value, value_base64, content_type));
         Ok(Self { value: value.map_err(|error| error.to_string())? })
     }
 }

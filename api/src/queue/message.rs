@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value::{answered, exact, optional_members};
+use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{Instant, SessionId, Span, Value};
 
 /// One message in the body of `POST /v1/queues/{name}/messages?batch=true`. To send a single message, put its value in
@@ -97,7 +97,7 @@ impl From<Value> for Send {
 impl From<Send> for SendWire {
     fn from(send: Send) -> Self {
         let Send { value, group, priority, delay, ttl, dedup_id, id, headers } = send;
-        let (value, value_base64, content_type) = optional_members(Some(&value));
+        let (value, value_base64, content_type) = optional_fields(Some(&value));
         Self { value, value_base64, content_type, group, priority, delay, ttl, dedup_id, id, headers }
     }
 }
@@ -118,7 +118,7 @@ impl TryFrom<SendWire> for Send {
             id,
             headers,
         } = wire;
-        let value = Value::from_members((value, value_base64, content_type)).map_err(|e| e.to_string())?;
+        let value = Value::from_fields((value, value_base64, content_type)).map_err(|e| e.to_string())?;
         Ok(Self { value, group, priority, delay, ttl, dedup_id, id, headers })
     }
 }
@@ -307,7 +307,7 @@ fn is_zero(priority: &u8) -> bool {
 
 impl From<Message> for MessageWire {
     fn from(message: Message) -> Self {
-        let ((value, value_base64, content_type), exact_base64) = answered(Some(&message.value));
+        let ((value, value_base64, content_type), exact_base64) = response_fields(Some(&message.value));
         let Message { id, receipt, state, value: _, deliveries, sent, priority, group, headers, .. } =
             message;
         let Message { expires, until, since, session, reason, dead, .. } = message;
@@ -345,8 +345,10 @@ impl TryFrom<MessageWire> for Message {
     type Error = String;
 
     fn try_from(wire: MessageWire) -> Result<Self, String> {
-        let value =
-            Value::from_members(exact((wire.value, wire.value_base64, wire.content_type), wire.exact_base64));
+        let value = Value::from_fields(exact_fields(
+            (wire.value, wire.value_base64, wire.content_type),
+            wire.exact_base64,
+        ));
         Ok(Self {
             id: wire.id,
             receipt: wire.receipt,

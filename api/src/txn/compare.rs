@@ -107,7 +107,7 @@ impl From<Compare> for CompareWire {
                 wire.value = RawValue::from_string(value.to_string()).ok();
             }
             Compare::Key { key, condition } => {
-                (wire.key, wire.key_base64) = key.to_members();
+                (wire.key, wire.key_base64) = key.to_fields();
                 let mut condition = condition;
                 while let Condition::Is(is, of) = condition {
                     (wire.is, condition) = (Some(is), *of);
@@ -119,7 +119,7 @@ impl From<Compare> for CompareWire {
                     Condition::ModRevision(revision) => wire.mod_revision = Some(revision),
                     Condition::Version(version) => wire.version = Some(version),
                     Condition::Value(bytes) => {
-                        (wire.value, wire.value_base64, _) = Value::untyped(bytes).to_members();
+                        (wire.value, wire.value_base64, _) = Value::untyped(bytes).to_fields();
                     }
                 }
             }
@@ -129,7 +129,7 @@ impl From<Compare> for CompareWire {
 }
 
 impl CompareWire {
-    fn of_counter(self) -> Result<Compare, String> {
+    fn into_counter_compare(self) -> Result<Compare, String> {
         let Self { counter: Some(counter), value: Some(value), is, .. } = self else {
             return Err("a compare of a counter needs value".to_owned());
         };
@@ -155,11 +155,11 @@ impl TryFrom<CompareWire> for Compare {
 
     fn try_from(wire: CompareWire) -> Result<Self, String> {
         if wire.counter.is_some() {
-            return wire.of_counter();
+            return wire.into_counter_compare();
         }
         let CompareWire { key, key_base64, held, token, session, .. } = wire;
         let has_stray = wire.content_type.is_some() || wire.is.is_some();
-        let bytes = Value::from_optional_members((wire.value, wire.value_base64, wire.content_type))
+        let bytes = Value::from_optional_fields((wire.value, wire.value_base64, wire.content_type))
             .map_err(|error| error.to_string())?
             .map(|value| value.bytes);
         let mut conditions: Vec<Condition> = [
@@ -172,7 +172,7 @@ impl TryFrom<CompareWire> for Compare {
         .into_iter()
         .flatten()
         .collect();
-        match (Key::from_members(key, key_base64)?, held, token, session, conditions.pop()) {
+        match (Key::from_fields(key, key_base64)?, held, token, session, conditions.pop()) {
             (Some(key), None, None, None, Some(condition)) if conditions.is_empty() => {
                 let condition = match (wire.is, condition) {
                     (None, condition) => condition,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-use crate::value::optional_members;
+use crate::types::value::optional_fields;
 use crate::{Key, SessionId, Span, Value};
 
 /// One operation of a transaction.
@@ -167,7 +167,7 @@ struct OperationWire {
 }
 
 /// The JSON fields that each operation accepts. `key`, `prefix` and `value` include their `_base64` variants.
-const MEMBERS: &[(&str, &[&str])] = &[
+const FIELDS_BY_OP: &[(&str, &[&str])] = &[
     ("get", &["key"]),
     ("put", &["key", "value", "content_type", "session", "keep_session"]),
     ("delete", &["key", "prefix"]),
@@ -202,14 +202,14 @@ impl From<Operation> for OperationWire {
         let mut wire = Self { op: operation.word().to_owned(), ..Self::default() };
         match operation {
             Operation::Get { key } | Operation::Delete { key } => {
-                (wire.key, wire.key_base64) = key.to_members();
+                (wire.key, wire.key_base64) = key.to_fields();
             }
             Operation::Put { key, value, session, keep_session } => {
-                (wire.key, wire.key_base64) = key.to_members();
-                wire.carry(&value);
+                (wire.key, wire.key_base64) = key.to_fields();
+                wire.set_value(&value);
                 (wire.session, wire.keep_session) = (session, keep_session.then_some(true));
             }
-            Operation::DeletePrefix { prefix } => (wire.prefix, wire.prefix_base64) = prefix.to_members(),
+            Operation::DeletePrefix { prefix } => (wire.prefix, wire.prefix_base64) = prefix.to_fields(),
             Operation::Release { holding, session, token } => {
                 (wire.session, wire.token) = (Some(session), token);
                 match holding {
@@ -224,13 +224,13 @@ impl From<Operation> for OperationWire {
             }
             Operation::Send { queue, message } => {
                 wire.queue = Some(queue);
-                wire.carry(&message.value);
+                wire.set_value(&message.value);
                 let Outgoing { group, priority, delay, ttl, dedup_id, .. } = message;
                 (wire.group, wire.priority, wire.delay) = (group, priority, delay);
                 (wire.ttl, wire.dedup_id) = (ttl, dedup_id);
             }
             Operation::Publish { topic, value, message_key, ttl } => {
-                wire.carry(&value);
+                wire.set_value(&value);
                 (wire.topic, wire.message_key, wire.ttl) = (Some(topic), message_key, ttl);
             }
             Operation::WithHeaders { operation, headers } => {
@@ -250,12 +250,12 @@ impl From<Operation> for OperationWire {
 }
 
 impl OperationWire {
-    fn carry(&mut self, value: &Value) {
-        (self.value, self.value_base64, self.content_type) = optional_members(Some(value));
+    fn set_value(&mut self, value: &Value) {
+        (self.value, self.value_base64, self.content_type) = optional_fields(Some(value));
     }
 
     /// Returns the names of the fields that are present, except `op`.
-    fn members(&self) -> impl Iterator<Item = &'static str> {
+    fn present_fields(&self) -> impl Iterator<Item = &'static str> {
         [
             ("key", self.key.is_some() || self.key_base64.is_some()),
             ("prefix", self.prefix.is_some() || self.prefix_base64.is_some()),
@@ -295,21 +295,21 @@ impl TryFrom<OperationWire> for Operation {
         if wire.op.is_empty() {
             return Err("op is missing".to_owned());
         }
-        let Some((op, allowed)) = MEMBERS.iter().find(|(op, _)| *op == wire.op) else {
-            let known: Vec<&str> = MEMBERS.iter().map(|(op, _)| *op).collect();
+        let Some((op, allowed)) = FIELDS_BY_OP.iter().find(|(op, _)| *op == wire.op) else {
+            let known: Vec<&str> = FIELDS_BY_OP.iter().map(|(op, _)| *op).collect();
             return Err(format!("op is not one of {}: op={:?}", known.join(", "), wire.op));
         };
-        if let Some(stray) = wire.members().find(|name| !allowed.contains(name)) {
+        if let Some(stray) = wire.present_fields().find(|name| !allowed.contains(name)) {
             return Err(format!("{op} does not take {stray}; it takes {}", allowed.join(", ")));
         }
         if let Some(headers) = wire.headers.take() {
             return Ok(Self::WithHeaders { operation: Box::new(wire.try_into()?), headers });
         }
         let needs = |name: &str| format!("{op} needs {name}");
-        let key = Key::from_members(wire.key, wire.key_base64)?;
-        let prefix = Key::from_members(wire.prefix, wire.prefix_base64)?;
+        let key = Key::from_fields(wire.key, wire.key_base64)?;
+        let prefix = Key::from_fields(wire.prefix, wire.prefix_base64)?;
         let members = (wire.value, wire.value_base64, wire.content_type);
-        let value = || Value::from_members(members).map_err(|error| error.to_string());
+        let value = || Value::from_fields(members).map_err(|error| error.to_string());
         Ok(match *op {
             "get" => Self::Get { key: key.ok_or_else(|| needs("key"))? },
             "put" => Self::Put {

@@ -7,11 +7,14 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::connection::Connection;
-use crate::{
-    access, barrier, bench, cert, cluster, counter, dashes, dev, election, events, fence, group, import_etcd,
-    kv, latch, lock, queue, ready, restore, semaphore, serve, service, session, snapshot, topic, txn, upkeep,
+use crate::commands::cluster::{self, maintenance, ready};
+use crate::commands::recipes::{
+    barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
 };
+use crate::commands::snapshot::{self, restore};
+use crate::commands::{auth, bench, cert, dev, events, import_etcd, kv, serve, session, txn};
+use crate::support::connection::Connection;
+use crate::support::dash_values;
 
 /// What `--version` prints after the program's name. Packaging scripts take the first word as the version.
 static VERSION: LazyLock<String> = LazyLock::new(|| {
@@ -40,108 +43,108 @@ pub struct Args {
 
 impl Args {
     /// Parses this process's arguments. Exits the process after printing help or a usage error.
-    pub fn of_process() -> Self {
+    pub fn parse_or_exit() -> Self {
         let root = Self::command();
-        let words = dashes::protect(&root, std::env::args_os());
+        let words = dash_values::escape_dash_values(&root, std::env::args_os());
         let parsed =
             root.try_get_matches_from(&words).and_then(|mut found| Self::from_arg_matches_mut(&mut found));
         let parsed = parsed.and_then(|args| {
             let is_serve = matches!(args.command, Command::Serve(_));
-            serve::flag_of_clients(&words).filter(|_| is_serve).map_or(Ok(args), Err)
+            serve::client_flag_error(&words).filter(|_| is_serve).map_or(Ok(args), Err)
         });
-        parsed.unwrap_or_else(|error| serve::refuse(&words, &error))
+        parsed.unwrap_or_else(|error| serve::exit_with_usage_error(&words, &error))
     }
 }
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Run a server node
-    Serve(serve::Serve),
+    Serve(serve::ServeArgs),
     /// Run a local development cluster; Ctrl-C stops it
-    Dev(dev::Dev),
+    Dev(dev::DevArgs),
     /// Create and revoke TLS certificates, and generate the peer secret
     #[command(subcommand)]
-    Cert(cert::Cert),
+    Cert(cert::CertCommand),
     /// Read, write and watch keys
     #[command(subcommand)]
-    Kv(kv::Kv),
+    Kv(kv::KvCommand),
     /// Hold a lock while a command runs or until interrupted, or manage locks
-    Lock(lock::Lock),
+    Lock(lock::LockArgs),
     /// Hold semaphore permits while a command runs or until interrupted, or manage semaphores
-    Semaphore(semaphore::Semaphore),
+    Semaphore(semaphore::SemaphoreArgs),
     /// Campaign in an election, and lead while a command runs or until interrupted
-    Elect(election::Elect),
+    Elect(election::ElectArgs),
     /// Inspect elections and change their leaders
     #[command(subcommand)]
-    Election(election::Election),
+    Election(election::ElectionCommand),
     /// Send, receive and process queue messages, and manage queues
     #[command(subcommand)]
-    Queue(queue::Queue),
+    Queue(queue::QueueCommand),
     /// Synchronize workers with barriers
     #[command(subcommand)]
-    Barrier(barrier::Barrier),
+    Barrier(barrier::BarrierCommand),
     /// Count down latches and wait for them to open
     #[command(subcommand)]
-    Latch(latch::Latch),
+    Latch(latch::LatchCommand),
     /// Read and update counters, and allocate blocks of IDs
     #[command(subcommand)]
-    Counter(counter::Counter),
+    Counter(counter::CounterCommand),
     /// Join groups and list their members
     #[command(subcommand)]
-    Group(group::Group),
+    Group(group::GroupCommand),
     /// Check fencing tokens on behalf of stores that cannot check them
     #[command(subcommand)]
-    Fence(fence::Fence),
+    Fence(fence::FenceCommand),
     /// Register and discover service instances
     #[command(subcommand)]
-    Service(service::Service),
+    Service(service::ServiceCommand),
     /// Publish and subscribe to topics
     #[command(subcommand)]
-    Topic(topic::Topic),
+    Topic(topic::TopicCommand),
     /// Manage sessions (leases), to which locks and ephemeral keys are attached
     #[command(subcommand)]
-    Session(session::Session),
+    Session(session::SessionCommand),
     /// Run a transaction: check conditions, then apply one of two lists of operations atomically
-    Txn(txn::Txn),
+    Txn(txn::TxnArgs),
     /// Stream the changes of all resource types
-    Events(events::Events),
+    Events(events::EventsArgs),
     /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
-    Cluster(cluster::Cluster),
+    Cluster(cluster::ClusterCommand),
     /// Enable authentication and write the first admin token to a file
-    Init(access::Init),
+    Init(auth::InitArgs),
     /// Manage roles, which define permissions and limits
     #[command(subcommand)]
-    Role(access::role::Role),
+    Role(auth::role::RoleCommand),
     /// Manage users, their roles and their passwords
     #[command(subcommand)]
-    User(access::user::User),
+    User(auth::user::UserCommand),
     /// Manage access tokens for programs
     #[command(subcommand)]
-    Token(access::token::Token),
+    Token(auth::token::TokenCommand),
     /// Show your identity and permissions
     #[command(after_help = "Example:\n  coracle whoami --user ann")]
     Whoami,
     /// Enable or disable authentication, check permissions, and log in or out
     #[command(subcommand)]
-    Auth(access::Auth),
+    Auth(auth::AuthCommand),
     /// Save, verify and restore backups
     #[command(subcommand)]
-    Snapshot(snapshot::Snapshot),
+    Snapshot(snapshot::SnapshotCommand),
     /// Import keys and leases from a running etcd or an etcd snapshot
-    ImportEtcd(import_etcd::Import),
+    ImportEtcd(import_etcd::ImportEtcdArgs),
     /// Check whether a node is ready to serve requests; exits with code 5 if not
     #[command(after_help = ready::HELP)]
     Ready,
     /// Create a new cluster from one member's data directory, after quorum is permanently lost
-    Recover(restore::Recover),
+    Recover(restore::RecoverArgs),
     /// Discard the history of old revisions
-    Compact(upkeep::Compact),
+    Compact(maintenance::CompactArgs),
     /// Print the state hash, which is the same on all nodes at the same revision
     #[command(after_help = "Example:\n  coracle hash -o raw")]
     Hash,
     /// Benchmark the cluster's throughput and latency from this machine
-    Bench(bench::Bench),
+    Bench(bench::BenchArgs),
     /// Print a shell completion script
     #[command(after_help = "Example:\n  coracle completion bash > /etc/bash_completion.d/coracle")]
     Completion {
@@ -157,30 +160,30 @@ impl Command {
     /// The `--file` argument of commands that read a value from a file.
     pub fn value_file(&self) -> Option<&std::path::PathBuf> {
         match self {
-            Self::Kv(kv::Kv::Put(kv::Put { value, .. }))
-            | Self::Queue(queue::Queue::Send(queue::Send { value, .. }))
-            | Self::Topic(topic::Topic::Pub(topic::Publish { value, .. })) => value.file.as_ref(),
+            Self::Kv(kv::KvCommand::Put(kv::KvPutArgs { value, .. }))
+            | Self::Queue(queue::QueueCommand::Send(queue::QueueSendArgs { value, .. }))
+            | Self::Topic(topic::TopicCommand::Pub(topic::TopicPubArgs { value, .. })) => value.file.as_ref(),
             _ => None,
         }
     }
 
     /// Whether the command is long-running and typically started at boot, alongside the nodes.
-    pub fn is_service(&self) -> bool {
+    pub fn is_long_running(&self) -> bool {
         matches!(
             self,
             Self::Elect(_)
-                | Self::Queue(queue::Queue::Work(_))
-                | Self::Service(service::Service::Register(_))
+                | Self::Queue(queue::QueueCommand::Work(_))
+                | Self::Service(service::ServiceCommand::Register(_))
         )
     }
 
     /// Whether the command reads or waits before it writes, so that `--stale` must be rejected up front. For all other
     /// commands, the client library rejects the write early enough.
-    pub fn holds_or_writes(&self) -> bool {
-        self.is_service()
+    pub fn rejects_stale(&self) -> bool {
+        self.is_long_running()
             || matches!(
                 self,
-                Self::Kv(kv::Kv::Edit(_) | kv::Kv::Import(_))
+                Self::Kv(kv::KvCommand::Edit(_) | kv::KvCommand::Import(_))
                     | Self::Bench(_)
                     | Self::ImportEtcd(_)
                     | Self::Init(_)
@@ -188,16 +191,16 @@ impl Command {
     }
 
     /// Whether the command may run a user's program, with which it then shares the terminal.
-    pub fn may_run_another(&self) -> bool {
+    pub fn may_run_child(&self) -> bool {
         matches!(
             self,
             Self::Lock(_)
                 | Self::Semaphore(_)
                 | Self::Elect(_)
                 | Self::Service(_)
-                | Self::Queue(queue::Queue::Work(_))
-                | Self::Kv(kv::Kv::Edit(_))
-        ) || matches!(self, Self::Kv(kv::Kv::Watch(watch)) if !watch.command.is_empty())
+                | Self::Queue(queue::QueueCommand::Work(_))
+                | Self::Kv(kv::KvCommand::Edit(_))
+        ) || matches!(self, Self::Kv(kv::KvCommand::Watch(watch)) if !watch.command.is_empty())
     }
 }
 
@@ -217,15 +220,15 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_deleted_with_the_words_of_other_commands() {
+    fn kv_del_has_rm_and_delete_aliases() {
         for line in ["coracle kv rm a", "coracle kv delete a"] {
-            assert!(matches!(parse(line).unwrap().command, Command::Kv(kv::Kv::Del(_))), "{line}");
+            assert!(matches!(parse(line).unwrap().command, Command::Kv(kv::KvCommand::Del(_))), "{line}");
         }
     }
 
     /// An option with the same name as a global one would silently receive the global option's value or default.
     #[test]
-    fn no_command_shadows_an_option_of_all() {
+    fn no_command_shadows_a_global_option() {
         fn walk(command: &clap::Command, global: &[(String, Option<String>)]) {
             for arg in command.get_arguments().filter(|arg| !arg.is_global_set()) {
                 let (id, long) = (arg.get_id().as_str(), arg.get_long());
@@ -263,7 +266,7 @@ mod tests {
 
     /// Scripts depend on these command names, so none may be removed by accident.
     #[test]
-    fn no_command_is_lost() {
+    fn released_commands_still_exist() {
         let promised = "
             serve dev txn events compact hash bench completion version elect ready init whoami
             role set|show|ls|list|rm|delete
@@ -301,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_parse() {
+    fn valid_command_lines_parse() {
         for line in [
             "coracle serve",
             "coracle serve --data d --name n1 --listen 127.0.0.1:1 --peer-listen 127.0.0.1:2 --print-config",
@@ -385,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_do_not() {
+    fn invalid_command_lines_are_usage_errors() {
         for line in [
             "coracle",
             "coracle kv",

@@ -8,11 +8,11 @@ mod document;
 use std::process::{Command, Output};
 
 /// The discard port on loopback, where nothing listens.
-const NOBODY: &str = "http://127.0.0.1:9";
+const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
 
 fn coracle(arguments: &[&str]) -> Output {
     let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
-    command.args(arguments).env("CORACLE_URL", NOBODY).output().expect("the program starts")
+    command.args(arguments).env("CORACLE_URL", UNREACHABLE_URL).output().expect("the program starts")
 }
 
 fn code(output: &Output) -> Option<i32> {
@@ -29,7 +29,7 @@ fn version_shows_the_commit_and_the_feature_level() {
 }
 
 #[test]
-fn usage_errors_end_with_2_and_say_so_on_stderr() {
+fn usage_errors_exit_with_2_and_print_to_stderr() {
     for arguments in [&["kv", "fly"][..], &["serve", "--what", "1"], &["serve", "--quota", "much"]] {
         let output = coracle(arguments);
         assert_eq!(code(&output), Some(2), "{arguments:?}");
@@ -39,14 +39,14 @@ fn usage_errors_end_with_2_and_say_so_on_stderr() {
 
 /// URL normalization would remove `..` and the segment before it, which turns this into removing a cluster member.
 #[test]
-fn a_name_that_urls_lose_is_never_sent() {
+fn dot_segment_names_are_rejected() {
     let output = coracle(&["group", "rm", "..", "3"]);
     assert_eq!(code(&output), Some(2), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(String::from_utf8_lossy(&output.stderr).contains("relative path segments"));
 }
 
 #[test]
-fn variables_of_the_client_stop_no_node_and_empty_ones_nobody() {
+fn client_variables_do_not_affect_serve_and_empty_ones_are_ignored() {
     let run = |arguments: &[&str], variable, value| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
         let output = command.args(arguments).env(format!("CORACLE_{variable}"), value).output().unwrap();
@@ -60,7 +60,7 @@ fn variables_of_the_client_stop_no_node_and_empty_ones_nobody() {
 }
 
 #[test]
-fn a_cluster_that_is_not_there_ends_with_5() {
+fn unreachable_cluster_exits_with_5() {
     let output = coracle(&["kv", "get", "a", "--timeout", "500ms"]);
     assert_eq!(code(&output), Some(5), "{}", String::from_utf8_lossy(&output.stderr));
     assert!(output.stdout.is_empty());
@@ -114,9 +114,9 @@ fn words(line: &str) -> Option<Vec<String>> {
 }
 
 /// The method and the target of a curl command.
-fn asked(line: &str) -> (&str, &str) {
+fn method_and_target(line: &str) -> (&str, &str) {
     let method = line.split_once("-X ").map_or("GET", |(_, rest)| rest.split(' ').next().unwrap());
-    let from = line.find(NOBODY).expect("the address") + NOBODY.len();
+    let from = line.find(UNREACHABLE_URL).expect("the address") + UNREACHABLE_URL.len();
     let target = line[from..].split(['\'', ' ', '\n']).next().unwrap();
     (method, target)
 }
@@ -176,16 +176,17 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
                 (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
             // A body with a secret is piped in, from a variable.
             let curl = out.split_once(r#":?}" | "#).map_or(&*out, |(_, curl)| curl);
-            let shown = code(&output) == Some(0) && curl.starts_with("curl ") && out.contains(NOBODY);
+            let shown =
+                code(&output) == Some(0) && curl.starts_with("curl ") && out.contains(UNREACHABLE_URL);
             let refused = code(&output) == Some(2) && err.contains("no curl command");
             if has_script {
-                assert!(out.contains(NOBODY) && out.lines().count() == 1, "{example:?}: {output:?}");
+                assert!(out.contains(UNREACHABLE_URL) && out.lines().count() == 1, "{example:?}: {output:?}");
                 assert!(Command::new("sh").arg("-nc").arg(&*out).status().unwrap().success(), "{out}");
             } else {
                 assert!(if has_none { refused } else { shown }, "{example:?}: {output:?}");
             }
             if shown {
-                let (method, target) = asked(&out);
+                let (method, target) = method_and_target(&out);
                 assert_eq!(document::fault(method, target), None, "{example:?}: {out}");
             }
             tried += 1;
@@ -209,7 +210,7 @@ fn every_command_can_be_completed() {
 
 /// Regression test: with these flags, a node used to serve plain HTTP to all clients without a warning.
 #[test]
-fn a_node_takes_no_flag_that_only_seems_to_protect_it() {
+fn serve_rejects_client_security_flags() {
     for (flag, instead) in
         [("--cert", "--tls-cert"), ("--key", "--tls-key"), ("--token", "--tls-client-auth")]
     {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-const FIRST: Duration = Duration::from_millis(50);
-const LAST: Duration = Duration::from_secs(5);
+const MIN_CEILING: Duration = Duration::from_millis(50);
+const MAX_CEILING: Duration = Duration::from_secs(5);
 
 /// Computes the delay before the next attempt.
 #[derive(Debug, Default)]
@@ -14,7 +14,7 @@ pub(crate) struct Backoff {
 impl Backoff {
     /// Returns a random delay below the current ceiling, which doubles with each call.
     pub(crate) fn next(&mut self) -> Duration {
-        let ceiling = FIRST.saturating_mul(1 << self.failures.min(10)).min(LAST);
+        let ceiling = MIN_CEILING.saturating_mul(1 << self.failures.min(10)).min(MAX_CEILING);
         self.failures += 1;
         ceiling.mul_f64(rand::random())
     }

@@ -10,15 +10,15 @@ use reqwest::Method;
 use serde::Serialize;
 
 use crate::escape::escape;
-use crate::transport::ENDLESS;
+use crate::transport::MAX_DURATION;
 use crate::{Error, Fence};
 
 /// The longest `wait` and heartbeat interval that a server accepts.
-pub(crate) const LONGEST_WAIT: Duration = Duration::from_mins(10);
+pub(crate) const MAX_WAIT: Duration = Duration::from_mins(10);
 
 /// An API request, independent of the node that it is sent to.
 #[derive(Clone)]
-pub(crate) struct Call {
+pub(crate) struct ApiCall {
     pub(crate) method: Method,
     /// The percent-encoded path and query.
     pub(crate) path: String,
@@ -31,13 +31,13 @@ pub(crate) struct Call {
 }
 
 /// Omits the headers and body, which may contain secrets.
-impl std::fmt::Debug for Call {
+impl std::fmt::Debug for ApiCall {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "{} {}", self.method, self.path)
     }
 }
 
-impl Call {
+impl ApiCall {
     pub(crate) fn new(method: Method, path: impl Into<String>) -> Self {
         Self {
             method,
@@ -54,7 +54,7 @@ impl Call {
     }
 
     /// Creates a write with a new `Idempotency-Key`, so that it is applied at most once however often it is retried.
-    pub(crate) fn change(method: Method, path: impl Into<String>) -> Self {
+    pub(crate) fn write(method: Method, path: impl Into<String>) -> Self {
         Self::new(method, path).header("idempotency-key", uuid::Uuid::now_v7().to_string())
     }
 
@@ -68,7 +68,7 @@ impl Call {
     }
 
     /// Adds a message header, sent as `Coracle-Meta-{name}`.
-    pub(crate) fn meta(mut self, name: &str, value: &str) -> Self {
+    pub(crate) fn message_header(mut self, name: &str, value: &str) -> Self {
         self.headers.push((format!("coracle-meta-{name}").into(), value.to_owned()));
         self
     }
@@ -108,7 +108,7 @@ impl Call {
 
     /// Asks the server to wait up to `wait`, and extends the timeouts accordingly.
     pub(crate) fn waiting(mut self, wait: Duration) -> Self {
-        self.wait = if wait >= ENDLESS { LONGEST_WAIT } else { wait };
+        self.wait = if wait >= MAX_DURATION { MAX_WAIT } else { wait };
         let wait = Span::from(self.wait).to_string();
         self.query("wait", wait)
     }
@@ -117,8 +117,8 @@ impl Call {
     pub(crate) fn shorten_wait(&mut self, left: Duration) {
         let left = left.max(Duration::from_millis(1)).min(self.wait);
         // User data cannot match here, because `=` is percent-encoded in names and values.
-        let asked = |wait: Duration| format!("wait={}", Span::from(wait));
-        self.path = self.path.replacen(&asked(self.wait), &asked(left), 1);
+        let requested = |wait: Duration| format!("wait={}", Span::from(wait));
+        self.path = self.path.replacen(&requested(self.wait), &requested(left), 1);
         self.wait = left;
     }
 
@@ -129,15 +129,15 @@ impl Call {
             return Err(Error::Invalid(why.to_owned()));
         }
         // A node answers these routes about itself, without the leader.
-        let family = self.bare_path().strip_prefix("/v1/").and_then(|path| path.split('/').next());
+        let family = self.path_without_query().strip_prefix("/v1/").and_then(|path| path.split('/').next());
         let is_own = matches!(family, None | Some("members" | "limits" | "maintenance"));
         // User data cannot match here, because `=` is percent-encoded in names and values.
-        let is_said = self.path.contains("consistency=");
-        Ok(if is_own || is_said { self.clone() } else { self.clone().query("consistency", "stale") })
+        let has_consistency = self.path.contains("consistency=");
+        Ok(if is_own || has_consistency { self.clone() } else { self.clone().query("consistency", "stale") })
     }
 
     /// Returns the path without the query.
-    pub(crate) fn bare_path(&self) -> &str {
+    pub(crate) fn path_without_query(&self) -> &str {
         self.path.split('?').next().unwrap_or_default()
     }
 
@@ -147,12 +147,12 @@ impl Call {
 
     /// Returns whether the route needs no credentials even when authentication is enabled.
     pub(crate) fn is_public(&self) -> bool {
-        matches!(self.bare_path(), "/version" | "/readyz" | "/v1/auth/login" | "/v1/auth/password")
+        matches!(self.path_without_query(), "/version" | "/readyz" | "/v1/auth/login" | "/v1/auth/password")
     }
 
     /// Returns whether the call renews a session, a registration or a delivery.
     pub(crate) fn is_renewal(&self) -> bool {
-        self.method == Method::POST && self.bare_path().ends_with("/renew")
+        self.method == Method::POST && self.path_without_query().ends_with("/renew")
     }
 
     /// Returns whether the call is idempotent, and therefore safe to retry.
@@ -163,7 +163,7 @@ impl Call {
     }
 
     /// Replaces the idempotency key with one whose timestamp is later than `time` (milliseconds since the Unix epoch).
-    pub(crate) fn made_after(mut self, time: u64) -> Self {
+    pub(crate) fn with_key_after(mut self, time: u64) -> Self {
         for (name, key) in &mut self.headers {
             if *name == "idempotency-key" {
                 let (seconds, ms) = ((time + 1) / 1000, (time + 1) % 1000);
@@ -196,20 +196,21 @@ mod tests {
 
     #[test]
     fn the_query_is_escaped_and_joined() {
-        let call = Call::get("/v1/kv").query("prefix", b"a/\xff&").flag("keys_only", true).flag("x", false);
+        let call =
+            ApiCall::get("/v1/kv").query("prefix", b"a/\xff&").flag("keys_only", true).flag("x", false);
         assert_eq!(call.path, "/v1/kv?prefix=a%2F%FF%26&keys_only=true");
     }
 
     #[test]
     fn as_curl_is_a_line_to_paste() {
-        let call = Call::change(Method::PUT, "/v1/kv/a%2Fb").body("it's".into(), "text/plain");
+        let call = ApiCall::write(Method::PUT, "/v1/kv/a%2Fb").body("it's".into(), "text/plain");
         assert_eq!(
             call.as_curl("http://h:1"),
             r"curl -X PUT http://h:1/v1/kv/a%2Fb -H 'content-type: text/plain' --data-raw 'it'\''s'"
         );
         assert!(call.is_repeatable());
-        assert!(!Call::new(Method::POST, "/x").is_repeatable());
-        let list = Call::get("/v1/kv").query("prefix", "a").flag("keys_only", true);
+        assert!(!ApiCall::new(Method::POST, "/x").is_repeatable());
+        let list = ApiCall::get("/v1/kv").query("prefix", "a").flag("keys_only", true);
         assert_eq!(list.as_curl("http://h:1"), "curl 'http://h:1/v1/kv?prefix=a&keys_only=true'");
     }
 }

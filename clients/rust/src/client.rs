@@ -1,6 +1,8 @@
 //! The client, [`Coracle`], with one accessor for each resource type.
 
 mod builder;
+mod endpoint;
+mod limits;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,11 +13,13 @@ use coracle_api::auth::Secret;
 use coracle_api::{self as api, Event, Limits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
-use crate::call::Call;
-use crate::errand::{LastCalls, UnderWay};
-use crate::lock::{Claim, LOCKS};
-use crate::semaphore::SEMAPHORES;
-use crate::transport::{Answer, Credentials, ENDLESS, Shared, Source, Transport};
+use crate::call::ApiCall;
+use crate::cleanup::{PendingCleanups, ShutdownCleanup};
+use crate::recipes::lock::{ClaimTarget, LOCKS};
+use crate::recipes::semaphore::SEMAPHORES;
+use crate::transport::{
+    ApiResponse, CredentialSource, Credentials, MAX_DURATION, SharedTransport, Transport,
+};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
     Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
@@ -26,9 +30,9 @@ use crate::{
 #[derive(Debug, Clone)]
 #[doc(alias = "Client")]
 pub struct Coracle {
-    pub(crate) transport: Shared,
-    pub(crate) under_way: Arc<UnderWay>,
-    pub(crate) last_calls: Arc<LastCalls>,
+    pub(crate) transport: SharedTransport,
+    pub(crate) pending_cleanups: Arc<PendingCleanups>,
+    pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
     deadline: Duration,
     trace: Option<TraceParent>,
 }
@@ -38,7 +42,7 @@ pub struct Coracle {
 pub struct Builder {
     endpoints: Vec<String>,
     tls: TlsOptions,
-    source: Option<Source>,
+    source: Option<CredentialSource>,
     deadline: Duration,
     attempt_timeout: Duration,
     fail_fast: bool,
@@ -85,7 +89,7 @@ impl Coracle {
     /// Returns a clone with a different deadline per call. The deadline includes retries, but not a requested `wait`.
     #[must_use]
     pub fn with_deadline(&self, deadline: Duration) -> Self {
-        Self { deadline: deadline.min(ENDLESS), ..self.clone() }
+        Self { deadline: deadline.min(MAX_DURATION), ..self.clone() }
     }
 
     /// Returns a clone whose calls and streams are part of this trace. Background renewals are not traced.
@@ -99,13 +103,16 @@ impl Coracle {
     /// # Errors
     /// Fails if the token is not a valid HTTP header value.
     pub fn with_token(&self, token: &Secret) -> Result<Self, Error> {
-        let credentials = Some(Arc::new(Credentials::new(Source::Token(token.clone()))?));
-        let transport =
-            Transport { credentials, contact: self.transport.contact.copy(), ..self.transport.apart() };
+        let credentials = Some(Arc::new(Credentials::new(CredentialSource::Token(token.clone()))?));
+        let transport = Transport {
+            credentials,
+            contact: self.transport.contact.copy(),
+            ..self.transport.with_new_connections()
+        };
         Ok(Self {
             transport: Arc::new(transport),
-            under_way: Arc::default(),
-            last_calls: Arc::default(),
+            pending_cleanups: Arc::default(),
+            shutdown_cleanup: Arc::default(),
             ..*self
         })
     }
@@ -146,12 +153,12 @@ impl Coracle {
 
     /// Starts building a request to acquire a lock.
     pub fn lock(&self, name: impl Into<String>) -> Acquire {
-        Acquire::new(self.clone(), Claim::on(&LOCKS, name))
+        Acquire::new(self.clone(), ClaimTarget::new(&LOCKS, name))
     }
 
     /// Starts building a request to acquire permits of a semaphore.
     pub fn semaphore(&self, name: impl Into<String>) -> Acquire {
-        Acquire::new(self.clone(), Claim::on(&SEMAPHORES, name))
+        Acquire::new(self.clone(), ClaimTarget::new(&SEMAPHORES, name))
     }
 
     /// Returns the API to inspect and manage semaphores.
@@ -273,7 +280,7 @@ impl Coracle {
 
     /// Watches all changes to one resource type, such as `locks`, or with `None` to all types.
     pub fn events(&self, family: Option<&str>) -> WatchBuilder<serde_json::Value> {
-        let call = Call::get("/v1/events").query_some("family", family);
+        let call = ApiCall::get("/v1/events").query_some("family", family);
         WatchBuilder::new(self.clone(), call)
     }
 
@@ -294,7 +301,7 @@ impl Coracle {
     /// # Errors
     /// See [`Error`].
     pub async fn limits(&self) -> Result<Limits, Error> {
-        self.ask(Call::get("/v1/limits")).await
+        self.request_json(ApiCall::get("/v1/limits")).await
     }
 
     /// Returns the version of the responding node.
@@ -302,7 +309,7 @@ impl Coracle {
     /// # Errors
     /// See [`Error`].
     pub async fn version(&self) -> Result<Version, Error> {
-        self.ask(Call::get("/version")).await
+        self.request_json(ApiCall::get("/version")).await
     }
 
     /// Checks that a node is ready to serve, and returns its readiness checks, one per line.
@@ -310,8 +317,8 @@ impl Coracle {
     /// # Errors
     /// `not_ready` if a check fails. See [`Error`] for other failures.
     pub async fn ready(&self) -> Result<String, Error> {
-        let answer = self.send(Call::get("/readyz").query("verbose", "true")).await?;
-        Ok(String::from_utf8_lossy(&answer.body).into_owned())
+        let response = self.send(ApiCall::get("/readyz").query("verbose", "true")).await?;
+        Ok(String::from_utf8_lossy(&response.body).into_owned())
     }
 
     /// Sends a request that is safe to retry to etcd's JSON API. Used by `coracle import-etcd`.
@@ -320,23 +327,23 @@ impl Coracle {
     /// For an error from etcd, its text is the problem's extra field `message`.
     #[doc(hidden)]
     pub async fn ask_as_of_etcd(&self, path: &str, json: Bytes, token: Option<&str>) -> Result<Bytes, Error> {
-        let call = Call::change(reqwest::Method::POST, path).body(json, "application/json");
+        let call = ApiCall::write(reqwest::Method::POST, path).body(json, "application/json");
         let call = token.into_iter().fold(call, |call, token| call.header("authorization", token));
         Ok(self.send(call).await?.body)
     }
 
-    pub(crate) async fn send(&self, call: Call) -> Result<Answer, Error> {
+    pub(crate) async fn send(&self, call: ApiCall) -> Result<ApiResponse, Error> {
         self.transport.send(&self.traced(call), self.deadline).await
     }
 
-    pub(crate) fn traced(&self, call: Call) -> Call {
+    pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {
         match self.trace {
             Some(trace) => call.header("traceparent", trace.to_string()),
             None => call,
         }
     }
 
-    pub(crate) async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Error> {
+    pub(crate) async fn request_json<T: DeserializeOwned>(&self, call: ApiCall) -> Result<T, Error> {
         self.send(call).await?.json()
     }
 

@@ -11,27 +11,27 @@ pub(crate) const TICK: Duration = Duration::from_millis(200);
 
 /// A point in time on the suspend-aware clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Moment(Duration);
+pub(crate) struct BootInstant(Duration);
 
-impl Moment {
+impl BootInstant {
     pub fn now() -> Self {
         let now = Self(read());
         #[cfg(test)]
-        let now = now + SLEPT.get();
+        let now = now + SUSPENDED.get();
         now
     }
 
     /// Returns the time remaining until this instant, or zero if it has passed.
-    pub fn left(self) -> Duration {
+    pub fn remaining(self) -> Duration {
         self.0.saturating_sub(Self::now().0)
     }
 
-    pub fn has_come(self) -> bool {
-        self.left().is_zero()
+    pub fn has_passed(self) -> bool {
+        self.remaining().is_zero()
     }
 }
 
-impl Add<Duration> for Moment {
+impl Add<Duration> for BootInstant {
     type Output = Self;
 
     fn add(self, time: Duration) -> Self {
@@ -39,18 +39,18 @@ impl Add<Duration> for Moment {
     }
 }
 
-pub(crate) async fn sleep_until(end: Moment) {
-    while !end.has_come() {
-        tokio::time::sleep(end.left().min(TICK)).await;
+pub(crate) async fn sleep_until(end: BootInstant) {
+    while !end.has_passed() {
+        tokio::time::sleep(end.remaining().min(TICK)).await;
     }
 }
 
 /// Returns the result of `work`, or `None` if it does not complete before `end`.
-pub(crate) async fn before<T>(end: Moment, work: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn timeout_at<T>(end: BootInstant, work: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         () = sleep_until(end) => None,
-        done = work => (!end.has_come()).then_some(done),
+        done = work => (!end.has_passed()).then_some(done),
     }
 }
 
@@ -75,7 +75,7 @@ fn read() -> Duration {
 #[cfg(test)]
 thread_local! {
     /// Simulates a suspend for the test on this thread: how far this clock is ahead of the timers.
-    static SLEPT: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) };
+    static SUSPENDED: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) };
 }
 
 #[cfg(test)]
@@ -88,32 +88,38 @@ mod tests {
     const HOUR: Duration = Duration::from_hours(1);
 
     /// Awaits `future` while simulating a suspend that brings the total suspended time to `slept`.
-    async fn across_sleep<T>(slept: Duration, waited_for: impl Future<Output = T>) -> T {
+    async fn across_suspend<T>(slept: Duration, future: impl Future<Output = T>) -> T {
         let sleep = async {
             tokio::task::yield_now().await;
-            SLEPT.set(slept);
+            SUSPENDED.set(slept);
         };
         tokio::select! {
             biased;
             () = tokio::time::sleep(Duration::from_secs(30)) => panic!("the suspend was not noticed"),
-            (done, ()) = futures::future::join(waited_for, sleep) => done,
+            (done, ()) = futures::future::join(future, sleep) => done,
         }
     }
 
     #[tokio::test]
-    async fn sleep_counts_against_a_session() {
+    async fn suspend_counts_against_session_validity() {
         // A `show_only` client sends nothing, so every renewal fails.
         let client = Coracle::builder().endpoints(["127.0.0.1:1"]).show_only(true).build().unwrap();
-        let session = Session::keep(client, "7587d8aa00000001".parse().unwrap(), HOUR, HOUR, Moment::now());
+        let session = Session::start_keepalive(
+            client,
+            "7587d8aa00000001".parse().unwrap(),
+            HOUR,
+            HOUR,
+            BootInstant::now(),
+        );
         let mut states = Box::pin(session.states().skip(1));
-        assert_eq!(across_sleep(HOUR / 2, states.next()).await, Some(SessionState::Suspended));
+        assert_eq!(across_suspend(HOUR / 2, states.next()).await, Some(SessionState::Suspended));
         assert!(session.valid_for() <= HOUR / 2);
-        assert_eq!(across_sleep(HOUR, session.lost()).await, LossReason::OutOfTime);
+        assert_eq!(across_suspend(HOUR, session.lost()).await, LossReason::OutOfTime);
     }
 
     #[tokio::test]
-    async fn sleep_ends_the_wait_for_an_answer() {
-        let answer = before(Moment::now() + HOUR, std::future::pending::<()>());
-        assert_eq!(across_sleep(HOUR, answer).await, None);
+    async fn suspend_expires_a_pending_timeout() {
+        let response = timeout_at(BootInstant::now() + HOUR, std::future::pending::<()>());
+        assert_eq!(across_suspend(HOUR, response).await, None);
     }
 }

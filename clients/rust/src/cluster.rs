@@ -1,12 +1,14 @@
 //! Cluster administration: status, membership, settings, backups and compaction.
 
+pub(crate) mod snapshot;
+
 use coracle_api::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, Page, SettingsChange,
     StateHash,
 };
 use reqwest::Method;
 
-use crate::call::Call;
+use crate::call::ApiCall;
 use crate::escape::escape;
 use crate::{Coracle, Error, Snapshot};
 
@@ -24,45 +26,45 @@ impl ClusterApi {
 
     /// Returns the cluster's status as seen by the responding node.
     pub async fn status(&self) -> Result<Cluster, Error> {
-        self.client.ask(Call::get("/v1/cluster")).await
+        self.client.request_json(ApiCall::get("/v1/cluster")).await
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        Ok(self.client.ask::<Page<Member>>(Call::get("/v1/members")).await?.items)
+        Ok(self.client.request_json::<Page<Member>>(ApiCall::get("/v1/members")).await?.items)
     }
 
     pub async fn member(&self, id: &str) -> Result<Member, Error> {
-        self.client.ask(Call::get(member_path(id))).await
+        self.client.request_json(ApiCall::get(member_path(id))).await
     }
 
     /// Adds a node as a learner.
     pub async fn add(&self, member: &MemberAdd) -> Result<MemberAdded, Error> {
-        self.client.ask(Call::change(Method::POST, "/v1/members").json(member)?).await
+        self.client.request_json(ApiCall::write(Method::POST, "/v1/members").json(member)?).await
     }
 
     /// Removes a member. Its ID is never reused.
     pub async fn remove(&self, id: &str) -> Result<(), Error> {
-        self.client.send(Call::change(Method::DELETE, member_path(id))).await.map(drop)
+        self.client.send(ApiCall::write(Method::DELETE, member_path(id))).await.map(drop)
     }
 
     /// Promotes a learner to voter.
     pub async fn promote(&self, id: &str) -> Result<(), Error> {
-        self.client.send(Call::change(Method::POST, member_path(id) + "/promote")).await.map(drop)
+        self.client.send(ApiCall::write(Method::POST, member_path(id) + "/promote")).await.map(drop)
     }
 
     /// Transfers the Raft leadership to a voter.
     pub async fn transfer(&self, id: &str) -> Result<(), Error> {
-        self.client.send(Call::change(Method::POST, member_path(id) + "/transfer")).await.map(drop)
+        self.client.send(ApiCall::write(Method::POST, member_path(id) + "/transfer")).await.map(drop)
     }
 
     /// Updates the settings that are set in `change`, and returns all active settings.
     pub async fn configure(&self, change: &SettingsChange) -> Result<ClusterSettings, Error> {
-        self.client.ask(Call::change(Method::POST, "/v1/settings").json(change)?).await
+        self.client.request_json(ApiCall::write(Method::POST, "/v1/settings").json(change)?).await
     }
 
     /// Returns the hash of the responding node's state. All nodes have the same hash at the same revision.
     pub async fn hash(&self) -> Result<StateHash, Error> {
-        self.client.ask(Call::get("/v1/maintenance/hash")).await
+        self.client.request_json(ApiCall::get("/v1/maintenance/hash")).await
     }
 
     /// Downloads a backup of the whole state at one revision, including every write acknowledged before the call. If
@@ -74,17 +76,17 @@ impl ClusterApi {
 
     /// Discards the history up to `revision`.
     pub async fn compact(&self, revision: u64) -> Result<HistoryCompacted, Error> {
-        self.forget("revision", revision).await
+        self.request_compaction("revision", revision).await
     }
 
     /// Discards all history except the last `keep` revisions.
     pub async fn compact_to(&self, keep: u64) -> Result<HistoryCompacted, Error> {
-        self.forget("keep", keep).await
+        self.request_compaction("keep", keep).await
     }
 
-    async fn forget(&self, how: &str, number: u64) -> Result<HistoryCompacted, Error> {
-        let call = Call::change(Method::POST, "/v1/maintenance/compact").query(how, number.to_string());
-        self.client.ask(call).await
+    async fn request_compaction(&self, how: &str, number: u64) -> Result<HistoryCompacted, Error> {
+        let call = ApiCall::write(Method::POST, "/v1/maintenance/compact").query(how, number.to_string());
+        self.client.request_json(call).await
     }
 }
 

@@ -28,7 +28,7 @@ pub fn line(method: &str, url: &str, headers: &[(&str, &str)], body: Option<&[u8
         Ok(text) if text.len() <= ARGUMENT_BYTES && !text.contains(char::is_control) => {
             format!("{line} --data-raw {}", quote(text))
         }
-        _ => format!("printf '{}' | {line} --data-binary @-", format_of(body)),
+        _ => format!("printf '{}' | {line} --data-binary @-", printf_format(body)),
     }
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn variable(name: &str) -> String {
 /// Returns a `printf` command that prints `json` with its [variables](variable) expanded, or `None` if it has none.
 pub(crate) fn with_variables(json: &[u8]) -> Option<String> {
     let parts: Vec<&str> = str::from_utf8(json).ok()?.split(r"\u0001").collect();
-    let texts: Vec<_> = parts.iter().step_by(2).map(|text| format_of(text.as_bytes())).collect();
+    let texts: Vec<_> = parts.iter().step_by(2).map(|text| printf_format(text.as_bytes())).collect();
     let names: Vec<_> = parts.iter().skip(1).step_by(2).collect();
     let is_name = |name: &&&str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
     let values = names.iter().map(|name| format!(r#""${{{name}:?}}""#)).collect::<Vec<_>>().join(" ");
@@ -57,7 +57,7 @@ pub fn from_file(line: &str, file: &str) -> Option<String> {
 }
 
 /// Returns a `printf` format that prints these bytes. It consists of printable ASCII other than `'`.
-fn format_of(bytes: &[u8]) -> String {
+fn printf_format(bytes: &[u8]) -> String {
     let mut format = String::with_capacity(bytes.len());
     for &byte in bytes {
         let is_special = b"'%\\".contains(&byte) || (byte == b'-' && format.is_empty());

@@ -91,17 +91,17 @@ impl Error {
     /// Returns how long to wait before retrying, if the call exceeded a limit (HTTP 429).
     #[must_use]
     pub fn retry_after(&self) -> Option<Duration> {
-        let told = self.problem().filter(|problem| problem.status == 429)?.extra.get("retry_after");
-        Some(Duration::from_secs(told.and_then(serde_json::Value::as_u64).unwrap_or(1)))
+        let reported = self.problem().filter(|problem| problem.status == 429)?.extra.get("retry_after");
+        Some(Duration::from_secs(reported.and_then(serde_json::Value::as_u64).unwrap_or(1)))
     }
 
     /// Returns the delay before a retry: the server's `Retry-After` or `at_least`, whichever is longer.
-    pub(crate) fn pause(&self, at_least: Duration) -> Duration {
+    pub(crate) fn retry_delay(&self, at_least: Duration) -> Duration {
         self.retry_after().unwrap_or_default().max(at_least)
     }
 
     /// Maps a 401 or 403 response to the reason for which the renewed object will be lost.
-    pub(crate) fn refusal(&self) -> Option<LossReason> {
+    pub(crate) fn auth_rejection(&self) -> Option<LossReason> {
         match self.code()? {
             Code::Unauthenticated => Some(LossReason::Unauthenticated),
             Code::PermissionDenied => Some(LossReason::Forbidden),
@@ -131,7 +131,7 @@ impl Error {
     }
 
     /// Returns whether the call ended without a definite result from any node.
-    pub(crate) fn is_undecided(&self) -> bool {
+    pub(crate) fn is_inconclusive(&self) -> bool {
         match self {
             Error::Problem(problem) => matches!(problem.retry, Retry::SameRequest | Retry::OtherNode),
             other => matches!(other, Error::Unreachable { .. }),

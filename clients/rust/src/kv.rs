@@ -1,5 +1,7 @@
 //! The key-value API: put, get, delete and append.
 
+pub(crate) mod list;
+
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 use std::time::Duration;
@@ -8,11 +10,11 @@ use coracle_api::{Code, Deleted, Entry, Key, Put as PutResult, SessionId, Span, 
 use reqwest::Method;
 use serde::Serialize;
 
-use crate::call::Call;
+use crate::call::ApiCall;
 use crate::escape::key_path;
 use crate::{Coracle, Error, Fence, History, List, Session, WatchBuilder};
 
-pub(crate) type Pending<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
+pub(crate) type RequestFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
 /// The key-value API. Keys and values are arbitrary bytes. A key is at least 1 byte and at most the server's limit.
 #[derive(Debug, Clone)]
@@ -27,7 +29,7 @@ impl Kv {
 
     /// Creates or replaces a key.
     pub fn put(&self, key: impl AsRef<[u8]>, value: impl Into<Value>) -> Put {
-        let call = Call::change(Method::PUT, path_of(key.as_ref()));
+        let call = ApiCall::write(Method::PUT, path_of(key.as_ref()));
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
     }
 
@@ -46,18 +48,18 @@ impl Kv {
         if !key.ends_with(b"/") {
             key.push(b'/');
         }
-        let call = Call::change(Method::POST, path_of(&key));
+        let call = ApiCall::write(Method::POST, path_of(&key));
         Put { client: self.client.clone(), call, value: value.into(), fences: Vec::new() }
     }
 
     /// Reads a key. The result is `None` if it does not exist.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Get {
         let key = key.as_ref();
-        Get { client: self.client.clone(), call: Call::get(path_of(key)), key: key.into() }
+        Get { client: self.client.clone(), call: ApiCall::get(path_of(key)), key: key.into() }
     }
 
     pub fn delete(&self, key: impl AsRef<[u8]>) -> Delete {
-        let call = Call::change(Method::DELETE, path_of(key.as_ref()));
+        let call = ApiCall::write(Method::DELETE, path_of(key.as_ref()));
         Delete { client: self.client.clone(), call, fences: Vec::new() }
     }
 
@@ -65,7 +67,7 @@ impl Kv {
     pub fn delete_prefix(&self, prefix: impl AsRef<[u8]>) -> DeleteRange {
         let prefix = prefix.as_ref();
         let call =
-            Call::change(Method::DELETE, "/v1/kv").query("prefix", prefix).flag("all", prefix.is_empty());
+            ApiCall::write(Method::DELETE, "/v1/kv").query("prefix", prefix).flag("all", prefix.is_empty());
         DeleteRange { client: self.client.clone(), call, fences: Vec::new() }
     }
 
@@ -81,18 +83,18 @@ impl Kv {
 
     /// Watches one key.
     pub fn watch(&self, key: impl AsRef<[u8]>) -> WatchBuilder<Entry> {
-        WatchBuilder::new(self.client.clone(), Call::get(path_of(key.as_ref())))
+        WatchBuilder::new(self.client.clone(), ApiCall::get(path_of(key.as_ref())))
     }
 
     /// Watches every key that starts with `prefix`.
     pub fn watch_prefix(&self, prefix: impl AsRef<[u8]>) -> WatchBuilder<Entry> {
-        WatchBuilder::new(self.client.clone(), Call::get("/v1/kv").query("prefix", prefix.as_ref()))
+        WatchBuilder::new(self.client.clone(), ApiCall::get("/v1/kv").query("prefix", prefix.as_ref()))
     }
 }
 
 /// Returns the URL path of a key, using `?key=` if the key cannot be expressed as a path.
 pub(crate) fn path_of(key: &[u8]) -> String {
-    key_path(key).unwrap_or_else(|| Call::get("/v1/kv").query("key", key).path)
+    key_path(key).unwrap_or_else(|| ApiCall::get("/v1/kv").query("key", key).path)
 }
 
 /// A put request. It is sent when awaited.
@@ -100,7 +102,7 @@ pub(crate) fn path_of(key: &[u8]) -> String {
 #[must_use = "a put is sent when it is awaited"]
 pub struct Put {
     client: Coracle,
-    call: Call,
+    call: ApiCall,
     value: Value,
     fences: Vec<Fence>,
 }
@@ -161,12 +163,12 @@ impl Put {
 
 impl IntoFuture for Put {
     type Output = Result<PutResult, Error>;
-    type IntoFuture = Pending<PutResult>;
+    type IntoFuture = RequestFuture<PutResult>;
 
     fn into_future(self) -> Self::IntoFuture {
         let Put { client, call, value, fences } = self;
         let call = call.fences(&fences).body(value.bytes, &value.content_type);
-        Box::pin(async move { client.ask(call).await })
+        Box::pin(async move { client.request_json(call).await })
     }
 }
 
@@ -175,7 +177,7 @@ impl IntoFuture for Put {
 #[must_use = "a get is sent when it is awaited"]
 pub struct Get {
     client: Coracle,
-    call: Call,
+    call: ApiCall,
     key: Key,
 }
 
@@ -201,26 +203,27 @@ impl Get {
 
 impl IntoFuture for Get {
     type Output = Result<Option<Entry>, Error>;
-    type IntoFuture = Pending<Option<Entry>>;
+    type IntoFuture = RequestFuture<Option<Entry>>;
 
     fn into_future(self) -> Self::IntoFuture {
         let Get { client, call, key } = self;
         Box::pin(async move {
-            let answer = match client.send(call).await {
-                Ok(answer) => answer,
+            let response = match client.send(call).await {
+                Ok(response) => response,
                 Err(error) if error.code() == Some(Code::KeyNotFound) => return Ok(None),
                 Err(error) => return Err(error),
             };
             let number = |name: &str| {
-                answer
-                    .number(name)
+                response
+                    .number_header(name)
                     .ok_or_else(|| Error::Protocol(format!("missing or non-numeric header={name}")))
             };
             let (mod_revision, create_revision, version) =
                 (number("etag")?, number("coracle-create-revision")?, number("coracle-version")?);
-            let session = answer.text("coracle-session").and_then(|text| text.parse().ok());
-            let content_type = answer.text("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();
-            let value = Some(Value::new(answer.body, content_type));
+            let session = response.text_header("coracle-session").and_then(|text| text.parse().ok());
+            let content_type =
+                response.text_header("content-type").unwrap_or(coracle_api::OCTET_STREAM).to_owned();
+            let value = Some(Value::new(response.body, content_type));
             Ok(Some(Entry { key, value, create_revision, mod_revision, version, session }))
         })
     }
@@ -231,7 +234,7 @@ impl IntoFuture for Get {
 #[must_use = "a delete is sent when it is awaited"]
 pub struct Delete {
     client: Coracle,
-    call: Call,
+    call: ApiCall,
     fences: Vec<Fence>,
 }
 
@@ -260,7 +263,7 @@ impl Delete {
 #[must_use = "a delete is sent when it is awaited"]
 pub struct DeleteRange {
     client: Coracle,
-    call: Call,
+    call: ApiCall,
     fences: Vec<Fence>,
 }
 
@@ -274,18 +277,18 @@ impl DeleteRange {
 
 impl IntoFuture for Delete {
     type Output = Result<Deleted, Error>;
-    type IntoFuture = Pending<Deleted>;
+    type IntoFuture = RequestFuture<Deleted>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.client.ask(self.call.fences(&self.fences)).await })
+        Box::pin(async move { self.client.request_json(self.call.fences(&self.fences)).await })
     }
 }
 
 impl IntoFuture for DeleteRange {
     type Output = Result<Deleted, Error>;
-    type IntoFuture = Pending<Deleted>;
+    type IntoFuture = RequestFuture<Deleted>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { self.client.ask(self.call.fences(&self.fences)).await })
+        Box::pin(async move { self.client.request_json(self.call.fences(&self.fences)).await })
     }
 }

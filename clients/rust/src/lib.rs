@@ -25,77 +25,57 @@
 //! The client deliberately contains no state machine logic. Wait queues, fencing tokens and expiry are all in the
 //! server.
 
-mod all;
 mod auth;
 mod backoff;
-mod barrier;
 mod call;
+mod cleanup;
 mod client;
 mod clock;
 mod cluster;
-mod counter;
 #[doc(hidden)]
 pub mod curl;
-mod election;
-mod endpoint;
-mod errand;
 mod error;
 mod escape;
-mod fence;
-mod follow;
-mod group;
-mod guard;
-mod healing;
-mod inbox;
-mod keeper;
+mod keepalive;
 mod kv;
-mod latch;
-mod limits;
-mod list;
-mod lock;
-mod names;
-mod queue;
-mod registration;
-mod semaphore;
-mod service;
+mod recipes;
+mod resumable_stream;
 mod session;
-mod snapshot;
-mod ticket;
-mod tls;
-mod topic;
 mod transport;
 mod txn;
 mod watch;
 
-pub use all::All;
 pub use auth::{Auth, Expect, draw_token};
-pub use barrier::{Barrier, Enter};
 pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;
+pub use cluster::snapshot::Snapshot;
 pub use coracle_api as api;
-pub use counter::{AddToCounter, Counter, SetCounter};
 /// Shell quoting, for commands that the CLI prints for the user to run.
 #[doc(hidden)]
 pub use curl::quote;
-pub use election::{Campaign, Elections};
 pub use error::{Error, LossReason};
-pub use fence::FencedResource;
-pub use group::{Group, Join, Membership};
-pub use guard::{ClaimGuard, Fence};
-pub use inbox::{Nack, Receive};
-pub use keeper::{Session, SessionState};
+pub use keepalive::{Session, SessionState};
+pub use kv::list::{History, List};
 pub use kv::{Delete, DeleteRange, Get, Kv, Put};
-pub use latch::Latch;
-pub use list::{History, List};
-pub use lock::{Acquire, Locks};
-pub use queue::{Job, Queue, SendMessage};
-pub use registration::{Instance, Registration, RegistrationEnd, RegistrationState};
-pub use semaphore::Semaphores;
-pub use service::{Pick, Seen, Service, Services};
+pub use recipes::barrier::{Barrier, Enter};
+pub use recipes::collection::All;
+pub use recipes::counter::{AddToCounter, Counter, SetCounter};
+pub use recipes::election::{Campaign, Elections};
+pub use recipes::fence::FencedResource;
+pub use recipes::group::{Group, Join, Membership};
+pub use recipes::guard::{ClaimGuard, Fence};
+pub use recipes::latch::Latch;
+pub use recipes::lock::{Acquire, Locks};
+pub use recipes::queue::{Job, Queue, SendMessage};
+pub use recipes::receive::{Nack, Receive};
+pub use recipes::registration::{Instance, Registration, RegistrationEnd, RegistrationState};
+pub use recipes::semaphore::Semaphores;
+pub use recipes::service::{Pick, Seen, Service, Services};
+pub use recipes::topic::{
+    Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
+};
 pub use session::{OpenSession, Sessions};
-pub use snapshot::Snapshot;
-pub use tls::TlsOptions;
-pub use topic::{Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic};
 pub use transport::ROTATION_GRACE;
+pub use transport::tls::TlsOptions;
 pub use txn::TxnBuilder;
 pub use watch::{Update, Watch, WatchBuilder};

@@ -8,11 +8,11 @@ use coracle_api::{
 };
 use reqwest::Method;
 
-use crate::call::Call;
+use crate::call::ApiCall;
+use crate::cleanup::{CleanupTask, LINGER, RetryLimit, send_or_undo};
 use crate::client::Meta;
-use crate::errand::{Errand, LINGER, Tried, send_or_undo};
-use crate::keeper::close_call;
-use crate::transport::Answer;
+use crate::keepalive::close_call;
+use crate::transport::ApiResponse;
 use crate::{Coracle, Error, Session, WatchBuilder};
 
 /// A builder for opening a session.
@@ -58,8 +58,8 @@ impl OpenSession {
     }
 
     /// Marks the session as stalled if its progress ([`Session::report`]) does not change for this long.
-    pub fn stall_after(mut self, patience: Duration) -> Self {
-        self.create.stall_after = Some(patience.into());
+    pub fn stall_after(mut self, timeout: Duration) -> Self {
+        self.create.stall_after = Some(timeout.into());
         self
     }
 
@@ -68,27 +68,27 @@ impl OpenSession {
     /// # Errors
     /// See [`Error`].
     pub async fn open(self) -> Result<Session, Error> {
-        let answer = match open(&self.client, &self.create).await {
+        let response = match open(&self.client, &self.create).await {
             // The first response was lost, and the session expired before the retry. Nothing was attached to it.
             Err(error) if matches!(error.code(), Some(Code::SessionExpired | Code::EpochChanged)) => {
                 open(&self.client, &self.create).await
             }
-            answer => answer,
+            response => response,
         }?;
-        let created: SessionCreated = answer.json()?;
+        let created: SessionCreated = response.json()?;
         let (ttl, valid_for) = (created.ttl.as_duration(), created.valid_for.as_duration());
-        Ok(Session::keep(self.client, created.id, ttl, valid_for, answer.sent))
+        Ok(Session::start_keepalive(self.client, created.id, ttl, valid_for, response.sent))
     }
 }
 
 /// Creates a session, and closes it again if the caller is cancelled before the response arrives.
-async fn open(client: &Coracle, create: &SessionCreate) -> Result<Answer, Error> {
+async fn open(client: &Coracle, create: &SessionCreate) -> Result<ApiResponse, Error> {
     let closer = client.clone();
-    let close = move |answer: &Answer| {
-        let SessionCreated { id, ttl, .. } = answer.json().ok()?;
-        Some(Errand::new(&closer, close_call(id), Tried::For(ttl.as_duration())))
+    let close = move |response: &ApiResponse| {
+        let SessionCreated { id, ttl, .. } = response.json().ok()?;
+        Some(CleanupTask::new(&closer, close_call(id), RetryLimit::For(ttl.as_duration())))
     };
-    send_or_undo(client, Call::change(Method::POST, "/v1/sessions").json(create)?, LINGER, close).await
+    send_or_undo(client, ApiCall::write(Method::POST, "/v1/sessions").json(create)?, LINGER, close).await
 }
 
 /// The API to inspect and manage any client's sessions. All requests can fail with an [`Error`].
@@ -105,28 +105,30 @@ impl Sessions {
 
     /// Lists all sessions.
     pub async fn list(&self) -> Result<Vec<SessionView>, Error> {
-        all_pages(&self.client, &Call::get("/v1/sessions")).await
+        all_pages(&self.client, &ApiCall::get("/v1/sessions")).await
     }
 
     pub async fn show(&self, id: SessionId) -> Result<SessionView, Error> {
-        self.client.ask(Call::get(format!("/v1/sessions/{id}"))).await
+        self.client.request_json(ApiCall::get(format!("/v1/sessions/{id}"))).await
     }
 
     /// Closes a session, which releases everything that it holds.
     pub async fn close(&self, id: SessionId) -> Result<SessionClosed, Error> {
-        self.client.ask(close_call(id)).await
+        self.client.request_json(close_call(id)).await
     }
 
     /// Renews a session once.
     #[doc(alias = "keep_alive")]
     pub async fn renew(&self, id: SessionId) -> Result<SessionRenewed, Error> {
-        self.client.ask(Call::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await
+        self.client.request_json(ApiCall::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await
     }
 
     /// Renews a session once and reports its progress.
     pub async fn report(&self, id: SessionId, progress: Progress) -> Result<SessionRenewed, Error> {
         let body = SessionRenew { progress: Some(progress), meta: None };
-        self.client.ask(Call::change(Method::POST, format!("/v1/sessions/{id}/renew")).json(&body)?).await
+        self.client
+            .request_json(ApiCall::write(Method::POST, format!("/v1/sessions/{id}/renew")).json(&body)?)
+            .await
     }
 
     /// Creates a session without renewing it in the background.
@@ -137,32 +139,33 @@ impl Sessions {
     /// Takes over an existing session and renews it in the background.
     pub async fn attach(&self, id: SessionId) -> Result<Session, Error> {
         let ttl: Span = self.show(id).await?.ttl;
-        let answer = self.client.send(Call::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await?;
-        let renewed: SessionRenewed = answer.json()?;
+        let response =
+            self.client.send(ApiCall::new(Method::POST, format!("/v1/sessions/{id}/renew"))).await?;
+        let renewed: SessionRenewed = response.json()?;
         let valid_for = renewed.valid_for.as_duration();
-        Ok(Session::keep(self.client.clone(), id, ttl.as_duration(), valid_for, answer.sent))
+        Ok(Session::start_keepalive(self.client.clone(), id, ttl.as_duration(), valid_for, response.sent))
     }
 
     /// Watches one session and what is attached to it.
     pub fn watch_one(&self, id: SessionId) -> WatchBuilder<SessionView> {
-        WatchBuilder::new(self.client.clone(), Call::get(format!("/v1/sessions/{id}")))
+        WatchBuilder::new(self.client.clone(), ApiCall::get(format!("/v1/sessions/{id}")))
     }
 
     /// Watches all sessions.
     pub fn watch(&self) -> WatchBuilder<SessionView> {
-        WatchBuilder::new(self.client.clone(), Call::get("/v1/sessions"))
+        WatchBuilder::new(self.client.clone(), ApiCall::get("/v1/sessions"))
     }
 }
 
 /// Fetches all pages of a list and returns their items.
 pub(crate) async fn all_pages<T: serde::de::DeserializeOwned>(
     client: &Coracle,
-    call: &Call,
+    call: &ApiCall,
 ) -> Result<Vec<T>, Error> {
     let mut items = Vec::new();
     let mut cursor = None;
     loop {
-        let page: Page<T> = client.ask(call.clone().query_some("cursor", cursor)).await?;
+        let page: Page<T> = client.request_json(call.clone().query_some("cursor", cursor)).await?;
         items.extend(page.items);
         cursor = page.next_cursor;
         if cursor.is_none() {

@@ -1,12 +1,14 @@
 //! Sends calls to the cluster, with failover between endpoints, retries and a deadline.
 
 mod affinity;
-mod contact;
 mod credentials;
+mod dns;
 mod failure;
+mod first_contact;
 mod hedge;
 mod rotation;
 mod route;
+pub(crate) mod tls;
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -19,23 +21,23 @@ use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
 
-pub(crate) use self::affinity::Affinity;
-pub(crate) use self::contact::{Contact, Misses};
-pub(crate) use self::credentials::{Credentials, Source};
-pub(crate) use self::failure::Failure;
-use self::failure::{broken, is_unsent, timed_out, unanswered, unfit};
+pub(crate) use self::affinity::ClusterAffinity;
+pub(crate) use self::credentials::{CredentialSource, Credentials};
+pub(crate) use self::failure::AttemptError;
+use self::failure::{classify_send_error, interrupted, is_unsent, timed_out, tls_failure};
+pub(crate) use self::first_contact::{ConnectFailures, FirstContact};
 pub use self::rotation::ROTATION_GRACE;
-pub(crate) use self::rotation::{POLL, Rotation};
+pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
-use crate::call::Call;
-use crate::clock::Moment;
+use crate::call::ApiCall;
+use crate::clock::BootInstant;
 
 /// Any longer duration means "indefinitely". It is capped to this, which can be added to an instant without overflow.
-pub(crate) const ENDLESS: Duration = Span::MAX.as_duration();
+pub(crate) const MAX_DURATION: Duration = Span::MAX.as_duration();
 
-const DECODED_SLASH: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
+const DECODED_SLASH_HINT: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
     Configure the proxy to forward the path unchanged, or use a name without /";
 
 /// The connections and retry state that all clones of a client share.
@@ -51,25 +53,25 @@ pub(crate) struct Transport {
     pub(crate) stale: bool,
     /// The time (Unix milliseconds) up to which the cluster has expired idempotency keys. It matters if it is later
     /// than the local time, which happens after a clock was ahead.
-    pub(crate) forgotten: AtomicU64,
-    pub(crate) contact: Contact,
-    pub(crate) affinity: Arc<Affinity>,
-    pub(crate) rotation: Rotation,
+    pub(crate) keys_expired_until: AtomicU64,
+    pub(crate) contact: FirstContact,
+    pub(crate) affinity: Arc<ClusterAffinity>,
+    pub(crate) rotation: CredentialRotation,
     /// Called for each response that warns of the token's expiry.
     pub(crate) on_token_expiry: Option<fn(coracle_api::Instant)>,
 }
 
 /// A successful response.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct ApiResponse {
     pub(crate) status: StatusCode,
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     /// When the successful attempt was sent. Validity is counted from this time.
-    pub(crate) sent: Moment,
+    pub(crate) sent: BootInstant,
 }
 
-impl Answer {
+impl ApiResponse {
     pub(crate) fn json<T: DeserializeOwned>(&self) -> Result<T, Error> {
         serde_json::from_slice(&self.body).map_err(|error| {
             let start: String = String::from_utf8_lossy(&self.body).chars().take(200).collect();
@@ -79,70 +81,70 @@ impl Answer {
 
     /// Returns the earliest time at which the call can have been applied: the send time plus the wait that the server
     /// reports. Returns `None` for a replayed response, which was applied before this attempt.
-    pub(crate) fn took_effect(&self) -> Option<Moment> {
-        let waited = self.text("coracle-waited").and_then(|waited| waited.parse().ok());
+    pub(crate) fn applied_at(&self) -> Option<BootInstant> {
+        let waited = self.text_header("coracle-waited").and_then(|waited| waited.parse().ok());
         let since = self.sent + waited.map_or(Duration::ZERO, coracle_api::Span::as_duration);
-        (self.text("idempotency-replayed") != Some("true")).then(|| since.min(Moment::now()))
+        (self.text_header("idempotency-replayed") != Some("true")).then(|| since.min(BootInstant::now()))
     }
 
     /// Parses a numeric header, ignoring surrounding quotes.
-    pub(crate) fn number(&self, name: &str) -> Option<u64> {
-        self.text(name)?.trim_matches('"').parse().ok()
+    pub(crate) fn number_header(&self, name: &str) -> Option<u64> {
+        self.text_header(name)?.trim_matches('"').parse().ok()
     }
 
-    pub(crate) fn text(&self, name: &str) -> Option<&str> {
+    pub(crate) fn text_header(&self, name: &str) -> Option<&str> {
         self.headers.get(name)?.to_str().ok()
     }
 }
 
 impl Transport {
     /// Returns a transport with the same settings and current endpoint, but its own connections.
-    pub(crate) fn apart(&self) -> Self {
+    pub(crate) fn with_new_connections(&self) -> Self {
         Self {
-            routes: self.routes.apart(),
+            routes: self.routes.with_new_connections(),
             credentials: self.credentials.clone(),
-            forgotten: self.forgotten.load(Ordering::Relaxed).into(),
-            contact: Contact::default(),
+            keys_expired_until: self.keys_expired_until.load(Ordering::Relaxed).into(),
+            contact: FirstContact::default(),
             affinity: self.affinity.clone(),
-            rotation: Rotation::default(),
+            rotation: CredentialRotation::default(),
             ..*self
         }
     }
 
     /// Sends a call, retrying and failing over until it has a final result or `deadline` has passed.
-    pub(crate) async fn send(&self, call: &Call, deadline: Duration) -> Result<Answer, Error> {
+    pub(crate) async fn send(&self, call: &ApiCall, deadline: Duration) -> Result<ApiResponse, Error> {
         let waits_until = Instant::now() + call.wait;
         let end = waits_until + deadline;
         let mut call = Cow::Borrowed(call);
-        let forgotten = self.forgotten.load(Ordering::Relaxed);
+        let forgotten = self.keys_expired_until.load(Ordering::Relaxed);
         if forgotten > unix_ms() {
-            call = Cow::Owned(call.into_owned().made_after(forgotten));
+            call = Cow::Owned(call.into_owned().with_key_after(forgotten));
         }
         let mut is_first = true;
         let mut backoff = Backoff::default();
         let mut unknown = false;
-        let mut misses = Misses::default();
+        let mut connect_failures = ConnectFailures::default();
         let mut before = None;
         loop {
             let left = end.saturating_duration_since(Instant::now());
             // A requested wait is always allowed in full, even past the deadline, because waiting is not a failure.
-            let patience = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
+            let timeout = self.attempt_timeout.min(if call.wait.is_zero() { left } else { deadline });
             let generation = self.rotation.generation();
-            let failure = match self.once(&call, patience + call.wait).await? {
-                Ok(answer) => return Ok(answer),
+            let failure = match self.send_once(&call, timeout + call.wait).await? {
+                Ok(response) => return Ok(response),
                 Err(failure) => failure,
             };
             if std::mem::take(&mut is_first)
-                && let Some(forgotten) = failure.forgotten()
+                && let Some(forgotten) = failure.keys_expired_until()
             {
                 // This was the first attempt, so a new idempotency key cannot cause a duplicate.
-                self.forgotten.fetch_max(forgotten, Ordering::Relaxed);
-                call = Cow::Owned(call.into_owned().made_after(forgotten));
+                self.keys_expired_until.fetch_max(forgotten, Ordering::Relaxed);
+                call = Cow::Owned(call.into_owned().with_key_after(forgotten));
                 continue;
             }
             unknown |= failure.effect() == Effect::Unknown;
-            if self.may_resolve(&failure, generation, deadline) {
-                let pause = backoff.next().min(POLL);
+            if self.should_retry_auth(&failure, generation, deadline) {
+                let pause = backoff.next().min(ROTATION_POLL);
                 // A waiting write that was rejected partway may already have been applied.
                 unknown |= !call.is_read() && !call.wait.is_zero();
                 if Instant::now() + pause < end && (!unknown || call.is_repeatable()) {
@@ -151,22 +153,27 @@ impl Transport {
                 }
             }
             if !failure.retry().0 {
-                let is_open = unknown && !call.is_read() && !failure.is_of_the_log();
+                let is_open = unknown && !call.is_read() && !failure.is_from_state_machine();
                 let effect = if is_open { Effect::Unknown } else { failure.effect() };
                 return Err(failure.into_error(effect));
             }
             let pause = match &failure {
-                Failure::Problem { retry_after: Some(retry_after), .. } => (*retry_after).max(backoff.next()),
+                AttemptError::Problem { retry_after: Some(retry_after), .. } => {
+                    (*retry_after).max(backoff.next())
+                }
                 _ => backoff.next(),
             };
             let effect = if unknown { Effect::Unknown } else { Effect::None };
-            let pause = misses.judge(self, &failure, pause).map_err(|last| last.into_error(effect))?;
+            let pause =
+                connect_failures.next_delay(self, &failure, pause).map_err(|last| last.into_error(effect))?;
             if Instant::now() + pause >= end || (unknown && !call.is_repeatable()) {
                 // An attempt cut short by the deadline is less informative than the error response before it.
-                let cut_short = matches!(failure, Failure::Broken { .. } | Failure::Absent { .. })
-                    && patience < self.attempt_timeout;
-                let told = before.filter(|before| cut_short && matches!(before, Failure::Problem { .. }));
-                return Err(self.affinity.explain(told.unwrap_or(failure)).into_error(effect));
+                let cut_short =
+                    matches!(failure, AttemptError::Interrupted { .. } | AttemptError::ConnectFailed { .. })
+                        && timeout < self.attempt_timeout;
+                let reported =
+                    before.filter(|before| cut_short && matches!(before, AttemptError::Problem { .. }));
+                return Err(self.affinity.explain(reported.unwrap_or(failure)).into_error(effect));
             }
             before = Some(failure);
             tokio::time::sleep(pause).await;
@@ -180,34 +187,42 @@ impl Transport {
     /// Opens a stream on the current route, and fails over if the attempt calls for it.
     pub(crate) async fn open(
         &self,
-        call: &Call,
+        call: &ApiCall,
         timeout: Duration,
-    ) -> Result<Result<(Route, reqwest::Response), Failure>, Error> {
+    ) -> Result<Result<(Route, reqwest::Response), AttemptError>, Error> {
         let (route, request) = self.request(call)?;
         let exchange = async {
-            let response = self.proven(route, call, request).await?;
-            if response.status().is_success() { Ok((route, response)) } else { Err(refusal(response).await) }
+            let response = self.send_authenticated(route, call, request).await?;
+            if response.status().is_success() {
+                Ok((route, response))
+            } else {
+                Err(read_error_response(response).await)
+            }
         };
         Ok(self.attempt(route, call, timeout, exchange).await)
     }
 
     /// Makes one attempt on the current route, and fails over if the attempt calls for it.
-    async fn once(&self, call: &Call, timeout: Duration) -> Result<Result<Answer, Failure>, Error> {
+    async fn send_once(
+        &self,
+        call: &ApiCall,
+        timeout: Duration,
+    ) -> Result<Result<ApiResponse, AttemptError>, Error> {
         let (route, request) = self.request(call)?;
-        let sent = Moment::now();
+        let sent = BootInstant::now();
         let exchange = async {
-            let response = self.proven(route, call, request).await?;
-            receive(response).await
+            let response = self.send_authenticated(route, call, request).await?;
+            read_response(response).await
         };
         let received = self.attempt(route, call, timeout, exchange).await;
-        Ok(received.map(|(status, headers, body)| Answer { status, headers, body, sent }))
+        Ok(received.map(|(status, headers, body)| ApiResponse { status, headers, body, sent }))
     }
 
     async fn exchange(
         &self,
         route: Route,
         request: reqwest::RequestBuilder,
-    ) -> Result<reqwest::Response, Failure> {
+    ) -> Result<reqwest::Response, AttemptError> {
         let error = match request.send().await {
             Ok(response) => {
                 if let Some(warn) = self.on_token_expiry
@@ -224,40 +239,40 @@ impl Transport {
         // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
         if (!was_reached || self.routes.has_client_certificate())
             && is_unsent(&error)
-            && let Some(refusal) = Box::pin(self.routes.objection(route)).await
+            && let Some(refusal) = Box::pin(self.routes.probe_tls_rejection(route)).await
         {
-            return Err(unfit(&refusal, url));
+            return Err(tls_failure(&refusal, url));
         }
-        Err(unanswered(&error, url, was_reached))
+        Err(classify_send_error(&error, url, was_reached))
     }
 
     async fn attempt<T>(
         &self,
         route: Route,
-        call: &Call,
+        call: &ApiCall,
         timeout: Duration,
-        exchange: impl Future<Output = Result<T, Failure>>,
-    ) -> Result<T, Failure> {
+        exchange: impl Future<Output = Result<T, AttemptError>>,
+    ) -> Result<T, AttemptError> {
         let started = Instant::now();
         let result = tokio::time::timeout(timeout, exchange).await;
         let result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
-        self.contact.note(result.as_ref().err());
+        self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {
-            self.routes.leave(route);
+            self.routes.fail_over(route);
         }
         result
     }
 
-    fn request(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
+    fn request(&self, call: &ApiCall) -> Result<(Route, reqwest::RequestBuilder), Error> {
         let stale = self.stale.then(|| call.stale()).transpose()?;
         self.build(stale.as_ref().unwrap_or(call))
     }
 
-    fn build(&self, call: &Call) -> Result<(Route, reqwest::RequestBuilder), Error> {
-        let (route, http) = self.routes.take(call)?;
+    fn build(&self, call: &ApiCall) -> Result<(Route, reqwest::RequestBuilder), Error> {
+        let (route, http) = self.routes.pool_for(call)?;
         let base = self.routes.endpoint(route);
-        if steps(call.bare_path()) {
+        if has_dot_segment(call.path_without_query()) {
             return Err(Error::Invalid(
                 "a name cannot be . or .., because URLs treat them as relative path segments".into(),
             ));
@@ -283,24 +298,24 @@ impl Transport {
 }
 
 /// Returns whether the path has a `.` or `..` segment, which URL normalization would resolve to a different path.
-fn steps(path: &str) -> bool {
+fn has_dot_segment(path: &str) -> bool {
     path.split('/').any(|segment| matches!(segment, "." | ".."))
 }
 
 /// Reads the whole response. An error status becomes a failure with its problem.
-async fn receive(response: reqwest::Response) -> Result<(StatusCode, HeaderMap, Bytes), Failure> {
+async fn read_response(response: reqwest::Response) -> Result<(StatusCode, HeaderMap, Bytes), AttemptError> {
     let (status, headers) = (response.status(), response.headers().clone());
     if !status.is_success() && status != StatusCode::NOT_MODIFIED {
-        return Err(refusal(response).await);
+        return Err(read_error_response(response).await);
     }
-    Ok((status, headers, response.bytes().await.map_err(|error| broken(&error))?))
+    Ok((status, headers, response.bytes().await.map_err(|error| interrupted(&error))?))
 }
 
-async fn refusal(response: reqwest::Response) -> Failure {
+async fn read_error_response(response: reqwest::Response) -> AttemptError {
     let seconds =
         response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok()?.trim().parse().ok());
     let (status, retry_after) =
-        (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(ENDLESS)));
+        (response.status().as_u16(), seconds.map(|seconds| Duration::from_secs(seconds).min(MAX_DURATION)));
     let (url, is_of_checks) = (response.url().origin(), response.url().path().ends_with("/readyz"));
     let has_escaped_slash = response.url().path().contains("%2F");
     let problem = |body: Bytes| {
@@ -308,21 +323,21 @@ async fn refusal(response: reqwest::Response) -> Failure {
         failed.unwrap_or_else(|| Problem::parse(status, &body))
     };
     match response.bytes().await.map(problem) {
-        Ok(problem) if problem.extra.contains_key("wrong_port") => Failure::Unfit {
+        Ok(problem) if problem.extra.contains_key("wrong_port") => AttemptError::Misconfigured {
             detail: format!("{} url={}", problem.detail, url.ascii_serialization()),
             is_tls: false,
         },
         Ok(mut problem) => {
             let is_misrouted = matches!(problem.code, Code::RouteNotFound | Code::MethodNotAllowed);
             if is_misrouted && has_escaped_slash && !problem.detail.contains("%2F") {
-                problem.detail.push_str(DECODED_SLASH);
+                problem.detail.push_str(DECODED_SLASH_HINT);
             }
             if let (429, Some(after)) = (status, retry_after) {
                 problem.extra.insert("retry_after".to_owned(), after.as_secs().into());
             }
-            Failure::Problem { problem: Box::new(problem), retry_after }
+            AttemptError::Problem { problem: Box::new(problem), retry_after }
         }
-        Err(error) => broken(&error),
+        Err(error) => interrupted(&error),
     }
 }
 
@@ -337,4 +352,4 @@ fn unix_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(crate) type Shared = Arc<Transport>;
+pub(crate) type SharedTransport = Arc<Transport>;

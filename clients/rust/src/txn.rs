@@ -5,8 +5,8 @@ use std::future::IntoFuture;
 use coracle_api::{Compare, Condition, Holding, Key, Operation, Outgoing, SessionId, Txn, TxnResult, Value};
 use reqwest::Method;
 
-use crate::call::Call;
-use crate::kv::Pending;
+use crate::call::ApiCall;
+use crate::kv::RequestFuture;
 use crate::{Coracle, Error, Fence};
 
 /// A transaction that is sent when awaited. Operations are added to the `then` branch until [`TxnBuilder::otherwise`]
@@ -150,12 +150,12 @@ impl TxnBuilder {
 
 impl IntoFuture for TxnBuilder {
     type Output = Result<TxnResult, Error>;
-    type IntoFuture = Pending<TxnResult>;
+    type IntoFuture = RequestFuture<TxnResult>;
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let call = Call::change(Method::POST, "/v1/txn").fences(&self.fences).json(&self.txn)?;
-            self.client.ask(call).await
+            let call = ApiCall::write(Method::POST, "/v1/txn").fences(&self.fences).json(&self.txn)?;
+            self.client.request_json(call).await
         })
     }
 }

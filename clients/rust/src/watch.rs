@@ -9,9 +9,9 @@ use coracle_api::{ByeReason, Frame};
 use futures::stream::{BoxStream, Stream, StreamExt};
 use serde::de::DeserializeOwned;
 
-use crate::call::Call;
+use crate::call::ApiCall;
 use crate::client::Events;
-use crate::follow::{Frames, Taken, follow};
+use crate::resumable_stream::{FrameHandler, FrameOutcome, open_resumable};
 use crate::{Coracle, Error};
 
 /// An update from a watch. Each change appears exactly once and in order, unless an [`Update::Gap`] reports it as
@@ -44,7 +44,7 @@ pub enum Update<I> {
 #[must_use = "a watch starts with from_now(), after() or from_snapshot()"]
 pub struct WatchBuilder<I> {
     client: Coracle,
-    call: Call,
+    call: ApiCall,
     heartbeat: Duration,
     on_gap_error: bool,
     items: PhantomData<fn() -> I>,
@@ -56,7 +56,7 @@ pub struct Watch<I> {
 }
 
 impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
-    pub(crate) fn new(client: Coracle, call: Call) -> Self {
+    pub(crate) fn new(client: Coracle, call: ApiCall) -> Self {
         let heartbeat = Duration::from_secs(5);
         Self { client, call, heartbeat, on_gap_error: false, items: PhantomData }
     }
@@ -83,29 +83,29 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
     /// Watches changes from now on. The first update is [`Update::Synced`].
     #[must_use]
     pub fn from_now(self) -> Watch<I> {
-        self.start(Position::Now)
+        self.start(ResumePosition::Now)
     }
 
     /// Watches changes after `revision`.
     #[must_use]
     pub fn after(self, revision: u64) -> Watch<I> {
-        self.start(Position::After(revision))
+        self.start(ResumePosition::After(revision))
     }
 
     /// Sends the current state, then watches its changes.
     #[must_use]
     pub fn from_snapshot(self) -> Watch<I> {
-        self.start(Position::Snapshot)
+        self.start(ResumePosition::Snapshot)
     }
 
-    fn start(self, position: Position) -> Watch<I> {
+    fn start(self, position: ResumePosition) -> Watch<I> {
         let Self { client, mut call, heartbeat, on_gap_error, .. } = self;
         if on_gap_error {
             call = call.query("on_gap", "error");
         }
-        let restore = if on_gap_error { Restore::Ends } else { Restore::Unseen };
-        let frames = Changes { position, restore, new_snapshot: true, items: PhantomData };
-        Watch { updates: follow(client, call, heartbeat, frames) }
+        let restore = if on_gap_error { RestoreHandling::EndWatch } else { RestoreHandling::NotDetected };
+        let frames = WatchFrameHandler { position, restore, new_snapshot: true, items: PhantomData };
+        Watch { updates: open_resumable(client, call, heartbeat, frames) }
     }
 }
 
@@ -125,7 +125,7 @@ impl<I> std::fmt::Debug for Watch<I> {
 
 /// Where the watch resumes after a disconnect.
 #[derive(Debug, Clone, Copy)]
-enum Position {
+enum ResumePosition {
     Now,
     After(u64),
     Snapshot,
@@ -133,67 +133,68 @@ enum Position {
 
 /// How the watch handles a restore of the cluster.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Restore {
-    Unseen,
+enum RestoreHandling {
+    NotDetected,
     /// A restore was detected, so the server is asked to report it as a gap.
-    Seen,
-    Ends,
+    Detected,
+    EndWatch,
 }
 
 /// Handles the frames of a watch and tracks its resume position.
-struct Changes<I> {
-    position: Position,
-    restore: Restore,
+struct WatchFrameHandler<I> {
+    position: ResumePosition,
+    restore: RestoreHandling,
     /// Whether the next snapshot chunk starts a new snapshot.
     new_snapshot: bool,
     items: PhantomData<fn() -> I>,
 }
 
-impl<I: DeserializeOwned + Send + 'static> Frames for Changes<I> {
+impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I> {
     type Frame = Frame<I>;
     type Update = Update<I>;
 
-    fn resume(&self, call: Call) -> Call {
-        let call = if self.restore == Restore::Seen { call.query("on_gap", "snapshot") } else { call };
+    fn resume(&self, call: ApiCall) -> ApiCall {
+        let call =
+            if self.restore == RestoreHandling::Detected { call.query("on_gap", "snapshot") } else { call };
         match self.position {
-            Position::Now => call.query("initial", "false"),
-            Position::After(revision) => call.query("after", revision.to_string()),
-            Position::Snapshot => call,
+            ResumePosition::Now => call.query("initial", "false"),
+            ResumePosition::After(revision) => call.query("after", revision.to_string()),
+            ResumePosition::Snapshot => call,
         }
     }
 
-    fn crosses_epoch(&mut self) -> bool {
-        let is_news = self.restore == Restore::Unseen;
+    fn recover_from_restore(&mut self) -> bool {
+        let is_news = self.restore == RestoreHandling::NotDetected;
         if is_news {
-            self.restore = Restore::Seen;
+            self.restore = RestoreHandling::Detected;
         }
         is_news
     }
 
-    fn opened(&mut self) {
+    fn on_connect(&mut self) {
         self.new_snapshot = true;
     }
 
-    fn take(&mut self, frame: Frame<I>) -> Result<Taken<Update<I>>, Error> {
+    fn handle_frame(&mut self, frame: Frame<I>) -> Result<FrameOutcome<Update<I>>, Error> {
         let seen = match self.position {
-            Position::After(revision) => Some(revision),
-            Position::Now | Position::Snapshot => None,
+            ResumePosition::After(revision) => Some(revision),
+            ResumePosition::Now | ResumePosition::Snapshot => None,
         };
         // A repeated change would be a server bug. Do not pass it on to the application.
         if let Frame::Change { revision, .. } = &frame
             && seen.is_some_and(|seen| *revision <= seen)
         {
-            return Ok(Taken::Nothing);
+            return Ok(FrameOutcome::Nothing);
         }
         if let Some(revision) = frame.resume_after() {
-            self.position = Position::After(revision.max(seen.unwrap_or(0)));
+            self.position = ResumePosition::After(revision.max(seen.unwrap_or(0)));
         }
-        Ok(Taken::Update(match frame {
+        Ok(FrameOutcome::Update(match frame {
             Frame::Snapshot { revision, items, more } => {
                 let first = std::mem::replace(&mut self.new_snapshot, !more);
                 // A partial snapshot cannot be resumed, so restart it after a disconnect.
                 if first && more {
-                    self.position = Position::Snapshot;
+                    self.position = ResumePosition::Snapshot;
                 }
                 Update::Snapshot { revision, items, first, more }
             }
@@ -202,18 +203,18 @@ impl<I: DeserializeOwned + Send + 'static> Frames for Changes<I> {
             Frame::Progress { revision } => Update::Progress { revision },
             Frame::Gap { from, to } => {
                 self.new_snapshot = true;
-                self.position = Position::Snapshot;
+                self.position = ResumePosition::Snapshot;
                 Update::Gap { from, to }
             }
             Frame::Lagged { revision } => {
-                return Ok(Taken::Last { update: Update::Lagged { revision }, leave: false });
+                return Ok(FrameOutcome::Last { update: Update::Lagged { revision }, leave: false });
             }
             Frame::Bye { reason, .. } => {
                 let leave = reason != ByeReason::Limit;
-                return Ok(Taken::Last { update: Update::Bye { reason }, leave });
+                return Ok(FrameOutcome::Last { update: Update::Bye { reason }, leave });
             }
-            Frame::Error { problem } => return Taken::problem(problem, Self::reconnecting),
-            Frame::Other { .. } => return Ok(Taken::Nothing),
+            Frame::Error { problem } => return FrameOutcome::problem(problem, Self::reconnecting),
+            Frame::Other { .. } => return Ok(FrameOutcome::Nothing),
         }))
     }
 

@@ -8,12 +8,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use coracle_raft::checkpoint::{Checkpoint, Options, Position};
+use coracle_raft::storage::checkpoint::{Checkpoint, CheckpointPosition, Options};
 use coracle_raft::types::LogId;
 use coracle_store::command::{Attach, Precondition, Put};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Command, ContentType, Family, Key, Level, Operation, Principal, Revision, Store, Timestamp, Value,
+    Action, Command, ContentType, FeatureLevel, Key, Operation, Principal, ResourceType, Revision, Store,
+    Timestamp, Value,
 };
 
 #[global_allocator]
@@ -30,7 +31,7 @@ fn command(action: Action) -> Vec<u8> {
 
 fn put(number: u64) -> Vec<u8> {
     command(Action::One(Operation::Put(Put {
-        key: Key::new(Family::KV, format!("bench/keys/{number:012}").as_bytes()),
+        key: Key::new(ResourceType::KV, format!("bench/keys/{number:012}").as_bytes()),
         value: Value::from(vec![b'v'; 256]),
         content_type: ContentType::Text,
         attach: Attach::None,
@@ -48,7 +49,7 @@ fn on_processor() -> Duration {
 fn measure(dir: &Path, keys: u64) {
     let _ = fs::remove_dir_all(dir);
     let (checkpoint, _) = Checkpoint::open(dir, Options::default()).expect("a usable directory");
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let (mut locked, mut busy, mut took) = (Duration::ZERO, Duration::ZERO, Duration::ZERO);
     let mut next = 0;
     // The first two rounds fill the keys and the history, and are not measured.
@@ -64,8 +65,11 @@ fn measure(dir: &Path, keys: u64) {
         let before = (Instant::now(), on_processor());
         let delta = store.take_delta();
         let between = Instant::now();
-        let position =
-            Position { cluster: 1, applied: Some(LogId::new_term_index(1, next)), ..Position::default() };
+        let position = CheckpointPosition {
+            cluster: 1,
+            applied: Some(LogId::new_term_index(1, next)),
+            ..CheckpointPosition::default()
+        };
         checkpoint.write(&delta, &position).expect("a write");
         drop(delta);
         if round >= 2 {

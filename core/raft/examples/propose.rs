@@ -9,10 +9,10 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use coracle_raft::types::Member;
-use coracle_raft::{Node, Options, Start};
+use coracle_raft::{Node, Options, StartMode};
 use coracle_store::command::{Precondition, Put};
 use coracle_store::program::NoProgram;
-use coracle_store::{Action, Attach, Command, ContentType, Family, Key, Operation, Principal};
+use coracle_store::{Action, Attach, Command, ContentType, Key, Operation, Principal, ResourceType};
 use tokio::time::Instant;
 
 const NODES: usize = 3;
@@ -76,7 +76,7 @@ async fn serve(
 ) {
     let data = tempfile::TempDir::new().expect("a directory");
     let (member, address) = (members[n].clone(), members[n].peer.parse().expect("an address"));
-    let start = Start::Found { members, token: "bench".into() };
+    let start = StartMode::Bootstrap { members, token: "bench".into() };
     let options = Options::new(data.path().to_owned(), member, address, start);
     let node = Node::start(options, || Box::new(NoProgram)).await.expect("a node");
     node.read_barrier(Instant::now() + Duration::from_secs(20)).await.expect("a leader");
@@ -109,7 +109,7 @@ fn put(key: u64) -> Command {
         idempotency: None,
         guards: Vec::new(),
         action: Action::One(Operation::Put(Put {
-            key: Key::new(Family::KV, format!("key-{key:08}").as_bytes()),
+            key: Key::new(ResourceType::KV, format!("key-{key:08}").as_bytes()),
             value: vec![b'x'; 256].into(),
             content_type: ContentType::Text,
             attach: Attach::None,

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use coracle_raft::files;
-use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, Types};
-use coracle_raft::wal::{Identity, Options, Wal};
+use coracle_raft::storage::files;
+use coracle_raft::storage::wal::{Options, Wal, WalIdentity};
+use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, RaftTypes};
 use coracle_store::Timestamp;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
@@ -43,7 +43,7 @@ async fn drive(wal: &Wal, depth: usize, next: &mut u64) {
     let (before, spent, began) = (wal.stats().sync_micros.count(), processor(), Instant::now());
     while began.elapsed() < Duration::from_secs(3) {
         while flying.len() < depth {
-            let (tx, rx) = Types::oneshot();
+            let (tx, rx) = RaftTypes::oneshot();
             wal.append([entry(*next, &command)], IOFlushed::signal(tx)).await.expect("the log takes entries");
             *next += 1;
             flying.push_back((Instant::now(), rx));
@@ -70,7 +70,7 @@ async fn drive(wal: &Wal, depth: usize, next: &mut u64) {
 
 fn main() {
     let dir = PathBuf::from(env::args().nth(1).expect("usage: wal_speed DIR [FILL_KIB]"));
-    let mut options = Options::new(Identity { cluster: 1, node: 1 });
+    let mut options = Options::new(WalIdentity { cluster: 1, node: 1 });
     if let Some(kib) = env::args().nth(2) {
         options.fill_bytes = kib.parse::<u32>().expect("a number of KiB") << 10;
     }

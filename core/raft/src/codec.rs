@@ -75,7 +75,7 @@ impl<'a> Input<'a> {
     ///
     /// # Errors
     /// If the length exceeds what is left.
-    pub fn counted(&mut self) -> Result<&'a [u8], Malformed> {
+    pub fn length_prefixed(&mut self) -> Result<&'a [u8], Malformed> {
         let count = self.u32()? as usize;
         self.bytes(count)
     }
@@ -180,7 +180,7 @@ pub fn membership(input: &mut Input<'_>) -> Result<Membership, Malformed> {
     let mut nodes = BTreeMap::<NodeId, Member>::new();
     for _ in 0..input.u32()? {
         let id = input.u64()?;
-        nodes.insert(id, minicbor::decode(input.counted()?).map_err(|_| Malformed("member"))?);
+        nodes.insert(id, minicbor::decode(input.length_prefixed()?).map_err(|_| Malformed("member"))?);
     }
     Membership::new(configs, nodes).map_err(|_| Malformed("membership without its nodes"))
 }

@@ -1,6 +1,14 @@
 //! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
+mod connectivity;
 mod errors;
+mod heartbeat;
+mod housekeeping;
+pub(crate) mod inner;
+pub(crate) mod log_clock;
+pub(crate) mod peer_service;
+pub(crate) mod shared;
+pub(crate) mod state_machine;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -12,17 +20,17 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-pub use self::errors::{Circumstance, MemberError, RenewError, SettingsError, StartError};
-pub use crate::figures::{Figures, MemberFigures};
-use crate::forward::{Answer, Ask};
-use crate::inner::Inner;
-pub use crate::leader::settings::{SettingsChange, Wishes};
-pub use crate::looks::Longest;
-use crate::network::tls::Keyring;
+pub use self::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
+pub use crate::leader::settings::{PartialSettings, SettingsChange};
+use crate::node::inner::NodeInner;
+use crate::request::forward::{PeerQuery, PeerResponse};
+pub use crate::request::wake::Watch;
+pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
+pub use crate::telemetry::read_cost::LongestRead;
+use crate::telemetry::request_trace::{self, TraceStage};
 use crate::timing::Timing;
-use crate::traced::{self, Stage};
+use crate::transport::tls::Keyring;
 use crate::types::{Member, NodeId};
-pub use crate::wake::Watch;
 
 /// The configuration with which a node starts.
 #[derive(Debug, Clone)]
@@ -38,11 +46,11 @@ pub struct Options {
     /// How peers authenticate to each other. The default is plain TCP without authentication.
     pub keyring: Keyring,
     /// Whether to bootstrap or join a cluster if the data directory is empty.
-    pub start: Start,
+    pub start: StartMode,
     /// The cluster settings given by this node's flags. A setting takes effect when all voters have the same value.
-    pub wishes: Wishes,
+    pub settings_flags: PartialSettings,
     /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
-    pub founding_quota: u64,
+    pub bootstrap_quota: u64,
     /// A checkpoint is written after about this many bytes of log. Voters stagger their checkpoints.
     pub checkpoint_bytes: u64,
     /// A checkpoint is also written after this much time, if anything has changed.
@@ -56,7 +64,7 @@ pub struct Options {
     /// The indexes of log entries to reject instead of applying them. Must be the same on all nodes (ADR 0016).
     pub refuse_entries: Vec<u64>,
     /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible (ADR 0015).
-    pub holds_level: bool,
+    pub holds_feature_level: bool,
     /// Heartbeat interval and election timeout.
     pub timing: Timing,
 }
@@ -64,7 +72,7 @@ pub struct Options {
 impl Options {
     /// Creates options with default values for everything but the arguments.
     #[must_use]
-    pub fn new(data: PathBuf, member: Member, peer_listen: SocketAddr, start: Start) -> Self {
+    pub fn new(data: PathBuf, member: Member, peer_listen: SocketAddr, start: StartMode) -> Self {
         Self {
             data,
             member,
@@ -72,15 +80,15 @@ impl Options {
             peer_listen,
             keyring: Keyring::default(),
             start,
-            wishes: Wishes::default(),
-            founding_quota: Settings::default().quota_bytes,
+            settings_flags: PartialSettings::default(),
+            bootstrap_quota: Settings::default().quota_bytes,
             checkpoint_bytes: 64 << 20,
             checkpoint_interval: Duration::from_secs(30),
             segment_bytes: None,
             keep_entries: 100_000,
             keep_bytes: 128 << 20,
             refuse_entries: Vec::new(),
-            holds_level: false,
+            holds_feature_level: false,
             timing: Timing::DEFAULT,
         }
     }
@@ -88,10 +96,10 @@ impl Options {
 
 /// How a node with an empty data directory becomes a cluster member.
 #[derive(Debug, Clone)]
-pub enum Start {
+pub enum StartMode {
     /// Bootstraps a new cluster as one of its initial members. All initial members are given the same list and token,
     /// from which the cluster ID is derived. A single-node cluster lists only itself and generates a random ID.
-    Found { members: Vec<Member>, token: String },
+    Bootstrap { members: Vec<Member>, token: String },
     /// Joins a running cluster, with the values that `POST /v1/members` returned.
     Join {
         id: NodeId,
@@ -105,7 +113,7 @@ pub enum Start {
 /// A node's view of itself and its cluster. It is cheap to obtain.
 #[derive(Debug, Clone)]
 #[expect(clippy::struct_excessive_bools, reason = "each flag is an independent alarm")]
-pub struct Status {
+pub struct NodeStatus {
     pub id: NodeId,
     pub cluster: u128,
     pub term: u64,
@@ -128,7 +136,7 @@ pub struct Status {
     /// A replica has reported a different state hash for the same revision.
     pub diverged: bool,
     /// Replicas have diverged, and no majority of the voters is known to have this node's state.
-    pub doubted: bool,
+    pub lacks_hash_majority: bool,
     /// The disk has no space for the log.
     pub full: bool,
     /// The disk has no space for checkpoints, or for a snapshot that is being installed.
@@ -149,12 +157,12 @@ pub struct MemberStatus {
     /// Whether a connection to the member works. `None` if none has been tried.
     pub reachable: Option<bool>,
     /// The membership change that is in progress for this member, if any.
-    pub change: Option<Change>,
+    pub change: Option<PendingMemberChange>,
 }
 
 /// A membership change that is in progress. The leader completes it even if the requester disconnects.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Change {
+pub enum PendingMemberChange {
     /// The member is becoming a voter.
     Promotion,
     /// The member is being removed.
@@ -163,7 +171,7 @@ pub enum Change {
 
 /// A handle to a running node. Clones are cheap and refer to the same node.
 #[derive(Clone)]
-pub struct Node(pub(crate) Arc<Inner>);
+pub struct Node(pub(crate) Arc<NodeInner>);
 
 impl Node {
     /// Opens the data directory, replays the log, listens for peers and starts taking part in consensus.
@@ -176,7 +184,7 @@ impl Node {
         options: Options,
         program: fn() -> Box<dyn Program>,
     ) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(async move { Inner::start(options, program).await.map(Self) })
+        Box::pin(async move { NodeInner::start(options, program).await.map(Self) })
     }
 
     /// Appends a command to the log and returns the result of applying it. A follower forwards the command to the
@@ -184,8 +192,8 @@ impl Node {
     ///
     /// # Errors
     /// If the node cannot serve the request. [`Unavailable::effect_unknown`] tells whether it may have been applied.
-    pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Reply, Circumstance> {
-        self.0.propose(traced::entry(command), deadline).await
+    pub async fn propose(&self, command: &Command, deadline: Instant) -> Result<Reply, Unavailable> {
+        self.0.propose(request_trace::encode_with_trace(command), deadline).await
     }
 
     /// Waits until this node's state reflects every write that any node acknowledged before the call. Concurrent
@@ -193,35 +201,36 @@ impl Node {
     ///
     /// # Errors
     /// If that cannot be confirmed before the deadline.
-    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Circumstance> {
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Unavailable> {
         self.0.read_barrier(deadline).await
     }
 
     /// Reads this node's local state. The closure blocks the applying of entries, so it must be short.
     pub fn read<T>(&self, look: impl FnOnce(&Store) -> T) -> T {
         let applied = self.0.shared.read();
-        let _counted = self.0.shared.looks.begin();
+        let _counted = self.0.shared.read_costs.begin();
         look(&applied.store)
     }
 
     /// Returns the cost of the longest read since the last call. Measured only with the feature `steps`.
     #[must_use]
-    pub fn longest_look(&self) -> Longest {
-        self.0.shared.looks.take()
+    pub fn longest_read(&self) -> LongestRead {
+        self.0.shared.read_costs.take()
     }
 
     /// Waits until this node has applied `revision`, which must come from a reply.
     ///
     /// # Errors
     /// [`Unavailable::Behind`] if the deadline passes first.
-    pub async fn wait_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Circumstance> {
-        let _timer = (self.0.shared.revision.reached() < revision.0).then(|| traced::during(Stage::CatchUp));
-        self.0.shared.revision.wait(revision.0, deadline).await.map_err(|_| Circumstance::Behind)
+    pub async fn wait_revision(&self, revision: Revision, deadline: Instant) -> Result<(), Unavailable> {
+        let _timer = (self.0.shared.revision.reached() < revision.0)
+            .then(|| request_trace::time_stage(TraceStage::CatchUp));
+        self.0.shared.revision.wait(revision.0, deadline).await.map_err(|_| Unavailable::Behind)
     }
 
     /// Returns the revision up to which every [`Watch`] has been notified.
     #[must_use]
-    pub fn announced(&self) -> Revision {
+    pub fn published_revision(&self) -> Revision {
         Revision(self.0.shared.revision.reached())
     }
 
@@ -234,23 +243,23 @@ impl Node {
     /// Returns the time since this node last knew that it was up to date. Used for `max_stale`.
     #[must_use]
     pub fn staleness(&self) -> Duration {
-        self.0.contact.staleness()
+        self.0.connectivity.staleness()
     }
 
     /// Records that a read barrier requested at `at` has completed. Staleness is measured from that moment.
-    pub fn was_fresh(&self, at: Instant) {
-        self.0.contact.was_fresh(at);
+    pub fn mark_fresh(&self, at: Instant) {
+        self.0.connectivity.mark_fresh(at);
     }
 
     /// Returns whether this node has been without a leader for longer than an election can explain.
     #[must_use]
     pub fn is_cut_off(&self) -> bool {
-        self.0.contact.is_cut_off()
+        self.0.connectivity.is_cut_off()
     }
 
     /// Resolves the next time that this node detects that it is cut off, which happens about once a second while it is.
     pub fn cut_off(&self) -> impl Future<Output = ()> {
-        self.0.contact.cut_off.notified()
+        self.0.connectivity.cut_off.notified()
     }
 
     /// Runs one step of a session renewal, but gives up when this node is cut off, so that the client can use the
@@ -258,14 +267,14 @@ impl Node {
     ///
     /// # Errors
     /// [`Unavailable::NoLeader`], or the error of the step.
-    pub async fn unless_cut_off<T, E: From<Circumstance>>(
+    pub async fn unless_cut_off<T, E: From<Unavailable>>(
         &self,
         step: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         tokio::select! {
             biased;
             done = step => done,
-            () = self.cut_off() => Err(Circumstance::NoLeader.into()),
+            () = self.cut_off() => Err(Unavailable::NoLeader.into()),
         }
     }
 
@@ -274,20 +283,20 @@ impl Node {
     /// # Errors
     /// [`RenewError::Expired`], which is final, or [`RenewError::Unavailable`] if no leader confirmed the renewal.
     pub async fn renew(&self, session: SessionId, deadline: Instant) -> Result<Duration, RenewError> {
-        let _timer = traced::during(Stage::Confirm);
-        match self.unless_cut_off(self.0.ask_leader(Ask::Renew(session), deadline)).await {
-            Ok(Answer::Renewed(ttl)) => Ok(Duration::from_millis(ttl.0)),
-            Ok(Answer::SessionExpired) => Err(RenewError::Expired),
-            Ok(_) => Err(RenewError::Circumstance(Circumstance::NoLeader)),
-            Err(circumstance) => Err(RenewError::Circumstance(circumstance)),
+        let _timer = request_trace::time_stage(TraceStage::Confirm);
+        match self.unless_cut_off(self.0.query_leader(PeerQuery::Renew(session), deadline)).await {
+            Ok(PeerResponse::Renewed(ttl)) => Ok(Duration::from_millis(ttl.0)),
+            Ok(PeerResponse::SessionExpired) => Err(RenewError::Expired),
+            Ok(_) => Err(RenewError::Unavailable(Unavailable::NoLeader)),
+            Err(cause) => Err(RenewError::Unavailable(cause)),
         }
     }
 
     /// Returns the remaining TTL of each session, as measured by the leader. An element is `None` if the leader does
     /// not know the session or cannot be reached. The values are for display only.
-    pub async fn validity(&self, sessions: &[SessionId], deadline: Instant) -> Vec<Option<Duration>> {
-        match self.0.ask_leader(Ask::Validity(sessions.to_vec()), deadline).await {
-            Ok(Answer::Validity(left)) if left.len() == sessions.len() => {
+    pub async fn remaining_ttls(&self, sessions: &[SessionId], deadline: Instant) -> Vec<Option<Duration>> {
+        match self.0.query_leader(PeerQuery::RemainingTtls(sessions.to_vec()), deadline).await {
+            Ok(PeerResponse::RemainingTtls(left)) if left.len() == sessions.len() => {
                 left.into_iter().map(|left| left.map(|left| Duration::from_millis(left.0))).collect()
             }
             _ => vec![None; sessions.len()],
@@ -324,7 +333,7 @@ impl Node {
     }
 
     #[must_use]
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> NodeStatus {
         self.0.status()
     }
 
@@ -335,22 +344,22 @@ impl Node {
 
     /// Returns whether a member has exchanged gossip with this node since this node started.
     #[must_use]
-    pub fn has_met(&self, member: NodeId) -> bool {
-        self.0.peers_seen.knows(member)
+    pub fn has_verified_peer(&self, member: NodeId) -> bool {
+        self.0.peer_tracker.is_verified(member)
     }
 
     /// Returns the counters and gauges from which the server builds its metrics.
     #[must_use]
-    pub fn figures(&self) -> Figures {
-        self.0.figures()
+    pub fn metrics(&self) -> NodeMetrics {
+        self.0.metrics()
     }
 
     /// Adds a member as a learner and returns its new ID. Can be called on any node.
     ///
     /// # Errors
     /// See [`MemberError`].
-    pub async fn admit(&self, member: Member, deadline: Instant) -> Result<NodeId, MemberError> {
-        self.0.change_members(Ask::Admit(member), deadline).await
+    pub async fn add_learner(&self, member: Member, deadline: Instant) -> Result<NodeId, MemberError> {
+        self.0.change_members(PeerQuery::AddLearner(member), deadline).await
     }
 
     /// Promotes a learner to a voter.
@@ -358,7 +367,7 @@ impl Node {
     /// # Errors
     /// See [`MemberError`].
     pub async fn promote(&self, id: NodeId, deadline: Instant) -> Result<(), MemberError> {
-        self.0.change_members(Ask::Promote(id), deadline).await.map(drop)
+        self.0.change_members(PeerQuery::Promote(id), deadline).await.map(drop)
     }
 
     /// Removes a member permanently. Its ID and its data are never accepted again.
@@ -366,20 +375,20 @@ impl Node {
     /// # Errors
     /// See [`MemberError`].
     pub async fn remove(&self, id: NodeId, deadline: Instant) -> Result<(), MemberError> {
-        self.0.change_members(Ask::Remove(id), deadline).await.map(drop)
+        self.0.change_members(PeerQuery::Remove(id), deadline).await.map(drop)
     }
 
     /// Transfers leadership to a voter.
     ///
     /// # Errors
     /// See [`MemberError`].
-    pub async fn transfer(&self, id: NodeId, deadline: Instant) -> Result<(), MemberError> {
-        self.0.change_members(Ask::Transfer(id), deadline).await.map(drop)
+    pub async fn transfer_leadership(&self, id: NodeId, deadline: Instant) -> Result<(), MemberError> {
+        self.0.change_members(PeerQuery::Transfer(id), deadline).await.map(drop)
     }
 
     /// Announces a peer address, a client URL, or both, that differ from those this node was started with.
-    pub fn here(&self, peer: Option<String>, client: Option<String>) {
-        self.0.move_to(peer, client);
+    pub fn set_addresses(&self, peer: Option<String>, client: Option<String>) {
+        self.0.set_addresses(peer, client);
     }
 
     /// Transfers leadership to the responsive voter with the longest log. Returns `false` if there is no such voter,
@@ -387,8 +396,8 @@ impl Node {
     ///
     /// # Errors
     /// See [`MemberError`].
-    pub async fn let_another_lead(&self, deadline: Instant) -> Result<bool, MemberError> {
-        self.0.let_another_lead(deadline).await
+    pub async fn hand_over_leadership(&self, deadline: Instant) -> Result<bool, MemberError> {
+        self.0.hand_over_leadership(deadline).await
     }
 
     /// Changes cluster settings.

@@ -10,8 +10,8 @@ use coracle_store::{Reply, Timestamp};
 use openraft::raft::ClientWriteResult;
 use openraft::{OptionalSend, RaftTypeConfig};
 
-use crate::key::PublicKey;
-use crate::world;
+use crate::runtime;
+use crate::storage::member_key::PublicKey;
 
 /// The ID of a node. Initial members have 1 to 100. A later member has 100 plus the log index of the entry that
 /// admitted it. IDs are never reused, even after removal.
@@ -69,9 +69,9 @@ impl fmt::Display for Payload {
 
 /// The Raft configuration of Coracle.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Types;
+pub struct RaftTypes;
 
-impl RaftTypeConfig for Types {
+impl RaftTypeConfig for RaftTypes {
     type D = Payload;
     type R = Reply;
     type NodeId = NodeId;
@@ -82,9 +82,9 @@ impl RaftTypeConfig for Types {
     type Payload = openraft::EntryPayload<Payload, NodeId, Member>;
     type Entry =
         openraft::impls::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
-    type AsyncRuntime = world::Runtime;
+    type AsyncRuntime = runtime::RaftRuntime;
     type Responder<T>
-        = Respond<T>
+        = WriteResponder<T>
     where
         T: OptionalSend + 'static;
     type Batch<T>
@@ -96,29 +96,29 @@ impl RaftTypeConfig for Types {
 
 /// A callback that receives the result of a write. It lets a forwarded write put its response directly into the
 /// write buffer of the peer's connection, without a task or a channel.
-pub struct Respond<T>(Box<dyn FnOnce(T) + Send>);
+pub struct WriteResponder<T>(Box<dyn FnOnce(T) + Send>);
 
-impl<T> Respond<T> {
+impl<T> WriteResponder<T> {
     /// Wraps `f`, which runs on the task that applies the log, so it must be short and must not block.
     pub fn new(f: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Box::new(f))
     }
 }
 
-impl<T: Send + 'static> openraft::raft::responder::Responder<Types, T> for Respond<T> {
+impl<T: Send + 'static> openraft::raft::responder::Responder<RaftTypes, T> for WriteResponder<T> {
     fn on_complete(self, result: T) {
         (self.0)(result);
     }
 }
 
-pub type LogId = openraft::type_config::alias::LogIdOf<Types>;
-pub type Entry = openraft::type_config::alias::EntryOf<Types>;
+pub type LogId = openraft::type_config::alias::LogIdOf<RaftTypes>;
+pub type Entry = openraft::type_config::alias::EntryOf<RaftTypes>;
 pub type EntryPayload = openraft::EntryPayload<Payload, NodeId, Member>;
-pub type Vote = openraft::type_config::alias::VoteOf<Types>;
-pub type LeaderId = openraft::type_config::alias::LeaderIdOf<Types>;
-pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Types>;
+pub type Vote = openraft::type_config::alias::VoteOf<RaftTypes>;
+pub type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
+pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<RaftTypes>;
 pub type Membership = openraft::Membership<NodeId, Member>;
-pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Types>;
-pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<Types>;
+pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<RaftTypes>;
+pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<RaftTypes>;
 /// What a write responder receives.
-pub type WriteResult = ClientWriteResult<Types>;
+pub type WriteResult = ClientWriteResult<RaftTypes>;

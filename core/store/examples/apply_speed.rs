@@ -15,12 +15,12 @@ use std::time::Instant;
 use coracle_store::command::{Attach, Precondition, Put};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Command, ContentType, Family, Key, Level, Loader, Operation, Principal, Revision, Store,
-    Timestamp, Value,
+    Action, Command, ContentType, FeatureLevel, Key, Loader, Operation, Principal, ResourceType, Revision,
+    Store, Timestamp, Value,
 };
 
 fn put(number: u64, bytes: usize) -> Vec<u8> {
-    let key = Key::new(Family::KV, format!("bench/keys/{number:012}").as_bytes());
+    let key = Key::new(ResourceType::KV, format!("bench/keys/{number:012}").as_bytes());
     let action = Action::One(Operation::Put(Put {
         key,
         value: Value::from(vec![b'v'; bytes]),
@@ -44,15 +44,15 @@ fn compact(store: &mut Store, time: Timestamp) {
 }
 
 /// Returns this thread's CPU time in nanoseconds, which other load on the machine does not distort.
-fn on_processor() -> u128 {
+fn cpu_time() -> u128 {
     let schedule = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     schedule.split(' ').next().and_then(|nanoseconds| nanoseconds.parse().ok()).unwrap_or(0)
 }
 
 fn timed<T>(what: &str, count: u64, work: impl FnOnce() -> T) -> T {
-    let begin = (Instant::now(), on_processor());
+    let begin = (Instant::now(), cpu_time());
     let result = work();
-    let (took, processor) = (begin.0.elapsed(), on_processor() - begin.1);
+    let (took, processor) = (begin.0.elapsed(), cpu_time() - begin.1);
     let each = processor / u128::from(count);
     println!(
         "{what:44} {:6} ms, CPU time {:6} ms, {each:6} ns each",
@@ -72,7 +72,7 @@ fn resident(what: &str) {
 
 fn main() {
     let keys = 1_000_000;
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     timed("create 1 M keys of 256 B (and encode)", keys, || {
         for at in 0..keys {
             let _ = black_box(store.apply(Timestamp(at), &put(at * 7_919 % keys, 256)));

@@ -14,20 +14,20 @@ use std::time::{Duration, Instant};
 use coracle_store::command::{DeleteRange, Expiry, OpenSession, Precondition, Put, Transaction};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Command, ContentType, Family, Idempotency, Key, Level, Loader, Millis, Operation,
-    Principal, Reply, Revision, SessionId, Store, Timestamp, Value,
+    Action, Attach, Command, ContentType, FeatureLevel, IdempotencyKey, Key, Loader, Millis, Operation,
+    Principal, Reply, ResourceType, Revision, SessionId, Store, Timestamp, Value,
 };
 
 const KEYED: u64 = 2_000_000;
 
 fn command(action: Action, key: Option<String>) -> Vec<u8> {
-    let idempotency = key.map(|key| Idempotency { key: key.into(), fingerprint: 7 });
+    let idempotency = key.map(|key| IdempotencyKey { key: key.into(), fingerprint: 7 });
     Command { principal: Principal("anonymous".into()), idempotency, guards: Vec::new(), action }.encode()
 }
 
 fn put(name: &str, attach: Attach) -> Operation {
     Operation::Put(Put {
-        key: Key::new(Family::KV, name.as_bytes()),
+        key: Key::new(ResourceType::KV, name.as_bytes()),
         value: Value::from(&b"value"[..]),
         content_type: ContentType::Text,
         attach,
@@ -37,7 +37,7 @@ fn put(name: &str, attach: Attach) -> Operation {
 }
 
 fn delete(prefix: &str) -> Operation {
-    let start = Key::new(Family::KV, prefix.as_bytes());
+    let start = Key::new(ResourceType::KV, prefix.as_bytes());
     let end = Key::after_prefix(start.as_bytes());
     Operation::DeleteRange(DeleteRange { start, end })
 }
@@ -63,13 +63,13 @@ fn resident() -> u64 {
 }
 
 /// Returns this thread's CPU time in nanoseconds, which other load on the machine does not distort.
-fn on_processor() -> u64 {
+fn cpu_time() -> u64 {
     let schedule = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
     schedule.split(' ').next().and_then(|nanoseconds| nanoseconds.parse().ok()).unwrap_or(0)
 }
 
 fn keyed_puts(keyed: bool) -> Store {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let (memory, mut spent) = (resident(), 0);
     for first in (0..KEYED).step_by(1_000) {
         let commands: Vec<_> = (first..first + 1_000)
@@ -88,11 +88,11 @@ fn keyed_puts(keyed: bool) -> Store {
                 command(Action::One(put("key", Attach::None)), keyed.then_some(key))
             })
             .collect();
-        let begin = on_processor();
+        let begin = cpu_time();
         for command in &commands {
             let _ = black_box(store.apply(Timestamp(1), command));
         }
-        spent += on_processor() - begin;
+        spent += cpu_time() - begin;
         if first % 20_000 == 0 {
             compact(&mut store);
         }
@@ -117,7 +117,7 @@ fn main() {
     println!("a checkpoint of them has {bytes} bytes and loads in {:?}", begin.elapsed());
     drop((store, rows, again));
 
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let fill = |store: &mut Store| {
         for number in 0..400_000 {
             apply(store, Action::One(put(&format!("{:02}/{number:06}", number / 10_000), Attach::None)));
@@ -137,7 +137,7 @@ fn main() {
     let (reply, took) = apply(&mut store, Action::Transaction(one));
     println!("a transaction that deletes 10 000 keys: {took:?} done={}", reply.result.is_ok());
 
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     for id in 1..=1_000 {
         let session = SessionId(id);
         apply(&mut store, Action::One(Operation::OpenSession(OpenSession::new(session, Millis(1_000)))));

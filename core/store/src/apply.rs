@@ -3,23 +3,26 @@
 //! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
 //! action, and record the reply. A rejected action is rolled back completely.
 
+pub(crate) mod cost;
+pub(crate) mod operations;
+
 use std::sync::Arc;
 
-use crate::access::{Denial, Judge};
-use crate::claim::{self, ClaimId, Step};
+use crate::apply::operations::{check_bounds, check_existing_key, check_no_duplicate_keys};
+use crate::auth::{Authorizer, Denial};
+use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
-use crate::etcd::Room;
+use crate::etcd::ResponseBudget;
+use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Timestamp};
-use crate::level::Level;
 use crate::limits::{
     CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
     TRANSACTION_RESPONSE_BYTES,
 };
-use crate::operations::{bounded, check_named, written_once};
+use crate::mvcc::record::{Change, Record};
 use crate::program::Program;
-use crate::record::{Change, Record};
-use crate::reply::{Outcome, Refusal, Reply, TransactionOutcome};
 use crate::restore;
+use crate::session::claim::{self, ClaimId, ClaimStep};
 use crate::store::{State, Store};
 use crate::txn::{Txn, View};
 
@@ -30,55 +33,59 @@ impl Store {
         let Self { state, program } = self;
         let before = state.now;
         state.now = state.now.max(time);
-        state.replies.pass(state.level, before, state.now, state.settings.quota_bytes);
+        state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
         // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
         // this is a separate revision that stays if the command is rejected.
         if state.next_waiter_expiry().is_some_and(|at| at <= state.now) {
             state.trace = None;
-            let _ = change(state, &**program, &Principal::cluster(), None, |entry| {
+            let _ = apply_atomically(state, &**program, &Principal::cluster(), None, |entry| {
                 entry.evict_expired();
                 Ok(Outcome::None)
             });
         }
         let revision = state.revision;
-        let refused = |refusal| Reply { revision, replayed: false, result: Err(refusal) };
+        let rejected = |rejection| Reply { revision, replayed: false, result: Err(rejection) };
         let Ok((Command { principal, idempotency, mut guards, action }, trace)) =
             Command::decode_traced(command)
         else {
-            return refused(Refusal::Malformed);
+            return rejected(Rejection::Malformed);
         };
         state.trace = trace;
-        state.basis = if let Action::Proven(basis, _) = &action { Some(*basis) } else { None };
-        let action = match judged(state, &**program, &principal, &mut guards, action) {
+        state.credential =
+            if let Action::WithCredential(credential, _) = &action { Some(*credential) } else { None };
+        let action = match authorize(state, &**program, &principal, &mut guards, action) {
             Ok(action) => action,
-            Err(refusal) => return refused(refusal),
+            Err(rejection) => return rejected(rejection),
         };
-        if let Some(asked) = &idempotency {
-            if let Err(refusal) = bounded("idempotency_key", asked.key.len(), 1..=IDEMPOTENCY_KEY_BYTES) {
-                return refused(refusal);
+        if let Some(idempotency_key) = &idempotency {
+            if let Err(rejection) =
+                check_bounds("idempotency_key", idempotency_key.key.len(), 1..=IDEMPOTENCY_KEY_BYTES)
+            {
+                return rejected(rejection);
             }
-            match state.replies.answer(&principal, asked, &action) {
+            match state.replies.lookup(&principal, idempotency_key, &action) {
                 Some(Ok(reply)) => return Reply { replayed: true, ..reply },
-                Some(Err(refusal)) => return refused(refusal),
+                Some(Err(rejection)) => return rejected(rejection),
                 None => {}
             }
         }
         // An entry that raises the feature level is itself applied at the previous level.
         let level = state.level;
-        let result = run(state, &**program, &principal, &guards, action).map_err(|refusal| match refusal {
-            Refusal::SessionExpired(id) => View::of(state).check_epoch(id).err().unwrap_or(refusal),
-            refusal => refusal,
-        });
+        let result =
+            run(state, &**program, &principal, &guards, action).map_err(|rejection| match rejection {
+                Rejection::SessionExpired(id) => View::of(state).check_epoch(id).err().unwrap_or(rejection),
+                rejection => rejection,
+            });
         // A write that is larger than the whole quota does not show that the store is full.
-        if let Err(Refusal::QuotaExceeded(_, quota)) = result
+        if let Err(Rejection::QuotaExceeded(_, quota)) = result
             && let bytes = (command.len() + KEY_OVERHEAD) as u64
             && bytes <= quota
         {
-            state.wanted = bytes.max(quota.saturating_sub(state.keys.live_bytes) + 1);
+            state.rejected_bytes = bytes.max(quota.saturating_sub(state.keys.live_bytes) + 1);
         }
         let reply = Reply { revision: state.revision, replayed: false, result };
-        if let Some(asked) = &idempotency {
-            state.replies.remember(level, state.now, &principal, asked, &reply);
+        if let Some(idempotency_key) = &idempotency {
+            state.replies.insert(level, state.now, &principal, idempotency_key, &reply);
         }
         reply
     }
@@ -86,27 +93,31 @@ impl Store {
 
 /// Unwraps the action and checks that the principal may run it. This comes before the idempotency lookup, because a
 /// stored reply may contain data that the principal is no longer allowed to see.
-fn judged(
+fn authorize(
     state: &State,
     program: &dyn Program,
-    who: &Principal,
+    principal: &Principal,
     guards: &mut [Condition],
     action: Action,
-) -> Result<Action, Refusal> {
-    let (basis, mut action) = match action {
-        Action::TakeBack(action) if state.level >= Level::SIX => return Ok(*action),
-        Action::Proven(basis, action) if state.level >= Level::SIX => (Some(basis), *action),
+) -> Result<Action, Rejection> {
+    let (credential, mut action) = match action {
+        Action::Cleanup(action) if state.level >= FeatureLevel::ACCESS_CONTROL => return Ok(*action),
+        Action::WithCredential(credential, action) if state.level >= FeatureLevel::ACCESS_CONTROL => {
+            (Some(credential), *action)
+        }
         action => (None, action),
     };
-    if !state.policy.is_closed() {
+    if !state.policy.is_auth_enabled() {
         return Ok(action);
     }
-    if basis.is_some_and(|basis| state.policy.proves(&basis, who).is_none_or(|end| end <= state.now)) {
-        return Err(Denial::Stranger.into());
+    if credential.is_some_and(|credential| {
+        state.policy.credential_expiry(&credential, principal).is_none_or(|end| end <= state.now)
+    }) {
+        return Err(Denial::Unauthenticated.into());
     }
-    let rights = state.policy.rights(who, state.now).ok_or(Denial::Stranger)?;
+    let rights = state.policy.rights(principal, state.now).ok_or(Denial::Unauthenticated)?;
     if !rights.is_admin() {
-        Judge::new(View::of(state), program, who, rights).command(guards, &mut action)?;
+        Authorizer::new(View::of(state), program, principal, rights).check_command(guards, &mut action)?;
     }
     Ok(action)
 }
@@ -114,51 +125,54 @@ fn judged(
 fn run(
     state: &mut State,
     program: &dyn Program,
-    who: &Principal,
+    principal: &Principal,
     guards: &[Condition],
     action: Action,
-) -> Result<Outcome, Refusal> {
+) -> Result<Outcome, Rejection> {
     check_guards(View::of(state), program, guards)?;
     match action {
-        Action::Claim(claiming) if state.level >= Level::THREE => {
-            let spared =
-                matches!(claiming.step, Step::Withdraw | Step::Abandon).then_some(claiming.asker.claim);
-            let is_recorded = claiming.step == Step::Ask && who.is_known();
-            let requested = if is_recorded { claiming.stakes.clone() } else { Vec::new() };
-            claim::take_step(state, program, *claiming, |state, operation| {
-                change(state, program, who, spared, |entry| {
-                    entry.operate(operation).inspect(|_| entry.record_claim(&requested))
+        Action::Claim(claim_command) if state.level >= FeatureLevel::CLAIM_TRACKING => {
+            let spared = matches!(claim_command.step, ClaimStep::Withdraw | ClaimStep::Abandon)
+                .then_some(claim_command.requester.claim);
+            let is_recorded = claim_command.step == ClaimStep::Request && principal.is_authenticated();
+            let requested = if is_recorded { claim_command.resources.clone() } else { Vec::new() };
+            claim::apply_step(state, program, *claim_command, |state, operation| {
+                apply_atomically(state, program, principal, spared, |entry| {
+                    entry.apply_operation(operation).inspect(|_| entry.record_claim(&requested))
                 })
             })
         }
-        Action::BeginEpoch(epoch) if state.level >= Level::SEVEN => {
+        Action::BeginEpoch(epoch) if state.level >= FeatureLevel::WAITER_EVICTION => {
             restore::begin_pending(state, program, epoch);
             Ok(Outcome::None)
         }
-        action => change(state, program, who, None, |entry| entry.act(action)),
+        action => apply_atomically(state, program, principal, None, |entry| entry.apply_action(action)),
     }
 }
 
 /// Runs `act` atomically: it commits as at most one revision, or is rolled back. For `spared`, see
 /// [`claim::end_released_claims`].
-pub(crate) fn change(
+pub(crate) fn apply_atomically(
     state: &mut State,
     program: &dyn Program,
-    who: &Principal,
+    principal: &Principal,
     spared: Option<ClaimId>,
-    act: impl FnOnce(&mut Entry<'_>) -> Result<Outcome, Refusal>,
-) -> Result<Outcome, Refusal> {
+    act: impl FnOnce(&mut EntryContext<'_>) -> Result<Outcome, Rejection>,
+) -> Result<Outcome, Rejection> {
     let (before, kept) = (state.revision, state.history.bytes());
-    let mut entry = Entry { txn: Txn::begin(state, who), program, who, removable: None };
+    let mut entry =
+        EntryContext { txn: Txn::begin(state, principal), program, principal, delete_budget: None };
     let result = act(&mut entry);
     match &result {
         Ok(_) => entry.txn.commit(),
         Err(_) => entry.txn.roll_back(),
     }
     if state.revision > before {
-        claim::end_stakes(state, program, spared);
-        if is_huge(state, state.history.bytes().saturating_sub(kept)) && state.level >= Level::FIVE {
-            state.forget_history();
+        claim::end_released_claims(state, program, spared);
+        if is_oversized(state, state.history.bytes().saturating_sub(kept))
+            && state.level >= FeatureLevel::ETCD_API
+        {
+            state.clear_history();
         }
     }
     result
@@ -166,7 +180,7 @@ pub(crate) fn change(
 
 /// Returns whether the newest change exceeds [`CHANGE_BYTES`]. `counted` is its size as the history counts it, which
 /// excludes the names of content types.
-fn is_huge(state: &State, counted: usize) -> bool {
+fn is_oversized(state: &State, counted: usize) -> bool {
     let names = |change: &Arc<Change>| {
         let records = change.events.iter().flat_map(|event| [&event.record, &event.previous]).flatten();
         records.map(|record| record.content_type.name_bytes()).sum::<usize>()
@@ -177,23 +191,23 @@ fn is_huge(state: &State, counted: usize) -> bool {
 }
 
 /// The context in which one log entry is applied.
-pub(crate) struct Entry<'a> {
+pub(crate) struct EntryContext<'a> {
     pub txn: Txn<'a>,
     pub program: &'a dyn Program,
-    pub who: &'a Principal,
+    pub principal: &'a Principal,
     /// How many keys the ranges of a transaction may still delete.
-    pub removable: Option<usize>,
+    pub delete_budget: Option<usize>,
 }
 
-impl Entry<'_> {
-    fn act(&mut self, action: Action) -> Result<Outcome, Refusal> {
+impl EntryContext<'_> {
+    fn apply_action(&mut self, action: Action) -> Result<Outcome, Rejection> {
         match action {
             Action::Noop => Ok(Outcome::None),
-            Action::One(operation) => self.operate(operation),
-            Action::Transaction(transaction) => self.transact(transaction),
-            Action::Expire(expiries) => Ok(Outcome::Expired(self.expire(&expiries))),
-            Action::Doubt(missing, renewed) => {
-                self.doubt(&missing, &renewed);
+            Action::One(operation) => self.apply_operation(operation),
+            Action::Transaction(transaction) => self.apply_transaction(transaction),
+            Action::Expire(expiries) => Ok(Outcome::Expired(self.expire_sessions(&expiries))),
+            Action::MarkSuspect(missing, renewed) => {
+                self.mark_suspect(&missing, &renewed);
                 Ok(Outcome::None)
             }
             Action::Compact(target) => {
@@ -205,24 +219,26 @@ impl Entry<'_> {
                 self.txn.state.settings = settings;
                 Ok(Outcome::None)
             }
-            Action::Raise(level) => {
+            Action::RaiseLevel(level) => {
                 let before = self.txn.state.level;
                 self.txn.state.level = before.max(level);
-                if before < Level::SEVEN {
+                if before < FeatureLevel::WAITER_EVICTION {
                     self.record_earlier_waiters();
                 }
                 Ok(Outcome::None)
             }
-            Action::Etcd(ask) if self.txn.state.level >= Level::FIVE => self.ask(ask),
-            Action::Access(changes)
-                if self.txn.state.level >= Level::SIX
+            Action::Etcd(command) if self.txn.state.level >= FeatureLevel::ETCD_API => {
+                self.apply_etcd(command)
+            }
+            Action::Auth(changes)
+                if self.txn.state.level >= FeatureLevel::ACCESS_CONTROL
                     && changes.iter().all(|change| change.applies_at(self.txn.state.level)) =>
             {
-                self.txn.change_access(self.who, changes)?;
+                self.txn.apply_auth_changes(self.principal, changes)?;
                 self.evict_revoked();
                 Ok(Outcome::None)
             }
-            Action::SetIncarnation(incarnation) if self.txn.state.level >= Level::SEVEN => {
+            Action::SetIncarnation(incarnation) if self.txn.state.level >= FeatureLevel::WAITER_EVICTION => {
                 let state = &mut *self.txn.state;
                 state.incarnation.get_or_insert((incarnation, state.revision));
                 Ok(Outcome::None)
@@ -230,38 +246,39 @@ impl Entry<'_> {
             // Below the action's feature level, reject it exactly as a version that does not know it would.
             Action::Claim(_)
             | Action::Etcd(_)
-            | Action::Access(_)
+            | Action::Auth(_)
             | Action::SetIncarnation(_)
             | Action::BeginEpoch(_)
-            | Action::TakeBack(_)
-            | Action::Proven(..) => Err(Refusal::Malformed),
+            | Action::Cleanup(_)
+            | Action::WithCredential(..) => Err(Rejection::Malformed),
             Action::Advance => {
-                self.stall();
+                self.mark_stalled();
                 self.program.advance(&mut self.txn);
                 Ok(Outcome::None)
             }
         }
     }
 
-    fn transact(&mut self, transaction: Transaction) -> Result<Outcome, Refusal> {
+    fn apply_transaction(&mut self, transaction: Transaction) -> Result<Outcome, Rejection> {
         let Transaction { conditions, then, otherwise } = transaction;
-        self.removable = Some(TRANSACTION_KEYS);
+        self.delete_budget = Some(TRANSACTION_KEYS);
         if conditions.len() > OPERATIONS || then.len() + otherwise.len() > OPERATIONS {
-            return Err(Refusal::TooManyOperations(OPERATIONS as u64));
+            return Err(Rejection::TooManyOperations(OPERATIONS as u64));
         }
         conditions.iter().try_for_each(|condition| check_condition(condition, self.txn.level()))?;
         // Validate both branches, so that a mistake shows up before its branch is first chosen.
-        written_once(&then, self.txn.revision())?;
-        written_once(&otherwise, self.txn.revision())?;
+        check_no_duplicate_keys(&then, self.txn.revision())?;
+        check_no_duplicate_keys(&otherwise, self.txn.revision())?;
         let view = self.txn.view();
-        let succeeded = conditions.iter().all(|condition| holds(view, self.program, condition).is_ok());
-        let results = self.operate_all(if succeeded { then } else { otherwise })?;
-        if self.txn.level() >= Level::SEVEN {
+        let succeeded =
+            conditions.iter().all(|condition| evaluate_condition(view, self.program, condition).is_ok());
+        let results = self.apply_operations(if succeeded { then } else { otherwise })?;
+        if self.txn.level() >= FeatureLevel::WAITER_EVICTION {
             // The results share their values with the state, so nothing has been copied yet.
-            let mut room = Room::new(TRANSACTION_RESPONSE_BYTES);
+            let mut budget = ResponseBudget::new(TRANSACTION_RESPONSE_BYTES);
             for result in &results {
                 if let Outcome::Got(key, Some(record)) = result {
-                    room.take(key, record)?;
+                    budget.charge(key, record)?;
                 }
             }
         }
@@ -270,17 +287,17 @@ impl Entry<'_> {
 
     /// Applies the operations in order. All sessions that the list closes end together at the first close, so that
     /// nothing released by one of them is granted to another.
-    fn operate_all(&mut self, operations: Vec<Operation>) -> Result<Vec<Outcome>, Refusal> {
-        let closing: Vec<_> = operations.iter().filter_map(Operation::closes).collect();
+    fn apply_operations(&mut self, operations: Vec<Operation>) -> Result<Vec<Outcome>, Rejection> {
+        let closing: Vec<_> = operations.iter().filter_map(Operation::closed_session).collect();
         let mut outcomes = Vec::new().into_iter();
         let mut results = Vec::with_capacity(operations.len());
         for operation in operations {
-            if operation.closes().is_none() {
-                results.push(self.operate(operation)?);
+            if operation.closed_session().is_none() {
+                results.push(self.apply_operation(operation)?);
                 continue;
             }
             if outcomes.len() == 0 {
-                outcomes = self.close(&closing)?.into_iter();
+                outcomes = self.close_sessions(&closing)?.into_iter();
             }
             results.extend(outcomes.next());
         }
@@ -288,31 +305,36 @@ impl Entry<'_> {
     }
 }
 
-fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> Result<(), Refusal> {
+fn check_guards(view: View<'_>, program: &dyn Program, guards: &[Condition]) -> Result<(), Rejection> {
     if guards.len() > OPERATIONS {
-        return Err(Refusal::TooManyOperations(OPERATIONS as u64));
+        return Err(Rejection::TooManyOperations(OPERATIONS as u64));
     }
     for (position, guard) in (0..).zip(guards) {
         check_condition(guard, view.level())?;
-        holds(view, program, guard).map_err(|refusal| refusal.unwrap_or(Refusal::GuardFailed(position)))?;
+        evaluate_condition(view, program, guard)
+            .map_err(|rejection| rejection.unwrap_or(Rejection::GuardFailed(position)))?;
     }
     Ok(())
 }
 
 /// Checks that a condition on a key names a plain key, and not the internal state of a recipe.
-fn check_condition(condition: &Condition, level: Level) -> Result<(), Refusal> {
+fn check_condition(condition: &Condition, level: FeatureLevel) -> Result<(), Rejection> {
     match condition {
         Condition::Exists(key, _)
         | Condition::ModRevision(key, ..)
         | Condition::CreateRevision(key, ..)
         | Condition::Version(key, ..)
-        | Condition::Value(key, ..) => check_named(key, level),
+        | Condition::Value(key, ..) => check_existing_key(key, level),
         Condition::Alive(_) | Condition::Program(_) => Ok(()),
     }
 }
 
 /// Evaluates a condition. If a recipe's condition is false, the error contains the recipe's reason.
-fn holds(view: View<'_>, program: &dyn Program, condition: &Condition) -> Result<(), Option<Refusal>> {
+fn evaluate_condition(
+    view: View<'_>,
+    program: &dyn Program,
+    condition: &Condition,
+) -> Result<(), Option<Rejection>> {
     let number = |key: &Key, of: fn(&Record) -> u64| view.get(key).map_or(0, |record| of(record));
     let held = match condition {
         Condition::Exists(key, expected) => view.get(key).is_some() == *expected,
@@ -346,6 +368,6 @@ impl Comparison {
 }
 
 /// Copies a record for use in a reply.
-pub(crate) fn answer(record: Option<&Arc<Record>>) -> Option<Record> {
+pub(crate) fn clone_record(record: Option<&Arc<Record>>) -> Option<Record> {
     record.map(|record| Record::clone(record))
 }

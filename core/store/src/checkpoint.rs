@@ -4,22 +4,25 @@
 //! shared pointers. It encodes the rows outside the lock and writes them in one durable transaction with the applied
 //! log ID. A snapshot consists of all rows. [`crate::Loader`] rebuilds a store from them.
 
+mod chunk;
+mod head;
+pub(crate) mod load;
+
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-use crate::chunk;
 use crate::command::Principal;
-use crate::history::History;
-use crate::idempotency::former::{Kept, ReplyChange};
-use crate::idempotency::{Saved, SavedRow};
+use crate::command::reply::Reply;
+use crate::feature_level::FeatureLevel;
+use crate::idempotency::legacy::{LegacyReply, LegacyReplyChange};
+use crate::idempotency::{ReplyRow, ReplyRowValue};
 use crate::ids::{Key, Revision, Timestamp};
-use crate::level::Level;
-use crate::record::{Change, Record};
-use crate::reply::Reply;
+use crate::mvcc::history::History;
+use crate::mvcc::record::{Change, Record};
+use crate::mvcc::tombstones::{self, Tombstone};
 use crate::store::State;
-use crate::tombstones::{self, Tombstone};
 
 /// Tables of a checkpoint. The number is part of the disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -57,10 +60,10 @@ pub type RowRef<'a> = (Table, &'a [u8], Option<&'a [u8]>);
 /// Both methods can run for a long time, so they call `yield_now` often to let the caller give up the CPU.
 pub trait RowSource {
     /// Returns a cursor at the first row.
-    fn rows(&self, turn: &mut dyn FnMut()) -> Box<dyn RowCursor + '_>;
+    fn rows(&self, yield_now: &mut dyn FnMut()) -> Box<dyn RowCursor + '_>;
 
     /// Frees the data behind the rows.
-    fn discard(self: Box<Self>, turn: &mut dyn FnMut());
+    fn discard(self: Box<Self>, yield_now: &mut dyn FnMut());
 }
 
 /// Yields rows in table and key order, one per key. A checkpoint can be a hundred megabytes, so each row is encoded on
@@ -70,11 +73,11 @@ pub trait RowCursor {
 }
 
 impl<T: AsRef<[Row]>> RowSource for T {
-    fn rows(&self, _turn: &mut dyn FnMut()) -> Box<dyn RowCursor + '_> {
+    fn rows(&self, _yield_now: &mut dyn FnMut()) -> Box<dyn RowCursor + '_> {
         Box::new(self.as_ref().iter())
     }
 
-    fn discard(self: Box<Self>, _turn: &mut dyn FnMut()) {}
+    fn discard(self: Box<Self>, _yield_now: &mut dyn FnMut()) {}
 }
 
 impl RowCursor for std::slice::Iter<'_, Row> {
@@ -92,10 +95,10 @@ pub struct Delta {
     /// Lease rows, which are not part of any change.
     leases: Vec<(Key, Option<Arc<Record>>)>,
     tombstones: Vec<(Key, Option<Tombstone>)>,
-    former_replies: Vec<ReplyChange>,
-    replies: Vec<SavedRow>,
+    legacy_replies: Vec<LegacyReplyChange>,
+    replies: Vec<ReplyRow>,
     /// The first revisions of the chunks that compaction has made obsolete.
-    forgotten_chunks: Vec<Revision>,
+    obsolete_chunks: Vec<Revision>,
     /// The number of `changes` in each new chunk.
     chunks: Vec<usize>,
     /// The compact revision when the delta was taken. Changes up to it are not written to chunks.
@@ -129,9 +132,9 @@ impl Delta {
             changes,
             leases,
             tombstones,
-            former_replies,
+            legacy_replies,
             replies,
-            forgotten_chunks,
+            obsolete_chunks: forgotten_chunks,
             earlier: _,
             head: _,
             chunks: _,
@@ -139,7 +142,7 @@ impl Delta {
             dirty: _,
         } = self;
         let history = changes.len() + forgotten_chunks.len() + tombstones.len();
-        history + leases.len() + former_replies.len() + replies.len() > 0
+        history + leases.len() + legacy_replies.len() + replies.len() > 0
     }
 
     /// The parts in the order in which they were taken.
@@ -150,27 +153,27 @@ impl Delta {
 
 impl RowSource for Delta {
     /// Encoding happens in the cursor, outside the state's lock.
-    fn rows(&self, turn: &mut dyn FnMut()) -> Box<dyn RowCursor + '_> {
-        Box::new(DeltaRows::new(self, turn))
+    fn rows(&self, yield_now: &mut dyn FnMut()) -> Box<dyn RowCursor + '_> {
+        Box::new(DeltaRows::new(self, yield_now))
     }
 
     /// This frees the changes that have been compacted out of the history in the meantime.
-    fn discard(self: Box<Self>, turn: &mut dyn FnMut()) {
-        let Self { earlier, changes, former_replies, replies, .. } = *self;
+    fn discard(self: Box<Self>, yield_now: &mut dyn FnMut()) {
+        let Self { earlier, changes, legacy_replies, replies, .. } = *self;
         for part in earlier {
-            Box::new(part).discard(turn);
+            Box::new(part).discard(yield_now);
         }
         for change in changes {
             drop(change);
-            turn();
+            yield_now();
         }
-        for reply in former_replies {
+        for reply in legacy_replies {
             drop(reply);
-            turn();
+            yield_now();
         }
         for row in replies {
             drop(row);
-            turn();
+            yield_now();
         }
     }
 }
@@ -181,40 +184,40 @@ struct DeltaRows<'a> {
     keys: btree_map::IntoIter<&'a Key, Option<&'a Arc<Record>>>,
     chunks: btree_map::IntoIter<Revision, Option<&'a [Arc<Change>]>>,
     tombstones: btree_map::IntoIter<&'a Key, Option<Tombstone>>,
-    former_replies: btree_map::IntoIter<Vec<u8>, Option<&'a Kept>>,
-    replies: btree_map::IntoIter<&'a [u8], Option<&'a Saved>>,
+    legacy_replies: btree_map::IntoIter<Vec<u8>, Option<&'a LegacyReply>>,
+    replies: btree_map::IntoIter<&'a [u8], Option<&'a ReplyRowValue>>,
     key: Vec<u8>,
     value: Vec<u8>,
 }
 
 impl<'a> DeltaRows<'a> {
-    fn new(delta: &'a Delta, turn: &mut dyn FnMut()) -> Self {
+    fn new(delta: &'a Delta, yield_now: &mut dyn FnMut()) -> Self {
         let mut keys = BTreeMap::new();
         for part in delta.parts() {
             let changed =
                 part.changes.iter().flat_map(|change| &change.events).map(|it| (&it.key, &it.record));
             for (key, record) in changed.chain(part.leases.iter().map(|(key, record)| (key, record))) {
                 keys.insert(key, record.as_ref());
-                turn();
+                yield_now();
             }
         }
         let mut chunks = BTreeMap::new();
         for part in delta.parts() {
-            chunks.extend(part.forgotten_chunks.iter().map(|first| (*first, None)));
+            chunks.extend(part.obsolete_chunks.iter().map(|first| (*first, None)));
             // Keep the chunk boundaries from when each part was taken, because the store tracks its chunks by them.
-            for chunk in cut(&part.changes, &part.chunks, part.compacted) {
+            for chunk in split_chunks(&part.changes, &part.chunks, part.compacted) {
                 chunks.insert(chunk[0].revision, Some(chunk));
             }
         }
         let mut tombstones = BTreeMap::new();
         for (key, tombstone) in delta.parts().flat_map(|part| &part.tombstones) {
             tombstones.insert(key, *tombstone);
-            turn();
+            yield_now();
         }
-        let mut former_replies = BTreeMap::new();
-        for change in delta.parts().flat_map(|part| &part.former_replies) {
-            former_replies.insert(reply_key(&change.principal, &change.key), change.kept.as_ref());
-            turn();
+        let mut legacy_replies = BTreeMap::new();
+        for change in delta.parts().flat_map(|part| &part.legacy_replies) {
+            legacy_replies.insert(legacy_reply_key(&change.principal, &change.key), change.reply.as_ref());
+            yield_now();
         }
         let replies = delta.parts().flat_map(|part| &part.replies);
         let replies: BTreeMap<_, _> = replies.map(|(key, saved)| (&key[..], saved.as_ref())).collect();
@@ -223,7 +226,7 @@ impl<'a> DeltaRows<'a> {
             keys: keys.into_iter(),
             chunks: chunks.into_iter(),
             tombstones: tombstones.into_iter(),
-            former_replies: former_replies.into_iter(),
+            legacy_replies: legacy_replies.into_iter(),
             replies: replies.into_iter(),
             key: Vec::new(),
             value: Vec::new(),
@@ -254,9 +257,9 @@ impl RowCursor for DeltaRows<'_> {
             *key_buffer = tombstones::row_key(key);
             return Some((Table::Changes, key_buffer, tombstone.map(|it| encode(it, buffer))));
         }
-        if let Some((key, kept)) = self.former_replies.next() {
+        if let Some((key, kept)) = self.legacy_replies.next() {
             *key_buffer = key;
-            let value = kept.map(|kept| encode(KeptRow::from(kept), buffer));
+            let value = kept.map(|kept| encode(LegacyReplyRow::from(kept), buffer));
             return Some((Table::Replies, key_buffer, value));
         }
         let (key, saved) = self.replies.next()?;
@@ -269,7 +272,7 @@ impl RowCursor for DeltaRows<'_> {
 }
 
 /// Splits `changes` into chunks of the given lengths, leaving out compacted changes.
-fn cut<'a>(
+fn split_chunks<'a>(
     changes: &'a [Arc<Change>],
     chunks: &'a [usize],
     compacted: Revision,
@@ -285,19 +288,19 @@ fn cut<'a>(
 
 /// Tracks the changes that the checkpoint lacks, and the chunks and head row that it has.
 #[derive(Default)]
-pub(crate) struct Unsaved {
+pub(crate) struct UnsavedHistory {
     changes: Vec<Arc<Change>>,
-    cutter: chunk::Cutter,
+    splitter: chunk::ChunkSplitter,
     /// First and last revision of the chunks written.
     pub chunks: VecDeque<(Revision, Revision)>,
-    forgotten: Vec<Revision>,
+    obsolete_chunks: Vec<Revision>,
     /// The head last written.
     pub head: Vec<u8>,
 }
 
-impl Unsaved {
+impl UnsavedHistory {
     pub fn push(&mut self, change: Arc<Change>) {
-        self.cutter.push(&change);
+        self.splitter.push(&change);
         self.changes.push(change);
     }
 }
@@ -307,7 +310,7 @@ impl State {
     pub(crate) fn compact(&mut self, target: Revision) {
         let Self { history, tombstones, level, .. } = self;
         history.compact(target.min(self.revision), |change| {
-            if *level >= Level::SEVEN {
+            if *level >= FeatureLevel::WAITER_EVICTION {
                 tombstones.record(change);
             } else {
                 tombstones.since = change.revision;
@@ -318,12 +321,12 @@ impl State {
             && last <= compacted
         {
             self.unsaved.chunks.pop_front();
-            self.unsaved.forgotten.push(first);
+            self.unsaved.obsolete_chunks.push(first);
         }
     }
 
     /// Compacts the whole history.
-    pub(crate) fn forget_history(&mut self) {
+    pub(crate) fn clear_history(&mut self) {
         while self.history.compacted() < self.revision {
             self.compact(self.revision);
         }
@@ -335,8 +338,8 @@ impl State {
     }
 
     pub(crate) fn take_delta(&mut self) -> Delta {
-        let head = self.head();
-        let former_replies = std::mem::take(&mut self.replies.former.unsaved);
+        let head = self.head_row();
+        let legacy_replies = std::mem::take(&mut self.replies.legacy.unsaved);
         let mut replies = self.replies.take_rows();
         replies.extend(self.claims.take_rows());
         let leases = self.leases.take_rows(&self.keys);
@@ -344,11 +347,11 @@ impl State {
         self.unsaved.head.clone_from(&head);
         let changes = std::mem::take(&mut self.unsaved.changes);
         let compacted = self.history.compacted();
-        let chunks = self.unsaved.cutter.take();
-        for chunk in cut(&changes, &chunks, compacted) {
+        let chunks = self.unsaved.splitter.take();
+        for chunk in split_chunks(&changes, &chunks, compacted) {
             self.unsaved.chunks.push_back((chunk[0].revision, chunk[chunk.len() - 1].revision));
         }
-        let forgotten_chunks = std::mem::take(&mut self.unsaved.forgotten);
+        let forgotten_chunks = std::mem::take(&mut self.unsaved.obsolete_chunks);
         let earlier = Vec::new();
         let delta = Delta {
             earlier,
@@ -356,9 +359,9 @@ impl State {
             changes,
             leases,
             tombstones: self.tombstones.take_unsaved(),
-            former_replies,
+            legacy_replies,
             replies,
-            forgotten_chunks,
+            obsolete_chunks: forgotten_chunks,
             chunks,
             compacted,
             dirty,
@@ -368,7 +371,7 @@ impl State {
 
     pub(crate) fn rows(&self) -> Vec<Row> {
         let row = |table, key, value| Row { table, key, value: Some(value) };
-        let mut rows = vec![row(Table::Head, Vec::new(), self.head())];
+        let mut rows = vec![row(Table::Head, Vec::new(), self.head_row())];
         rows.extend(
             self.keys
                 .iter()
@@ -376,11 +379,11 @@ impl State {
         );
         let changes: Vec<Arc<Change>> =
             self.history.changes_after(self.history.compacted()).cloned().collect();
-        let mut cutter = chunk::Cutter::default();
+        let mut splitter = chunk::ChunkSplitter::default();
         for change in &changes {
-            cutter.push(change);
+            splitter.push(change);
         }
-        for chunk in cut(&changes, &cutter.take(), Revision(0)) {
+        for chunk in split_chunks(&changes, &splitter.take(), Revision(0)) {
             let mut value = Vec::new();
             chunk::encode(chunk, &mut value);
             rows.push(row(Table::Changes, chunk[0].revision.0.to_be_bytes().to_vec(), value));
@@ -389,10 +392,10 @@ impl State {
         rows.extend(tombstones.map(|(key, it)| row(Table::Changes, tombstones::row_key(key), encoded(it))));
         let mut replies: Vec<Row> = self
             .replies
-            .former
+            .legacy
             .iter()
             .map(|(principal, key, kept)| {
-                row(Table::Replies, reply_key(principal, key), encoded(KeptRow::from(kept)))
+                row(Table::Replies, legacy_reply_key(principal, key), encoded(LegacyReplyRow::from(kept)))
             })
             .collect();
         replies.sort_unstable_by(|a, b| a.key.cmp(&b.key));
@@ -408,7 +411,7 @@ impl State {
 
 /// The value of a row that holds one reply stored below feature level 2.
 #[derive(Encode, Decode)]
-pub(crate) struct KeptRow {
+pub(crate) struct LegacyReplyRow {
     #[n(0)]
     pub time: Timestamp,
     #[n(1)]
@@ -420,23 +423,23 @@ pub(crate) struct KeptRow {
 }
 
 /// Encodes the key of a legacy reply row: length of the principal (2 bytes, big endian), principal, idempotency key.
-fn reply_key(principal: &Principal, key: &str) -> Vec<u8> {
+fn legacy_reply_key(principal: &Principal, key: &str) -> Vec<u8> {
     let name = principal.0.as_bytes();
     let length = u16::try_from(name.len()).expect("a principal's name is short");
     [&length.to_be_bytes(), name, key.as_bytes()].concat()
 }
 
 /// Decodes the key of a legacy reply row into its principal and idempotency key.
-pub(crate) fn split_reply_key(key: &[u8]) -> Option<(Principal, Arc<str>)> {
+pub(crate) fn split_legacy_reply_key(key: &[u8]) -> Option<(Principal, Arc<str>)> {
     let (length, rest) = key.split_first_chunk::<2>()?;
     let (name, key) = rest.split_at_checked(u16::from_be_bytes(*length).into())?;
     let name = std::str::from_utf8(name).ok()?;
     Some((Principal(name.into()), std::str::from_utf8(key).ok()?.into()))
 }
 
-impl From<&Kept> for KeptRow {
-    fn from(kept: &Kept) -> Self {
-        let Kept { time, number, fingerprint, ref reply } = *kept;
+impl From<&LegacyReply> for LegacyReplyRow {
+    fn from(kept: &LegacyReply) -> Self {
+        let LegacyReply { time, number, fingerprint, ref reply } = *kept;
         Self { time, number, fingerprint, reply: Reply::clone(reply) }
     }
 }

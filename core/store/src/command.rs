@@ -3,19 +3,22 @@
 //! Fields are numbered (CBOR arrays with indices). Later versions add numbers and never reuse one, so an old entry
 //! always decodes. The first byte of an encoded command is [`FORMAT`].
 
+pub mod reply;
+pub(crate) mod trace;
+
 use std::sync::Arc;
 
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-use crate::access;
-use crate::claim::Claiming;
-use crate::epoch::Epoch;
+use crate::auth;
+use crate::command::trace::Trace;
 use crate::etcd;
+use crate::feature_level::FeatureLevel;
 use crate::ids::{Incarnation, Key, Millis, Revision, SessionId, Value};
-use crate::level::Level;
-use crate::record::ContentType;
-use crate::trace::Trace;
+use crate::mvcc::record::ContentType;
+use crate::restore::epoch::Epoch;
+use crate::session::claim::ClaimCommand;
 
 /// Format version written before each encoded command.
 pub const FORMAT: u8 = 1;
@@ -47,7 +50,7 @@ pub struct Command {
     pub principal: Principal,
     /// If set, a retry returns the first reply and changes nothing.
     #[n(1)]
-    pub idempotency: Option<Idempotency>,
+    pub idempotency: Option<IdempotencyKey>,
     /// Conditions that must all be true at apply time (`If-Held`). Otherwise the command is rejected and changes
     /// nothing.
     #[n(2)]
@@ -58,7 +61,7 @@ pub struct Command {
 
 /// An idempotency key, which identifies one logical call across its retries.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Idempotency {
+pub struct IdempotencyKey {
     /// 1..=255 bytes.
     #[n(0)]
     pub key: Box<str>,
@@ -96,26 +99,26 @@ pub enum Action {
     /// Proposed by the leader: mark the first sessions as suspect, each only if it still has the given generation,
     /// because they were not renewed for two thirds of their TTL. Clear the mark on the second, which were renewed.
     #[n(7)]
-    Doubt(#[n(0)] Vec<Expiry>, #[n(1)] Vec<SessionId>),
+    MarkSuspect(#[n(0)] Vec<Expiry>, #[n(1)] Vec<SessionId>),
     /// Proposed by the leader: apply later entries at this feature level. A level below the current one has no effect.
     /// A node that does not support the level stops.
     #[n(8)]
-    Raise(#[n(0)] Level),
+    RaiseLevel(#[n(0)] FeatureLevel),
     /// One step of a claim, with its operation. Requires feature level 3.
     #[n(9)]
-    Claim(#[n(0)] Box<Claiming>),
+    Claim(#[n(0)] Box<ClaimCommand>),
     /// A request from an etcd client. Requires feature level 5.
     #[n(10)]
-    Etcd(#[n(0)] etcd::Ask),
+    Etcd(#[n(0)] etcd::EtcdCommand),
     /// Changes to roles, users and tokens. Requires feature level 6.
     #[n(11)]
-    Access(#[n(0)] Vec<access::Change>),
+    Auth(#[n(0)] Vec<auth::AuthChange>),
     /// A node cleans up after a caller, regardless of the caller's current permissions. Requires feature level 6.
     #[n(12)]
-    TakeBack(#[n(0)] Box<Action>),
+    Cleanup(#[n(0)] Box<Action>),
     /// Run the action only if this credential still authenticates the principal. Requires feature level 6.
     #[n(13)]
-    Proven(#[n(0)] access::Basis, #[n(1)] Box<Action>),
+    WithCredential(#[n(0)] auth::CredentialId, #[n(1)] Box<Action>),
     /// Proposed by the leader: set [`crate::Store::incarnation`], unless it is set already. Requires feature level 7.
     #[n(14)]
     SetIncarnation(#[n(0)] Incarnation),
@@ -239,7 +242,7 @@ pub enum Operation {
     Program(#[n(0)] ByteVec),
     /// An etcd transaction, used as the operation of a claim step. Requires feature level 5.
     #[n(9)]
-    Etcd(#[n(0)] Box<etcd::Transaction>),
+    Etcd(#[n(0)] Box<etcd::EtcdTxn>),
 }
 
 /// The session to attach a written key or a claim to.

@@ -1,11 +1,13 @@
 //! Defines the identifiers, units, keys and values that the store's interface uses.
 
+mod small_bytes;
+
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use minicbor::{Decode, Encode};
 
-use crate::stored::Stored;
+use crate::ids::small_bytes::SmallBytes;
 
 /// The global change counter, with the rules of etcd v3. The empty store is at revision 0. Each entry that changes
 /// something increments it by one, and all changes of that entry share the revision. Other entries do not affect it.
@@ -97,21 +99,21 @@ impl fmt::Display for Incarnation {
 /// The store owns the types that are defined here. A [`crate::Program`] owns the other lowercase letters that it
 /// declares.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Family(pub u8);
+pub struct ResourceType(pub u8);
 
-impl Family {
+impl ResourceType {
     /// Plain keys that clients write.
-    pub const KV: Family = Family(b'k');
+    pub const KV: ResourceType = ResourceType(b'k');
     /// Sessions, one key each. The key's name is the session ID as eight big-endian bytes.
-    pub const SESSION: Family = Family(b's');
+    pub const SESSION: ResourceType = ResourceType(b's');
     /// Roles, users and tokens.
-    pub const ACCESS: Family = Family(b'u');
+    pub const AUTH: ResourceType = ResourceType(b'u');
     /// Settings, history and statistics. Used only in rules.
-    pub const CLUSTER: Family = Family(b'z');
+    pub const CLUSTER: ResourceType = ResourceType(b'z');
     /// Who requested each position in a wait queue. It is not a letter, so that no rule covers it.
-    pub const WAITERS: Family = Family(b'~');
+    pub const WAITERS: ResourceType = ResourceType(b'~');
     /// A wildcard for every resource type. Used only in rules.
-    pub const ANY: Family = Family(b'*');
+    pub const ANY: ResourceType = ResourceType(b'*');
 }
 
 /// A key: the resource type byte followed by a name of arbitrary bytes (1 to 512 for a plain key). Cheap to clone.
@@ -119,25 +121,25 @@ impl Family {
 /// Keys are compared far more often than they are created, mostly in large ordered maps. So a short key is stored
 /// inline and compared as a few integers, without touching other memory.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Key(Stored);
+pub struct Key(SmallBytes);
 
 impl Key {
     /// Creates the key with this resource type and name.
     #[must_use]
-    pub fn new(family: Family, name: &[u8]) -> Self {
-        Self(Stored::new(&[family.0]).joined(&[name]))
+    pub fn new(resource_type: ResourceType, name: &[u8]) -> Self {
+        Self(SmallBytes::new(&[resource_type.0]).joined(&[name]))
     }
 
     /// Returns this key with `rest` appended, typically to name something that belongs to it.
     #[must_use]
-    pub fn within(&self, rest: &[&[u8]]) -> Self {
+    pub fn extended(&self, rest: &[&[u8]]) -> Self {
         Self(self.0.joined(rest))
     }
 
     /// Returns the key's resource type.
     #[must_use]
-    pub fn family(&self) -> Family {
-        Family(self.as_bytes()[0])
+    pub fn resource_type(&self) -> ResourceType {
+        ResourceType(self.as_bytes()[0])
     }
 
     /// Returns the name, without the resource type byte.
@@ -158,7 +160,7 @@ impl Key {
     #[must_use]
     pub fn after_prefix(prefix: &[u8]) -> Option<Self> {
         let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-        let mut after = Stored::new(&prefix[..=last]);
+        let mut after = SmallBytes::new(&prefix[..=last]);
         after.make_mut()[last] += 1;
         Some(Self(after))
     }
@@ -166,7 +168,7 @@ impl Key {
     /// Creates a key from its stored bytes. Returns `None` if they are empty.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        (!bytes.is_empty()).then(|| Self(Stored::new(bytes)))
+        (!bytes.is_empty()).then(|| Self(SmallBytes::new(bytes)))
     }
 }
 
@@ -207,7 +209,7 @@ impl<'b, C> Decode<'b, C> for Key {
 
 /// An immutable value or payload that is cheap to clone. A short one, such as most recipe records, is stored inline.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Value(Stored);
+pub struct Value(SmallBytes);
 
 impl Value {
     #[must_use]
@@ -231,7 +233,7 @@ impl AsRef<[u8]> for Value {
 
 impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Self {
-        Self(Stored::new(bytes))
+        Self(SmallBytes::new(bytes))
     }
 }
 
@@ -268,19 +270,19 @@ mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
-    use crate::stored::IN_PLACE;
+    use crate::ids::small_bytes::INLINE_BYTES;
 
     #[test]
-    fn keys_are_their_bytes_whether_in_place_or_not() {
+    fn inline_and_shared_keys_compare_by_bytes() {
         assert_eq!(size_of::<Key>(), 32);
-        let names: Vec<Vec<u8>> = (0..IN_PLACE + 3)
+        let names: Vec<Vec<u8>> = (0..INLINE_BYTES + 3)
             .flat_map(|length| [0, 7, u8::MAX].map(|byte| vec![byte; length]))
             .chain([b"a/".repeat(20), b"a/".repeat(21)])
             .collect();
-        let keys: Vec<_> = names.iter().map(|name| Key::new(Family::KV, name)).collect();
+        let keys: Vec<_> = names.iter().map(|name| Key::new(ResourceType::KV, name)).collect();
         let map: BTreeMap<_, _> = keys.iter().map(|key| (key.clone(), key)).collect();
         for (key, name) in keys.iter().zip(&names) {
-            assert_eq!((key.family(), key.name()), (Family::KV, &name[..]));
+            assert_eq!((key.resource_type(), key.name()), (ResourceType::KV, &name[..]));
             assert_eq!(Key::from_bytes(key.as_bytes()).as_ref(), Some(key));
             assert_eq!(map.get(key.as_bytes()), Some(&key), "found by its bytes");
             for other in &keys {

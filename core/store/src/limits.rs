@@ -13,7 +13,7 @@ pub const IDEMPOTENCY_KEY_BYTES: usize = 255;
 /// The maximum number of operations in a transaction, counting both branches. Conditions have the same limit.
 pub const OPERATIONS: usize = 128;
 /// The maximum number of keys that one entry of a range delete removes.
-pub const DELETE_SLICE: usize = 2_000;
+pub const DELETE_BATCH: usize = 2_000;
 /// The maximum number of keys that the range deletes of one transaction remove. Above it the transaction is rejected.
 pub const TRANSACTION_KEYS: usize = 10_000;
 /// Bytes of the keys and values that the gets of one transaction return, plus 64 for each key. Enforced by the state
@@ -28,16 +28,16 @@ pub const ROW_BYTES: usize = 63 * 1024 * 1024;
 /// fit into one row with its new and previous values. A larger change clears the history.
 pub const CHANGE_BYTES: usize = 30 * 1024 * 1024;
 /// The maximum number of changes that one compaction entry removes.
-pub const COMPACT_SLICE: usize = 10_000;
+pub const COMPACT_BATCH: usize = 10_000;
 /// The maximum number of sessions that one entry expires.
-pub const EXPIRE_SLICE: usize = 256;
+pub const EXPIRE_BATCH: usize = 256;
 /// The maximum number of sessions that one entry marks as stalled.
-pub const STALL_SLICE: usize = 256;
+pub const STALL_BATCH: usize = 256;
 /// The maximum number of keys and claims that one expiry entry removes. A session is never split across entries, so the
 /// first session is expired even if it has more.
 pub const EXPIRE_KEYS: usize = 2_000;
 /// The value of both [`DELETE_BATCH`] and [`EXPIRE_KEYS`] at feature level 1.
-pub(crate) const FORMER_SLICE: usize = 10_000;
+pub(crate) const LEGACY_BATCH: usize = 10_000;
 /// The minimum and maximum TTL of a session, in milliseconds.
 pub const TTL_MS: std::ops::RangeInclusive<u64> = 1_000..=86_400_000;
 /// The maximum time for which a lock is not granted after its holder's session expired, in milliseconds.

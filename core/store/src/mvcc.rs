@@ -2,25 +2,32 @@
 //!
 //! Every write also updates the live bytes, the key count and the sum of the row hashes, so none of them needs a scan.
 
+pub mod excerpt;
+pub(crate) mod hash;
+pub(crate) mod history;
+pub(crate) mod past;
+mod range;
+pub mod record;
+pub(crate) mod tombstones;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map;
 use std::ops::Bound;
 use std::sync::Arc;
 
-use crate::hash;
-use crate::ids::{Family, Key};
+use crate::ids::{Key, ResourceType};
 use crate::limits::KEY_OVERHEAD;
-use crate::record::Record;
-use crate::steps::step;
+use crate::mvcc::record::Record;
+use crate::testing::work_counter::step;
 
 /// The current record of every key, with running totals.
 #[derive(Default)]
-pub(crate) struct Keys {
+pub(crate) struct KeyMap {
     records: BTreeMap<Key, Arc<Record>>,
     /// Bytes counted against the quota.
     pub live_bytes: u64,
     /// Live bytes per resource type.
-    families: Families,
+    bytes_by_type: BytesByType,
     /// The number of plain keys.
     pub kv_count: usize,
     /// Wrapping sum of the row hashes.
@@ -28,15 +35,15 @@ pub(crate) struct Keys {
     scratch: Vec<u8>,
 }
 
-impl Keys {
+impl KeyMap {
     /// Builds the map from all keys at once. This is fastest if `rows` is sorted.
     pub fn build(rows: Vec<(Key, Arc<Record>)>) -> Self {
         let mut keys = Self { records: rows.into_iter().collect(), ..Self::default() };
         for (key, record) in &keys.records {
             keys.sum = keys.sum.wrapping_add(hash::row(key, record, &mut keys.scratch));
-            keys.live_bytes += size(key, record.value.len());
-            *keys.families.of(key) += size(key, record.value.len());
-            keys.kv_count += usize::from(key.family() == Family::KV);
+            keys.live_bytes += quota_size(key, record.value.len());
+            *keys.bytes_by_type.of(key) += quota_size(key, record.value.len());
+            keys.kv_count += usize::from(key.resource_type() == ResourceType::KV);
         }
         keys
     }
@@ -47,9 +54,9 @@ impl Keys {
     }
 
     /// Returns the live bytes of each resource type that has any.
-    pub fn families(&self) -> impl Iterator<Item = (Family, u64)> + use<'_> {
-        let bytes = (0..=u8::MAX).map(Family).zip(&self.families.0);
-        bytes.filter(|(_, bytes)| **bytes > 0).map(|(family, bytes)| (family, *bytes))
+    pub fn bytes_by_type(&self) -> impl Iterator<Item = (ResourceType, u64)> + use<'_> {
+        let bytes = (0..=u8::MAX).map(ResourceType).zip(&self.bytes_by_type.0);
+        bytes.filter(|(_, bytes)| **bytes > 0).map(|(resource_type, bytes)| (resource_type, *bytes))
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Record>> {
@@ -65,7 +72,7 @@ impl Keys {
     }
 
     /// Keys that start with `prefix`, from the first on.
-    pub fn front(&self, prefix: Key) -> impl Iterator<Item = (&Key, &Arc<Record>)> + use<'_> {
+    pub fn forward_from_prefix(&self, prefix: Key) -> impl Iterator<Item = (&Key, &Arc<Record>)> + use<'_> {
         let from = self.records.range::<Key, _>((Bound::Included(&prefix), Bound::Unbounded));
         from.take_while(move |(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
     }
@@ -75,12 +82,12 @@ impl Keys {
     }
 
     /// Keys of a range.
-    pub fn range(&self, bounds: Bounds) -> btree_map::Range<'_, Key, Arc<Record>> {
+    pub fn range(&self, bounds: KeyBounds) -> btree_map::Range<'_, Key, Arc<Record>> {
         self.records.range(bounds)
     }
 
     /// Writes the record that `make` derives from the current one. Returns the stored key and both records.
-    pub fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
+    pub fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> KeyWrite {
         let (key, previous, record) = match self.records.entry(key) {
             btree_map::Entry::Vacant(place) => {
                 let record = Arc::new(make(None));
@@ -94,8 +101,8 @@ impl Keys {
                 (key, Some(place.insert(record.clone())), record)
             }
         };
-        self.count(&key, previous.as_deref(), Some(&record));
-        Written { key, previous, record }
+        self.update_totals(&key, previous.as_deref(), Some(&record));
+        KeyWrite { key, previous, record }
     }
 
     /// Sets or removes a key, and returns its previous record.
@@ -104,46 +111,46 @@ impl Keys {
             Some(new) => self.records.insert(key.clone(), new.clone()),
             None => self.records.remove(key),
         };
-        self.count(key, previous.as_deref(), record.map(|record| &**record));
+        self.update_totals(key, previous.as_deref(), record.map(|record| &**record));
         previous
     }
 
     /// Updates the totals after a key has changed from `previous` to `record`.
-    fn count(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
-        let kv = usize::from(key.family() == Family::KV);
+    fn update_totals(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
+        let kv = usize::from(key.resource_type() == ResourceType::KV);
         step(record.map_or(0, |record| record.value.len()));
         if let Some(new) = record {
             self.sum = self.sum.wrapping_add(hash::row(key, new, &mut self.scratch));
-            self.live_bytes += size(key, new.value.len());
-            *self.families.of(key) += size(key, new.value.len());
+            self.live_bytes += quota_size(key, new.value.len());
+            *self.bytes_by_type.of(key) += quota_size(key, new.value.len());
             self.kv_count += kv;
         }
         if let Some(old) = previous {
             self.sum = self.sum.wrapping_sub(hash::row(key, old, &mut self.scratch));
-            self.live_bytes -= size(key, old.value.len());
-            *self.families.of(key) -= size(key, old.value.len());
+            self.live_bytes -= quota_size(key, old.value.len());
+            *self.bytes_by_type.of(key) -= quota_size(key, old.value.len());
             self.kv_count -= kv;
         }
     }
 }
 
 /// Live bytes by the first byte of the keys.
-struct Families([u64; 256]);
+struct BytesByType([u64; 256]);
 
-impl Default for Families {
+impl Default for BytesByType {
     fn default() -> Self {
         Self([0; 256])
     }
 }
 
-impl Families {
+impl BytesByType {
     fn of(&mut self, key: &Key) -> &mut u64 {
-        &mut self.0[usize::from(key.family().0)]
+        &mut self.0[usize::from(key.resource_type().0)]
     }
 }
 
 /// The result of a write.
-pub(crate) struct Written {
+pub(crate) struct KeyWrite {
     /// The stored key, whose bytes are shared with the map.
     pub key: Key,
     pub previous: Option<Arc<Record>>,
@@ -151,16 +158,16 @@ pub(crate) struct Written {
 }
 
 /// Bytes a key counts against the quota.
-pub(crate) fn size(key: &Key, value_bytes: usize) -> u64 {
+pub(crate) fn quota_size(key: &Key, value_bytes: usize) -> u64 {
     (key.as_bytes().len() + value_bytes + KEY_OVERHEAD) as u64
 }
 
 /// The bounds of a key range. They are keys and not byte slices, because keys compare faster (see [`Key`]).
-pub(crate) type Bounds = (Bound<Key>, Bound<Key>);
+pub(crate) type KeyBounds = (Bound<Key>, Bound<Key>);
 
 /// Returns the bounds of `start..end`, clipped to the resource type of `start`. `None` is the end of that type.
-pub(crate) fn between(start: &Key, end: Option<&Key>) -> Bounds {
-    let family_end = Key::after_prefix(&[start.family().0]);
+pub(crate) fn range_bounds(start: &Key, end: Option<&Key>) -> KeyBounds {
+    let family_end = Key::after_prefix(&[start.resource_type().0]);
     let end = match (end, &family_end) {
         (Some(end), Some(family_end)) => Some(end.min(family_end)),
         (end, family_end) => end.or(family_end.as_ref()),
@@ -171,7 +178,7 @@ pub(crate) fn between(start: &Key, end: Option<&Key>) -> Bounds {
 }
 
 /// Returns the bounds of the keys that start with `prefix`, or of all keys for `None`.
-pub(crate) fn under(prefix: Option<Key>) -> Bounds {
+pub(crate) fn prefix_bounds(prefix: Option<Key>) -> KeyBounds {
     let after = prefix.as_ref().and_then(|prefix| Key::after_prefix(prefix.as_bytes()));
     (prefix.map_or(Bound::Unbounded, Bound::Included), after.map_or(Bound::Unbounded, Bound::Excluded))
 }

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use crate::access::{Judge, Names, Need};
+use crate::auth::{Authorizer, NameSet, RequiredPermission};
 use crate::command::Principal;
+use crate::command::reply::Rejection;
 use crate::ids::{Key, Timestamp};
-use crate::record::{Cause, Record};
-use crate::reply::Refusal;
+use crate::mvcc::record::{Cause, Record};
 use crate::txn::{Txn, View};
 
 /// The recipes as the store sees them: pure functions that apply encoded operations to a transaction.
@@ -18,42 +18,43 @@ pub trait Program: Send + Sync + 'static {
     ///
     /// # Errors
     /// The recipe's rejection, or [`Rejection::Malformed`] if the bytes are not an operation.
-    fn apply(&self, txn: &mut Txn<'_>, who: &Principal, operation: &[u8]) -> Result<Vec<u8>, Refusal>;
+    fn apply(&self, txn: &mut Txn<'_>, principal: &Principal, operation: &[u8])
+    -> Result<Vec<u8>, Rejection>;
 
     /// Evaluates a condition and returns `Ok` if it is true. For an `If-Held` guard, the rejection reaches the client.
     /// For a condition of a transaction, any rejection means false.
     ///
     /// # Errors
     /// The reason why the condition is false.
-    fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), Refusal>;
+    fn check(&self, view: View<'_>, condition: &[u8]) -> Result<(), Rejection>;
 
     /// Checks the permissions that an operation needs. It is not called for administrators.
     ///
     /// # Errors
     /// The authorizer's rejection.
-    fn judge(&self, judge: Judge<'_>, operation: &[u8]) -> Result<(), Refusal> {
+    fn authorize(&self, authorizer: Authorizer<'_>, operation: &[u8]) -> Result<(), Rejection> {
         let _ = operation;
-        judge.need(Need::everything())
+        authorizer.require(RequiredPermission::admin())
     }
 
     /// Checks the permissions that a condition needs.
     ///
     /// # Errors
     /// The authorizer's rejection.
-    fn judge_condition(&self, judge: Judge<'_>, condition: &[u8]) -> Result<(), Refusal> {
+    fn authorize_condition(&self, authorizer: Authorizer<'_>, condition: &[u8]) -> Result<(), Rejection> {
         let _ = condition;
-        judge.need(Need::everything())
+        authorizer.require(RequiredPermission::admin())
     }
 
     /// Returns the permission needed to keep holding a recipe's key that is attached to a session.
-    fn holding(&self, key: &Key) -> Need {
+    fn permission_to_hold(&self, key: &Key) -> RequiredPermission {
         let _ = key;
-        Need::everything()
+        RequiredPermission::admin()
     }
 
     /// If `key` is a position in a wait queue: the objects that it waits for. Its requester needs `read` and `write` on
     /// all of them, see [`Txn::record_waiter`]. Otherwise the store deletes the key and calls [`Program::released`].
-    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<Names>> {
+    fn awaited(&self, view: View<'_>, key: &Key) -> Option<Vec<NameSet>> {
         let _ = (view, key);
         None
     }
@@ -81,7 +82,7 @@ pub trait Program: Send + Sync + 'static {
     }
 
     /// Returns whether a key represents something that has ended, and only remains to be cleaned up.
-    fn is_over(&self, view: View<'_>, key: &Key) -> bool {
+    fn has_ended(&self, view: View<'_>, key: &Key) -> bool {
         let _ = (view, key);
         false
     }
@@ -98,12 +99,12 @@ pub trait Program: Send + Sync + 'static {
 pub struct NoProgram;
 
 impl Program for NoProgram {
-    fn apply(&self, _: &mut Txn<'_>, _: &Principal, _: &[u8]) -> Result<Vec<u8>, Refusal> {
-        Err(Refusal::Malformed)
+    fn apply(&self, _: &mut Txn<'_>, _: &Principal, _: &[u8]) -> Result<Vec<u8>, Rejection> {
+        Err(Rejection::Malformed)
     }
 
-    fn check(&self, _: View<'_>, _: &[u8]) -> Result<(), Refusal> {
-        Err(Refusal::Malformed)
+    fn check(&self, _: View<'_>, _: &[u8]) -> Result<(), Rejection> {
+        Err(Rejection::Malformed)
     }
 
     fn released(&self, _: &mut Txn<'_>, _: &[(Key, Arc<Record>)], _: Cause) {}

@@ -4,6 +4,10 @@
 //! checkpoints need no special case. Its deadline is not stored: renewals are not logged, and only the leader tracks
 //! deadlines (see the Raft crate).
 
+pub mod claim;
+mod expiry;
+mod liveness;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
@@ -11,9 +15,9 @@ use std::sync::Arc;
 use minicbor::{Decode, Encode};
 
 use crate::command::{OnExpire, OpenSession, Principal};
-use crate::ids::{Family, Key, Millis, SessionId, Timestamp, Value};
+use crate::ids::{Key, Millis, ResourceType, SessionId, Timestamp, Value};
 use crate::mvcc;
-use crate::record::Record;
+use crate::mvcc::record::Record;
 
 /// The replicated part of a session.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -53,7 +57,7 @@ pub struct Session {
     pub stall_after: Option<Millis>,
     /// The log time of the last change in progress, or of the opening. Set only if `stall_after` is.
     #[n(13)]
-    pub moved: Option<Timestamp>,
+    pub progressed_at: Option<Timestamp>,
     /// When the session was marked as stalled: alive, but not making progress.
     #[n(14)]
     pub stalled: Option<Timestamp>,
@@ -78,7 +82,7 @@ impl Session {
             private,
             lock_delay: open.lock_delay,
             stall_after: open.stall_after,
-            moved: open.stall_after.map(|_| now),
+            progressed_at: open.stall_after.map(|_| now),
             stalled: None,
             suspect: None,
         }
@@ -86,7 +90,7 @@ impl Session {
 
     /// Returns when the session will stall unless its progress changes. A session at 100% never stalls.
     pub(crate) fn stalls_at(&self) -> Option<Timestamp> {
-        let at = self.moved?.after(self.stall_after?);
+        let at = self.progressed_at?.after(self.stall_after?);
         (self.stalled.is_none() && self.progress != Some(DONE)).then_some(at)
     }
 
@@ -107,25 +111,25 @@ impl Session {
 /// The key a session is stored under.
 #[must_use]
 pub fn key(id: SessionId) -> Key {
-    Key::new(Family::SESSION, &id.0.to_be_bytes())
+    Key::new(ResourceType::SESSION, &id.0.to_be_bytes())
 }
 
 /// Returns the ID of the session that is stored under `key`, or `None` for any other key.
 #[must_use]
 pub fn id_of(key: &Key) -> Option<SessionId> {
-    let id = (key.family() == Family::SESSION).then(|| key.name().try_into().ok())??;
+    let id = (key.resource_type() == ResourceType::SESSION).then(|| key.name().try_into().ok())??;
     Some(SessionId(u64::from_be_bytes(id)))
 }
 
 /// The progress value that means finished.
 const DONE: u8 = 100;
 
-static NOTHING: BTreeSet<Key> = BTreeSet::new();
+static NO_KEYS: BTreeSet<Key> = BTreeSet::new();
 
 /// An index of the live sessions and their attached keys. It is derived entirely from the keys.
 #[derive(Default)]
-pub(crate) struct Sessions {
-    living: BTreeMap<SessionId, Arc<Session>>,
+pub(crate) struct SessionIndex {
+    live: BTreeMap<SessionId, Arc<Session>>,
     attached: BTreeMap<SessionId, BTreeSet<Key>>,
     /// The sessions that can stall, ordered by when they will.
     stalling: BTreeSet<(Timestamp, SessionId)>,
@@ -133,21 +137,21 @@ pub(crate) struct Sessions {
     owned: BTreeMap<Principal, u64>,
 }
 
-impl Sessions {
+impl SessionIndex {
     pub fn get(&self, id: SessionId) -> Option<&Arc<Session>> {
-        self.living.get(&id)
+        self.live.get(&id)
     }
 
     pub fn iter(&self) -> impl ExactSizeIterator<Item = &Arc<Session>> + use<'_> {
-        self.living.values()
+        self.live.values()
     }
 
     /// Returns the live sessions with IDs above `id`, in ID order.
     pub fn after(&self, id: SessionId) -> impl DoubleEndedIterator<Item = &Arc<Session>> + use<'_> {
-        self.living.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, session)| session)
+        self.live.range((Bound::Excluded(id), Bound::Unbounded)).map(|(_, session)| session)
     }
 
-    pub fn of(&self, owner: &Principal) -> u64 {
+    pub fn count_owned_by(&self, owner: &Principal) -> u64 {
         self.owned.get(owner).copied().unwrap_or(0)
     }
 
@@ -158,7 +162,7 @@ impl Sessions {
 
     /// Keys attached to a session, in key order.
     pub fn attached(&self, id: SessionId) -> &BTreeSet<Key> {
-        self.attached.get(&id).unwrap_or(&NOTHING)
+        self.attached.get(&id).unwrap_or(&NO_KEYS)
     }
 
     /// Returns a session's keys that start with `prefix` (resource type byte first; empty for all), in key order.
@@ -167,11 +171,11 @@ impl Sessions {
         id: SessionId,
         prefix: &[u8],
     ) -> impl DoubleEndedIterator<Item = &Key> + use<'_> {
-        self.attached(id).range(mvcc::under(Key::from_bytes(prefix)))
+        self.attached(id).range(mvcc::prefix_bounds(Key::from_bytes(prefix)))
     }
 
     /// Updates the index after one key has changed.
-    pub fn replaced(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
+    pub fn on_key_changed(&mut self, key: &Key, previous: Option<&Record>, record: Option<&Record>) {
         let from = previous.and_then(|previous| previous.session);
         let to = record.and_then(|record| record.session);
         if from != to {
@@ -187,14 +191,14 @@ impl Sessions {
                 self.attached.entry(id).or_default().insert(key.clone());
             }
         }
-        if key.family() == Family::SESSION {
+        if key.resource_type() == ResourceType::SESSION {
             let session =
                 |record: &Record| Session::decode(&record.value).expect("a stored session must decode");
             if let Some(gone) = previous.map(session) {
                 if let Some(at) = gone.stalls_at() {
                     self.stalling.remove(&(at, gone.id));
                 }
-                self.living.remove(&gone.id);
+                self.live.remove(&gone.id);
                 match self.owned.get_mut(&gone.owner) {
                     Some(1) => drop(self.owned.remove(&gone.owner)),
                     Some(count) => *count -= 1,
@@ -205,10 +209,10 @@ impl Sessions {
                 if let Some(at) = session.stalls_at() {
                     self.stalling.insert((at, session.id));
                 }
-                if session.owner.is_known() {
+                if session.owner.is_authenticated() {
                     *self.owned.entry(session.owner.clone()).or_default() += 1;
                 }
-                self.living.insert(session.id, Arc::new(session));
+                self.live.insert(session.id, Arc::new(session));
             }
         }
     }

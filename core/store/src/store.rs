@@ -2,24 +2,24 @@
 
 use std::sync::Arc;
 
-use crate::access::{Basis, Policy, Waits};
-use crate::checkpoint::{Delta, Row, Unsaved};
-use crate::claim::Claims;
-use crate::command::{Action, Idempotency, Principal, Settings};
-use crate::epoch::Epoch;
-use crate::etcd::Leases;
-use crate::hash;
-use crate::history::History;
-use crate::idempotency::Replies;
-use crate::ids::{Family, Incarnation, Key, Revision, SessionId, Timestamp};
-use crate::level::Level;
-use crate::lineage::Lineage;
-use crate::mvcc::{Keys, Written};
+use crate::auth::{CredentialId, Policy, WaiterIndex};
+use crate::checkpoint::{Delta, Row, UnsavedHistory};
+use crate::command::trace::Trace;
+use crate::command::{Action, IdempotencyKey, Principal, Settings};
+use crate::etcd::LeaseEvents;
+use crate::feature_level::FeatureLevel;
+use crate::idempotency::ReplyCache;
+use crate::ids::{Incarnation, Key, ResourceType, Revision, SessionId, Timestamp};
+use crate::mvcc::hash;
+use crate::mvcc::history::History;
+use crate::mvcc::record::{Change, Event, Record};
+use crate::mvcc::tombstones::Tombstones;
+use crate::mvcc::{KeyMap, KeyWrite};
 use crate::program::Program;
-use crate::record::{Change, Event, Record};
-use crate::session::{Session, Sessions};
-use crate::tombstones::Tombstones;
-use crate::trace::Trace;
+use crate::restore::epoch::Epoch;
+use crate::restore::lineage::Lineage;
+use crate::session::claim::ClaimTable;
+use crate::session::{Session, SessionIndex};
 use crate::txn::View;
 
 /// The largest event buffer, in events, that is kept for reuse by the next entry.
@@ -32,57 +32,62 @@ pub struct State {
     pub(crate) now: Timestamp,
     pub(crate) epoch: Epoch,
     /// For each restore, the revision that it restored and the epoch that it began. The revisions in between are lost.
-    pub(crate) lost: Vec<(Revision, Epoch)>,
+    pub(crate) restores: Vec<(Revision, Epoch)>,
     /// See [`Store::incarnation`] and [`Store::incarnation_revision`].
     pub(crate) incarnation: Option<(Incarnation, Revision)>,
     pub(crate) lineage: Lineage,
     pub(crate) settings: Settings,
-    pub(crate) level: Level,
+    pub(crate) level: FeatureLevel,
     /// The greatest fencing token issued at feature level 2 or above.
     pub(crate) token: Revision,
     /// See [`Store::etcd_compact_revision`].
-    pub(crate) floor: Revision,
-    pub(crate) keys: Keys,
-    pub(crate) sessions: Sessions,
+    pub(crate) etcd_compact_revision: Revision,
+    pub(crate) keys: KeyMap,
+    pub(crate) sessions: SessionIndex,
     pub(crate) policy: Policy,
-    pub(crate) waits: Waits,
+    pub(crate) waiters: WaiterIndex,
     pub(crate) history: History,
     pub(crate) tombstones: Tombstones,
-    pub(crate) replies: Replies,
-    pub(crate) claims: Claims,
-    pub(crate) unsaved: Unsaved,
-    pub(crate) leases: Leases,
+    pub(crate) replies: ReplyCache,
+    pub(crate) claims: ClaimTable,
+    pub(crate) unsaved: UnsavedHistory,
+    pub(crate) leases: LeaseEvents,
     /// The size of the last write that the quota rejected. Used only by [`Store::is_full`], and not persisted.
-    pub(crate) wanted: u64,
+    pub(crate) rejected_bytes: u64,
     /// A reusable buffer for the events of an entry.
     pub(crate) scratch: Vec<Event>,
     /// The trace context of the entry that is being applied. It is only copied into the entry's change.
     pub(crate) trace: Option<Trace>,
     /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
-    pub(crate) basis: Option<Basis>,
+    pub(crate) credential: Option<CredentialId>,
 }
 
 impl State {
     /// Sets or removes one key, updates all totals and indexes, and returns the previous record.
     pub(crate) fn replace(&mut self, key: &Key, record: Option<&Arc<Record>>) -> Option<Arc<Record>> {
         let previous = self.keys.replace(key, record);
-        self.sessions.replaced(key, previous.as_deref(), record.map(|record| &**record));
-        self.waits.replaced(key, previous.as_deref(), record.map(|record| &**record));
-        self.policy.replaced(key, previous.as_deref(), record.map(|record| &**record), &self.keys);
+        self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
+        self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
+        self.policy.on_key_changed(key, previous.as_deref(), record.map(|record| &**record), &self.keys);
         previous
     }
 
     /// Writes the record that `make` derives from the key's current one, and updates all totals and indexes.
-    pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> Written {
+    pub(crate) fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> KeyWrite {
         let written = self.keys.write(key, make);
-        self.sessions.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
-        self.waits.replaced(&written.key, written.previous.as_deref(), Some(&written.record));
-        self.policy.replaced(&written.key, written.previous.as_deref(), Some(&written.record), &self.keys);
+        self.sessions.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.waiters.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.policy.on_key_changed(
+            &written.key,
+            written.previous.as_deref(),
+            Some(&written.record),
+            &self.keys,
+        );
         written
     }
 
     /// Creates the next revision from `events`, which have already been applied to the keys.
-    pub(crate) fn advance(&mut self, events: Box<[Event]>) {
+    pub(crate) fn push_revision(&mut self, events: Box<[Event]>) {
         self.revision = self.revision.next();
         let trace = self.trace.map(Box::new);
         let change = Arc::new(Change { revision: self.revision, time: self.now, events, trace });
@@ -110,7 +115,7 @@ pub struct Store {
 
 /// A range of keys to read. It never extends beyond the resource type of `start`.
 #[derive(Debug, Clone)]
-pub struct Range {
+pub struct RangeRead {
     /// First key, inclusive.
     pub start: Key,
     /// The end, exclusive. `None` is the end of the resource type of `start`.
@@ -130,7 +135,7 @@ pub enum Order {
 
 /// The result of a range read.
 #[derive(Debug, Clone)]
-pub struct Page {
+pub struct RangePage {
     pub items: Vec<(Key, Arc<Record>)>,
     /// More items follow beyond the limit.
     pub more: bool,
@@ -144,7 +149,7 @@ pub enum HistoryError {
     /// The revision is compacted. This is the oldest one that can still be read.
     Compacted(Revision),
     /// The revision is from before the restore that began this epoch.
-    Before(Epoch),
+    BeforeRestore(Epoch),
     /// This node has not reached the revision yet. This is its current one.
     Future(Revision),
 }
@@ -153,7 +158,7 @@ impl Store {
     /// Creates an empty store at revision 0 with default settings. To apply a log from its beginning, pass
     /// [`FeatureLevel::FIRST`].
     #[must_use]
-    pub fn new(program: Box<dyn Program>, level: Level) -> Self {
+    pub fn new(program: Box<dyn Program>, level: FeatureLevel) -> Self {
         Self { state: State { level, ..State::default() }, program }
     }
 
@@ -214,8 +219,8 @@ impl Store {
     /// If a restore lost `revision`, returns the last revision that this restore kept.
     #[must_use]
     pub fn kept_before(&self, revision: Revision) -> Option<Revision> {
-        let has_lost = |(kept, epoch): &&(Revision, Epoch)| *kept < revision && epoch.follows(revision);
-        self.state.lost.iter().find(has_lost).map(|(kept, _)| *kept)
+        let has_lost = |(kept, epoch): &&(Revision, Epoch)| *kept < revision && epoch.starts_after(revision);
+        self.state.restores.iter().find(has_lost).map(|(kept, _)| *kept)
     }
     /// Running hash of the replicated state; equal on all nodes at equal revision.
     #[must_use]
@@ -225,7 +230,7 @@ impl Store {
     /// The feature level at which the next entry is applied. Above [`FeatureLevel::NEWEST`], this build must not apply
     /// it.
     #[must_use]
-    pub fn level(&self) -> Level {
+    pub fn level(&self) -> FeatureLevel {
         self.state.level
     }
     #[must_use]
@@ -242,13 +247,13 @@ impl Store {
         self.state.keys.live_bytes
     }
     /// Bytes counted against the quota, for each resource type that has any.
-    pub fn live_bytes_by_family(&self) -> impl Iterator<Item = (Family, u64)> {
-        self.state.keys.families()
+    pub fn live_bytes_by_type(&self) -> impl Iterator<Item = (ResourceType, u64)> {
+        self.state.keys.bytes_by_type()
     }
     /// Returns whether the quota is used up, or still has no space for the last write that it rejected.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.live_bytes().saturating_add(self.state.wanted.max(1)) > self.state.settings.quota_bytes
+        self.live_bytes().saturating_add(self.state.rejected_bytes.max(1)) > self.state.settings.quota_bytes
     }
     /// Returns the size of the history, for metrics and for the leader's compaction task.
     #[must_use]
@@ -276,14 +281,14 @@ impl Store {
     ///
     /// # Errors
     /// If `at` is compacted or in the future.
-    pub fn range(&self, range: &Range) -> Result<Page, HistoryError> {
+    pub fn range(&self, range: &RangeRead) -> Result<RangePage, HistoryError> {
         self.state.page(range)
     }
     /// Number of keys in a range, ignoring its limit.
     ///
     /// # Errors
     /// If `at` is compacted or in the future.
-    pub fn count(&self, range: &Range) -> Result<usize, HistoryError> {
+    pub fn count(&self, range: &RangeRead) -> Result<usize, HistoryError> {
         self.state.count(range)
     }
     /// Returns a key's events in the history, newest first, with their revision and time. Iterating costs one search
@@ -297,7 +302,7 @@ impl Store {
     /// If some of them are compacted. An `after` in the future is valid and yields no changes.
     pub fn changes_after(&self, after: Revision) -> Result<impl Iterator<Item = &Arc<Change>>, HistoryError> {
         if after < self.compact_revision() {
-            return Err(self.state.gone(after));
+            return Err(self.state.compacted_error(after));
         }
         Ok(self.state.history.changes_after(after))
     }
@@ -312,15 +317,15 @@ impl Store {
     }
     /// Returns the keys that were detached from a live session after revision `after` and are not attached to it now.
     /// For each, in key order, it yields the newest such event that the history still has.
-    pub fn left(&self, id: SessionId, after: Revision) -> impl Iterator<Item = (Revision, &Event)> {
+    pub fn detached_keys(&self, id: SessionId, after: Revision) -> impl Iterator<Item = (Revision, &Event)> {
         let gone = move |key: &Key| self.get(key).is_none_or(|record| record.session != Some(id));
-        let left = self.state.history.left(id, &[], after);
+        let left = self.state.history.detached(id, &[], after);
         left.map(|(change, event)| (change.revision, event)).filter(move |(_, event)| gone(&event.key))
     }
     /// Returns whether a command with this idempotency key would be skipped because the key was already used.
     #[must_use]
-    pub fn remembers(&self, principal: &Principal, key: &Idempotency) -> bool {
-        self.state.replies.answer(principal, key, &Action::Noop).is_some()
+    pub fn has_idempotency_key(&self, principal: &Principal, key: &IdempotencyKey) -> bool {
+        self.state.replies.lookup(principal, key, &Action::Noop).is_some()
     }
     /// Returns what changed since the last call, for the checkpoint. The first call on a new store returns everything.
     pub fn take_delta(&mut self) -> Delta {

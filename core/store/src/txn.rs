@@ -4,22 +4,22 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::access::{Denial, Need};
+use crate::apply::operations::check_session;
+use crate::auth::{Denial, RequiredPermission};
+use crate::command::reply::Rejection;
 use crate::command::{Attach, OpenSession, Principal};
-use crate::epoch::Epoch;
 use crate::etcd::is_lease;
-use crate::flaw::Flaw;
-use crate::ids::{Family, Key, Revision, SessionId, Timestamp, Value};
-use crate::level::Level;
+use crate::feature_level::FeatureLevel;
+use crate::ids::{Key, ResourceType, Revision, SessionId, Timestamp, Value};
 use crate::limits::{HOLDS, reserve_bytes};
-use crate::mvcc::{self, Written};
-use crate::operations::check_session;
-use crate::past::{Either, Past};
-use crate::record::{Cause, ContentType, Event, Record};
-use crate::reply::Refusal;
+use crate::mvcc::past::{Either, PastRange};
+use crate::mvcc::record::{Cause, ContentType, Event, Record};
+use crate::mvcc::{self, KeyWrite};
+use crate::restore::epoch::Epoch;
 use crate::session::{self, Session};
-use crate::steps::step;
 use crate::store::{HistoryError, State};
+use crate::testing::injected_bug::InjectedBug;
+use crate::testing::work_counter::step;
 
 /// A consistent read-only view of the state, at the current revision or a past one.
 #[derive(Clone, Copy)]
@@ -35,7 +35,7 @@ impl<'a> View<'a> {
     }
 
     pub(crate) fn at(state: &'a State, at: Revision) -> Result<Self, HistoryError> {
-        let at = state.readable(at)?;
+        let at = state.check_readable(at)?;
         Ok(Self { state, at: (at < state.revision).then_some(at) })
     }
 
@@ -48,24 +48,24 @@ impl<'a> View<'a> {
     pub fn epoch(self) -> Epoch {
         self.state.epoch
     }
-    pub(crate) fn level(self) -> Level {
+    pub(crate) fn level(self) -> FeatureLevel {
         self.state.level
     }
     /// Returns whether a principal currently has a permission.
     #[must_use]
-    pub fn may(self, who: &Principal, need: &Need) -> bool {
-        self.state.policy.rights(who, self.state.now).is_some_and(|rights| rights.allow(need))
+    pub fn is_allowed(self, principal: &Principal, permission: &RequiredPermission) -> bool {
+        self.state.policy.rights(principal, self.state.now).is_some_and(|rights| rights.allows(permission))
     }
     /// Rejects a session ID from an earlier epoch.
     ///
     /// # Errors
     /// [`Refusal::EpochChanged`].
-    pub fn check_epoch(self, id: SessionId) -> Result<(), Refusal> {
+    pub fn check_epoch(self, id: SessionId) -> Result<(), Rejection> {
         // A node that has no state yet generates IDs as if there had been no restore.
-        if self.epoch().may_have(id) || self.state.sessions.get(id).is_some() {
+        if self.epoch().may_have_issued(id) || self.state.sessions.get(id).is_some() {
             return Ok(());
         }
-        Err(Refusal::EpochChanged(self.epoch()))
+        Err(Rejection::EpochChanged(self.epoch()))
     }
     /// Returns the log time. In a past view it is that of the view's revision, or of the next if that is compacted.
     #[must_use]
@@ -86,23 +86,29 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn scan(
         self,
-        family: Family,
+        resource_type: ResourceType,
         prefix: &[u8],
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.under(Key::new(family, prefix))
+        self.with_prefix(Key::new(resource_type, prefix))
     }
     /// Keys that start with the bytes of `prefix`, in order.
     #[must_use]
-    pub fn under(self, prefix: Key) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.range(mvcc::under(Some(prefix)))
+    pub fn with_prefix(
+        self,
+        prefix: Key,
+    ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
+        self.range(mvcc::prefix_bounds(Some(prefix)))
     }
     /// Like [`Self::with_prefix`], but forward only. Cheaper for a few keys, as it does not search for the range's end.
-    pub fn front(self, prefix: Key) -> impl Iterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
+    pub fn forward_from_prefix(
+        self,
+        prefix: Key,
+    ) -> impl Iterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         match self.at {
-            None => {
-                Either::Now(self.state.keys.front(prefix).inspect(|(_, record)| step(record.value.len())))
-            }
-            Some(_) => Either::Then(self.under(prefix)),
+            None => Either::Current(
+                self.state.keys.forward_from_prefix(prefix).inspect(|(_, record)| step(record.value.len())),
+            ),
+            Some(_) => Either::Past(self.with_prefix(prefix)),
         }
     }
     /// Returns the keys from `start` to the end of its resource type, in order.
@@ -117,16 +123,18 @@ impl<'a> View<'a> {
         start: &Key,
         end: Option<&Key>,
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.range(mvcc::between(start, end))
+        self.range(mvcc::range_bounds(start, end))
     }
     fn range(
         self,
-        bounds: mvcc::Bounds,
+        bounds: mvcc::KeyBounds,
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         let State { keys, history, .. } = self.state;
         match self.at {
-            None => Either::Now(keys.range(bounds)),
-            Some(at) => Either::Then(Past::new(history, history.touched(&bounds, at), keys.range(bounds))),
+            None => Either::Current(keys.range(bounds)),
+            Some(at) => {
+                Either::Past(PastRange::new(history, history.changed_keys(&bounds, at), keys.range(bounds)))
+            }
         }
         .inspect(|(_, record)| step(record.value.len()))
     }
@@ -145,10 +153,10 @@ impl<'a> View<'a> {
         after: Option<SessionId>,
     ) -> impl DoubleEndedIterator<Item = Cow<'a, Arc<Session>>> + use<'a> {
         let after = after.unwrap_or(SessionId(0));
-        let start = session::key(after).within(&[&[0]]);
+        let start = session::key(after).extended(&[&[0]]);
         match self.at {
-            None => Either::Now(self.state.sessions.after(after).map(Cow::Borrowed)),
-            Some(_) => Either::Then(self.seek(&start).map(|(_, record)| stored_session(record))),
+            None => Either::Current(self.state.sessions.after(after).map(Cow::Borrowed)),
+            Some(_) => Either::Past(self.seek(&start).map(|(_, record)| stored_session(record))),
         }
         .inspect(|_| step(0))
     }
@@ -156,8 +164,8 @@ impl<'a> View<'a> {
     #[must_use]
     pub fn attached(self, id: SessionId) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
-            None => Either::Now(self.state.sessions.attached(id).iter()),
-            Some(at) => Either::Then(self.state.attached_at(id, &[], at).into_iter()),
+            None => Either::Current(self.state.sessions.attached(id).iter()),
+            Some(at) => Either::Past(self.state.attached_at(id, &[], at).into_iter()),
         }
         .inspect(|_| step(0))
     }
@@ -169,8 +177,8 @@ impl<'a> View<'a> {
         prefix: &[u8],
     ) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
-            None => Either::Now(self.state.sessions.attached_under(id, prefix)),
-            Some(at) => Either::Then(self.state.attached_at(id, prefix, at).into_iter()),
+            None => Either::Current(self.state.sessions.attached_under(id, prefix)),
+            Some(at) => Either::Past(self.state.attached_at(id, prefix, at).into_iter()),
         }
         .inspect(|_| step(0))
     }
@@ -185,7 +193,7 @@ fn stored_session<'a>(record: &Arc<Record>) -> Cow<'a, Arc<Session>> {
 /// Writes go directly into the state. Each leaves an event with the previous record, which is used to undo it.
 pub struct Txn<'a> {
     pub(crate) state: &'a mut State,
-    pub(crate) who: &'a Principal,
+    pub(crate) principal: &'a Principal,
     /// One event per key, in the order of first modification. One without records is a key created and deleted again.
     events: Vec<Event>,
     /// Positions of the first `index.len()` events, once there are many.
@@ -193,34 +201,34 @@ pub struct Txn<'a> {
     /// Sessions that lost their last key, and new private ones. Commit closes those that are private and empty.
     emptied: Vec<SessionId>,
     /// The next value of [`Txn::next_sequence`].
-    numbers: u32,
+    sequence: u32,
     /// The greatest fencing token before this entry.
     token_before: Revision,
     /// See [`Txn::cost`].
     cost: usize,
     /// Whether the response names the new revision, so that the entry must create it even if its writes cancel out.
-    pub(crate) has_told_revision: bool,
+    pub(crate) needs_revision: bool,
 }
 
 /// This many bytes of values add as much to the cost as one key.
-const BYTES_A_KEY: usize = 8 * 1024;
+const BYTES_PER_COST: usize = 8 * 1024;
 /// Up to this many events are searched linearly, without the index.
 const FEW_EVENTS: usize = 16;
 
 impl<'a> Txn<'a> {
-    pub(crate) fn begin(state: &'a mut State, who: &'a Principal) -> Self {
+    pub(crate) fn begin(state: &'a mut State, principal: &'a Principal) -> Self {
         let events = std::mem::take(&mut state.scratch);
         let token_before = state.token;
         Self {
             state,
-            who,
+            principal,
             events,
             index: BTreeMap::new(),
             emptied: Vec::new(),
-            numbers: 0,
+            sequence: 0,
             token_before,
             cost: 0,
-            has_told_revision: false,
+            needs_revision: false,
         }
     }
 
@@ -236,14 +244,14 @@ impl<'a> Txn<'a> {
     }
     /// The feature level at which this entry is applied.
     #[must_use]
-    pub fn level(&self) -> Level {
-        if crate::Flaw::RuleOfAnotherLevel.is_on() { Level::NEWEST } else { self.state.level }
+    pub fn level(&self) -> FeatureLevel {
+        if crate::InjectedBug::RuleOfAnotherLevel.is_on() { FeatureLevel::NEWEST } else { self.state.level }
     }
     /// Issues a fencing token that is greater than all earlier ones, across all recipes. It equals the entry's
     /// revision, unless more tokens than revisions have been issued recently.
-    pub fn token(&mut self) -> Revision {
+    pub fn next_token(&mut self) -> Revision {
         let revision = self.revision();
-        if self.state.level < Level::TWO || Flaw::TokenGivenTwice.is_on() {
+        if self.state.level < FeatureLevel::UNIQUE_TOKENS || InjectedBug::TokenGivenTwice.is_on() {
             return revision;
         }
         self.state.token = self.state.token.next().max(revision);
@@ -251,13 +259,13 @@ impl<'a> Txn<'a> {
     }
     /// Returns whether this entry issued the fencing token.
     #[must_use]
-    pub fn is_new(&self, token: Revision) -> bool {
+    pub fn is_new_token(&self, token: Revision) -> bool {
         token > self.token_before && token > self.state.revision
     }
     /// Returns 0, 1, 2 and so on within this entry. Together with the revision, the number is a unique ID.
-    pub fn number(&mut self) -> u32 {
-        self.numbers += 1;
-        self.numbers - 1
+    pub fn next_sequence(&mut self) -> u32 {
+        self.sequence += 1;
+        self.sequence - 1
     }
     /// Returns the entry's cost so far: the keys that it changed, weighted by the size of their values. A recipe with
     /// a lot of work uses this to decide when to stop and continue in another entry.
@@ -276,7 +284,7 @@ impl<'a> Txn<'a> {
     }
     /// Writes a key of any resource type. `session` must be alive, so resolve it with [`Txn::attach`] first.
     pub fn put(&mut self, key: Key, value: Value, content_type: ContentType, session: Option<SessionId>) {
-        self.write(key, Draft { value, content_type, session }, Cause::Command);
+        self.write(key, RecordDraft { value, content_type, session }, Cause::Command);
     }
     /// Deletes a key, and returns whether it existed.
     pub fn delete(&mut self, key: &Key, cause: Cause) -> bool {
@@ -285,7 +293,7 @@ impl<'a> Txn<'a> {
     /// Deletes a key, and returns its previous record.
     pub fn take(&mut self, key: &Key, cause: Cause) -> Option<Arc<Record>> {
         let previous = self.state.replace(key, None)?;
-        self.left(previous.session, None);
+        self.note_detached(previous.session, None);
         self.record(key.clone(), Some(previous.clone()), None, cause);
         self.forget_waiter(key);
         Some(previous)
@@ -299,16 +307,16 @@ impl<'a> Txn<'a> {
         &mut self,
         attach: &Attach,
         current: Option<SessionId>,
-    ) -> Result<Option<SessionId>, Refusal> {
+    ) -> Result<Option<SessionId>, Rejection> {
         match attach {
             Attach::None => Ok(None),
             Attach::Keep => Ok(current),
             Attach::Session(id) => {
                 if self.state.sessions.get(*id).is_none() {
-                    return Err(Refusal::SessionExpired(*id));
+                    return Err(Rejection::SessionExpired(*id));
                 }
                 if current != Some(*id) && self.state.sessions.attached(*id).len() >= HOLDS {
-                    return Err(Refusal::TooManyHolds(*id, HOLDS as u64));
+                    return Err(Rejection::TooManyHolds(*id, HOLDS as u64));
                 }
                 Ok(Some(*id))
             }
@@ -324,7 +332,7 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// [`Refusal::SessionExists`], [`Refusal::OutOfBounds`], [`Refusal::QuotaExceeded`].
-    pub fn open_session(&mut self, open: &OpenSession) -> Result<SessionId, Refusal> {
+    pub fn open_session(&mut self, open: &OpenSession) -> Result<SessionId, Rejection> {
         self.open(open, false)
     }
     /// Rejects growth beyond the quota or a role's byte limit. Recipes call it before they add a claim or an item,
@@ -332,19 +340,24 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// [`Refusal::QuotaExceeded`].
-    pub fn make_room(&self, bytes: usize) -> Result<(), Refusal> {
+    pub fn check_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
         if bytes > 0 && live.saturating_add(bytes as u64) > quota {
-            return Err(Refusal::QuotaExceeded(live, quota));
+            return Err(Rejection::QuotaExceeded(live, quota));
         }
-        if bytes == 0 { Ok(()) } else { Ok(self.state.policy.make_room(self.who, bytes as u64)?) }
+        if bytes == 0 {
+            Ok(())
+        } else {
+            Ok(self.state.policy.check_byte_limit(self.principal, bytes as u64)?)
+        }
     }
 
     /// Rejects a new session if the caller already has as many as its roles allow.
-    pub(crate) fn check_sessions(&self) -> Result<(), Refusal> {
-        let most = self.state.policy.rights(self.who, self.now()).and_then(|rights| rights.limits.sessions);
-        let reached = most.filter(|most| self.state.sessions.of(self.who) >= *most);
-        reached.map_or(Ok(()), |most| Err(Denial::Limit("sessions".into(), most).into()))
+    pub(crate) fn check_session_limit(&self) -> Result<(), Rejection> {
+        let max =
+            self.state.policy.rights(self.principal, self.now()).and_then(|rights| rights.limits.sessions);
+        let reached = max.filter(|max| self.state.sessions.count_owned_by(self.principal) >= *max);
+        reached.map_or(Ok(()), |max| Err(Denial::LimitExceeded("sessions".into(), max).into()))
     }
 
     /// Like [`Self::check_quota`], but allows a reserve beyond the quota. Use it for what a client needs in order to
@@ -352,11 +365,11 @@ impl<'a> Txn<'a> {
     ///
     /// # Errors
     /// [`Refusal::QuotaExceeded`].
-    pub fn make_room_to_drain(&self, bytes: usize) -> Result<(), Refusal> {
+    pub fn check_drain_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
-        let reserve = if self.level() < Level::TWO { 0 } else { reserve_bytes(quota) };
+        let reserve = if self.level() < FeatureLevel::UNIQUE_TOKENS { 0 } else { reserve_bytes(quota) };
         if live.saturating_add(bytes as u64) > quota.saturating_add(reserve) {
-            return Err(Refusal::QuotaExceeded(live, quota));
+            return Err(Rejection::QuotaExceeded(live, quota));
         }
         Ok(())
     }
@@ -370,10 +383,10 @@ impl<'a> Txn<'a> {
     }
 
     /// Writes a key, and returns its new version.
-    pub(crate) fn write(&mut self, key: Key, draft: Draft, cause: Cause) -> u64 {
+    pub(crate) fn write(&mut self, key: Key, draft: RecordDraft, cause: Cause) -> u64 {
         let revision = self.revision();
-        let Draft { value, content_type, session } = draft;
-        let Written { key, previous, record } = self.state.write(key, |current| {
+        let RecordDraft { value, content_type, session } = draft;
+        let KeyWrite { key, previous, record } = self.state.write(key, |current| {
             let revision = if current.is_some_and(is_lease) { Revision(0) } else { revision };
             let (create_revision, version) = match current {
                 None => (revision, 1),
@@ -386,7 +399,7 @@ impl<'a> Txn<'a> {
             Record { value, content_type, create_revision, mod_revision: revision, version, session }
         });
         let version = record.version;
-        self.left(previous.as_ref().and_then(|previous| previous.session), session);
+        self.note_detached(previous.as_ref().and_then(|previous| previous.session), session);
         self.record(key, previous, Some(record), cause);
         version
     }
@@ -397,22 +410,22 @@ impl<'a> Txn<'a> {
         self.record(key, None, Some(record), Cause::Command);
     }
 
-    fn open(&mut self, open: &OpenSession, private: bool) -> Result<SessionId, Refusal> {
+    fn open(&mut self, open: &OpenSession, private: bool) -> Result<SessionId, Rejection> {
         check_session(open)?;
         if self.state.sessions.get(open.id).is_some() {
-            return Err(Refusal::SessionExists(open.id));
+            return Err(Rejection::SessionExists(open.id));
         }
-        self.check_sessions()?;
+        self.check_session_limit()?;
         let key = session::key(open.id);
-        let value = Session::opened(open, self.who.clone(), self.now(), private).encode();
+        let value = Session::opened(open, self.principal.clone(), self.now(), private).encode();
         // Keys that are attached to the session are checked against the quota separately.
-        self.make_room_to_drain(usize::try_from(mvcc::size(&key, value.len())).unwrap_or(usize::MAX))?;
+        self.check_drain_quota(usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX))?;
         self.put(key, value, ContentType::Binary, None);
         Ok(open.id)
     }
 
     /// Notes that a key moved from one session to another, or to none.
-    fn left(&mut self, from: Option<SessionId>, to: Option<SessionId>) {
+    fn note_detached(&mut self, from: Option<SessionId>, to: Option<SessionId>) {
         if let Some(id) = from
             && from != to
             && self.state.sessions.attached(id).is_empty()
@@ -425,7 +438,7 @@ impl<'a> Txn<'a> {
     fn record(&mut self, key: Key, previous: Option<Arc<Record>>, record: Option<Arc<Record>>, cause: Cause) {
         let revision = self.revision();
         let bytes = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
-        self.cost += 1 + (bytes(&previous) + bytes(&record)) / BYTES_A_KEY;
+        self.cost += 1 + (bytes(&previous) + bytes(&record)) / BYTES_PER_COST;
         // A key that was there before this entry and not written by it has no event yet.
         let fresh = match &previous {
             Some(previous) => previous.mod_revision != revision,
@@ -458,13 +471,13 @@ impl<'a> Txn<'a> {
                 self.delete(&session::key(id), Cause::Command);
             }
         }
-        let Self { state, mut events, has_told_revision, .. } = self;
+        let Self { state, mut events, needs_revision: has_told_revision, .. } = self;
         events.retain(|event| {
-            (event.record.is_some() || event.previous.is_some()) && !state.leases.takes(event)
+            (event.record.is_some() || event.previous.is_some()) && !state.leases.record_if_lease(event)
         });
         if !events.is_empty() || has_told_revision {
             // The history retains the events, so allocate exactly the space that they need.
-            state.advance(events.drain(..).collect());
+            state.push_revision(events.drain(..).collect());
         }
         state.keep_scratch(events);
     }
@@ -481,7 +494,7 @@ impl<'a> Txn<'a> {
 }
 
 /// The contents of a write, before it has revisions and a version.
-pub(crate) struct Draft {
+pub(crate) struct RecordDraft {
     pub value: Value,
     pub content_type: ContentType,
     pub session: Option<SessionId>,

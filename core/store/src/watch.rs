@@ -1,13 +1,16 @@
 //! Finds the watchers that a change affects, using an index whose lookup cost does not grow with unrelated watchers.
 
+pub mod gap;
+mod interval_tree;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use crate::ids::{Key, SessionId};
-use crate::ranges::Ranges;
-use crate::record::{Change, Event, Record};
+use crate::mvcc::record::{Change, Event, Record};
 use crate::session;
-use crate::steps::step;
+use crate::testing::work_counter::step;
+use crate::watch::interval_tree::IntervalTree;
 
 /// The keys that a watcher is interested in. Keys include their resource type byte.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +41,7 @@ impl Selection {
 
     /// Returns whether the selection includes the event.
     #[must_use]
-    pub fn concerns(&self, event: &Event) -> bool {
+    pub fn matches(&self, event: &Event) -> bool {
         match self {
             Self::Session(id) => sessions_of(event).any(|session| session == *id),
             _ => self.contains(&event.key),
@@ -57,7 +60,7 @@ pub struct Watchers {
     prefixes: BTreeMap<Vec<u8>, BTreeSet<WatcherId>>,
     /// The number of watched prefixes of each length. A lookup truncates the key to each of these lengths.
     lengths: BTreeMap<usize, usize>,
-    ranges: Ranges,
+    ranges: IntervalTree,
     sessions: BTreeMap<SessionId, BTreeSet<WatcherId>>,
 }
 
@@ -102,10 +105,10 @@ impl Watchers {
                 self.all.remove(&id);
             }
             Some(Selection::Key(key)) => {
-                drop_from(&mut self.keys, &key, id);
+                remove_from(&mut self.keys, &key, id);
             }
             Some(Selection::Prefix(prefix)) => {
-                if drop_from(&mut self.prefixes, &prefix, id)
+                if remove_from(&mut self.prefixes, &prefix, id)
                     && let Some(count) = self.lengths.get_mut(&prefix.len())
                 {
                     *count -= 1;
@@ -118,7 +121,7 @@ impl Watchers {
                 self.ranges.remove(id, &start);
             }
             Some(Selection::Session(session)) => {
-                drop_from(&mut self.sessions, &session, id);
+                remove_from(&mut self.sessions, &session, id);
             }
         }
     }
@@ -132,12 +135,12 @@ impl Watchers {
         self.all.iter().for_each(|id| found(*id));
         if let [event] = &*change.events {
             // A watcher has one selection, so a single event cannot match it twice.
-            self.of_event(event, found);
+            self.match_event(event, found);
             return;
         }
         let mut seen = BTreeSet::new();
         for event in &change.events {
-            self.of_event(event, &mut |id| {
+            self.match_event(event, &mut |id| {
                 if seen.insert(id) {
                     found(id);
                 }
@@ -146,7 +149,7 @@ impl Watchers {
     }
 
     /// Calls `found` for each watcher of exactly this session or its key.
-    pub fn of_session(&self, id: SessionId, found: &mut dyn FnMut(WatcherId)) {
+    pub fn match_session(&self, id: SessionId, found: &mut dyn FnMut(WatcherId)) {
         let lists = [self.sessions.get(&id), self.keys.get(&session::key(id))];
         lists.into_iter().flatten().flatten().for_each(|id| found(*id));
     }
@@ -162,15 +165,15 @@ impl Watchers {
         self.selections.is_empty()
     }
 
-    fn of_event(&self, event: &Event, found: &mut dyn FnMut(WatcherId)) {
-        self.of_key(&event.key, found);
+    fn match_event(&self, event: &Event, found: &mut dyn FnMut(WatcherId)) {
+        self.match_key(&event.key, found);
         if !self.sessions.is_empty() {
             let watchers = sessions_of(event).filter_map(|session| self.sessions.get(&session));
             watchers.flatten().for_each(|id| found(*id));
         }
     }
 
-    fn of_key(&self, key: &Key, found: &mut dyn FnMut(WatcherId)) {
+    fn match_key(&self, key: &Key, found: &mut dyn FnMut(WatcherId)) {
         let bytes = key.as_bytes();
         let by_key = self.keys.get(key).into_iter().flatten();
         let by_prefix = self
@@ -195,7 +198,7 @@ fn sessions_of(event: &Event) -> impl Iterator<Item = SessionId> {
 }
 
 /// Removes a watcher from a list. Returns `true` if the list became empty and was removed.
-fn drop_from<K: Ord>(lists: &mut BTreeMap<K, BTreeSet<WatcherId>>, key: &K, id: WatcherId) -> bool {
+fn remove_from<K: Ord>(lists: &mut BTreeMap<K, BTreeSet<WatcherId>>, key: &K, id: WatcherId) -> bool {
     let Some(watchers) = lists.get_mut(key) else { return false };
     watchers.remove(&id);
     let emptied = watchers.is_empty();

@@ -31,7 +31,7 @@ pub fn certificates(path: &Path, role: Role) -> Result<Vec<CertificateDer<'stati
         if found.is_empty() && Facts::of(bytes).is_some() {
             found.push(bytes.to_vec().into());
         }
-        if found.is_empty() { Err(instead(&text)) } else { Ok(found) }
+        if found.is_empty() { Err(describe_contents(&text)) } else { Ok(found) }
     })
 }
 
@@ -44,7 +44,7 @@ pub(crate) fn key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
             Some(section) if section.rest.contains(",ENCRYPTED") => Err(ENCRYPTED.to_owned()),
             // Detect the format from the content, because some programs write one format under the label of another.
             Some(section) => section.bytes()?.try_into().map_err(|_| section.damaged()),
-            None => bytes.to_vec().try_into().map_err(|_| instead(&text)),
+            None => bytes.to_vec().try_into().map_err(|_| describe_contents(&text)),
         }
     })
 }
@@ -57,7 +57,7 @@ pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
         match lists.map(|section| section.bytes()).collect::<Result<Vec<_>, _>>()? {
             lists if !lists.is_empty() => Ok(lists),
             _ if bytes.first() == Some(&der::SEQUENCE) => Ok(vec![bytes.to_vec()]),
-            _ => Err(instead(&text)),
+            _ => Err(describe_contents(&text)),
         }
     })
 }
@@ -109,7 +109,7 @@ impl Section<'_> {
 }
 
 /// Describes what a file contains instead of the expected item.
-fn instead(text: &str) -> String {
+fn describe_contents(text: &str) -> String {
     let reason = match sections(text).map(|section| section.label).last() {
         None if text.trim().is_empty() => "the file is empty",
         None if text.starts_with("LS0tLS1") => "it is base64-encoded PEM: decode it with `base64 -d`",

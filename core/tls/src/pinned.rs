@@ -10,19 +10,19 @@ use rustls::{
 };
 
 #[derive(Debug)]
-pub(crate) struct Pinned {
+pub(crate) struct PinnedKeyVerifier {
     /// A `SubjectPublicKeyInfo`, which rustls passes in place of a certificate.
     key: CertificateDer<'static>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Pinned {
+impl PinnedKeyVerifier {
     pub fn to(key: CertificateDer<'static>) -> Self {
         Self { key, algorithms: crate::provider().signature_verification_algorithms }
     }
 
-    fn check(&self, shown: &[u8]) -> Result<(), Error> {
-        if *self.key == *shown { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
+    fn check(&self, presented: &[u8]) -> Result<(), Error> {
+        if *self.key == *presented { Ok(()) } else { Err(CertificateError::UnknownIssuer.into()) }
     }
 
     /// Verifies the handshake signature against the pinned key, regardless of the key that the peer presented.
@@ -66,29 +66,29 @@ macro_rules! signatures {
     };
 }
 
-impl ServerCertVerifier for Pinned {
+impl ServerCertVerifier for PinnedKeyVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: &ServerName<'_>,
         _: &[u8],
         _: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        self.check(shown).map(|()| ServerCertVerified::assertion())
+        self.check(presented).map(|()| ServerCertVerified::assertion())
     }
 
     signatures!();
 }
 
-impl ClientCertVerifier for Pinned {
+impl ClientCertVerifier for PinnedKeyVerifier {
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         _: &[CertificateDer<'_>],
         _: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.check(shown).map(|()| ClientCertVerified::assertion())
+        self.check(presented).map(|()| ClientCertVerified::assertion())
     }
 
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

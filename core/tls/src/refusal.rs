@@ -86,7 +86,7 @@ impl Refusal {
                 "is not valid for this purpose: its extendedKeyUsage needs serverAuth for a server, clientAuth for a client, both between nodes".to_owned()
             }
             E::NotValidForNameContext { expected, presented } => {
-                let names: Vec<_> = presented.iter().take(10).map(|name| bare(name)).collect();
+                let names: Vec<_> = presented.iter().take(10).map(|name| host_of(name)).collect();
                 let names = if names.is_empty() { "no host".to_owned() } else { names.join(", ") };
                 format!("is not valid for {}: its subjectAltName names {names}", expected.to_str())
             }
@@ -99,7 +99,7 @@ impl Refusal {
 }
 
 /// Extracts the host from `DnsName("host")`. The name is untrusted input, so it is escaped and truncated.
-fn bare(name: &str) -> String {
+fn host_of(name: &str) -> String {
     name.split(['(', ')']).nth(1).unwrap_or(name).trim_matches('"').escape_debug().take(255).collect()
 }
 

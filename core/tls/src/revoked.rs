@@ -57,9 +57,9 @@ impl Revoked {
 
     /// Whether one of the certificates that somebody has shown is revoked.
     #[must_use]
-    pub fn any<'a>(&self, shown: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> bool {
+    pub fn any<'a>(&self, presented: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> bool {
         !self.is_without_lists()
-            && shown.into_iter().filter_map(|one| Facts::of(one)).any(|one| {
+            && presented.into_iter().filter_map(|one| Facts::of(one)).any(|one| {
                 self.lists.iter().any(|list| list.has(&one))
                     || self.authorities.iter().any(|gone| gone == one.issuer)
             })

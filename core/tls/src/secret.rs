@@ -19,11 +19,11 @@ use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 
-use crate::pinned::Pinned;
+use crate::pinned::PinnedKeyVerifier;
 use crate::{TlsError, provider, unusable};
 
 const WHAT: &str = "the peer secret";
-const MAKE: &str = "generate a strong one with `coracle cert secret FILE`";
+const GENERATE_HINT: &str = "generate a strong one with `coracle cert secret FILE`";
 const CHARACTERS_MIN: usize = 32;
 /// The maximum number of secrets in a file. Each one is tried on a separate connection.
 const SECRETS_MAX: usize = 4;
@@ -66,14 +66,14 @@ impl Secret {
         }
         let bytes = std::fs::read(path).map_err(|error| unusable(WHAT, path, error))?;
         let text = str::from_utf8(&bytes)
-            .map_err(|_| unusable(WHAT, path, format!("the file is not UTF-8 text: {MAKE}")))?;
+            .map_err(|_| unusable(WHAT, path, format!("the file is not UTF-8 text: {GENERATE_HINT}")))?;
         let mut secrets = Vec::new();
         for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim)) {
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
             if let Some(weakness) = weakness(line) {
-                return Err(unusable(WHAT, path, format!("line {number} {weakness}: {MAKE}")));
+                return Err(unusable(WHAT, path, format!("line {number} {weakness}: {GENERATE_HINT}")));
             }
             if secrets.len() == SECRETS_MAX {
                 return Err(unusable(WHAT, path, format!("the file holds more than {SECRETS_MAX} secrets")));
@@ -81,7 +81,7 @@ impl Secret {
             secrets.push(Self::of(line)?);
         }
         if secrets.is_empty() {
-            return Err(unusable(WHAT, path, format!("the file holds no secret: {MAKE}")));
+            return Err(unusable(WHAT, path, format!("the file holds no secret: {GENERATE_HINT}")));
         }
         Ok(secrets)
     }
@@ -98,8 +98,8 @@ impl Secret {
         Ok(Self(Arc::new(CertifiedKey::new(vec![public.into()], key))))
     }
 
-    fn pinned(&self) -> Arc<Pinned> {
-        Arc::new(Pinned::to(self.0.cert[0].clone()))
+    fn pinned(&self) -> Arc<PinnedKeyVerifier> {
+        Arc::new(PinnedKeyVerifier::to(self.0.cert[0].clone()))
     }
 
     fn protocols(&self) -> Vec<Vec<u8>> {

@@ -10,7 +10,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::{ClientConfig, DistinguishedName, RootCertStore, SupportedProtocolVersion};
 
-use crate::verifier::{Clients, Servers};
+use crate::verifier::{ClientVerifier, ServerVerifier};
 use crate::{Facts, Identity, Refusal, Revoked, Role, TlsError, pem, provider, unusable};
 
 /// A trust store: the certificates in some files, all that their CAs have signed, and optionally the system's CAs.
@@ -73,7 +73,7 @@ impl Trust {
     /// If `versions` is empty.
     pub fn client(
         &self,
-        shown: Option<&Identity>,
+        presented: Option<&Identity>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<ClientConfig, TlsError> {
         let mut chains = Vec::from_iter(self.system.clone());
@@ -85,13 +85,13 @@ impl Trust {
         let builder = ClientConfig::builder_with_provider(provider())
             .with_protocol_versions(versions)?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Servers {
+            .with_custom_certificate_verifier(Arc::new(ServerVerifier {
                 listed: self.listed.clone(),
                 revoked: self.revoked(),
                 chains,
                 algorithms,
             }));
-        Ok(match shown {
+        Ok(match presented {
             Some(identity) => builder.with_client_cert_resolver(identity.shown()),
             None => builder.with_no_client_auth(),
         })
@@ -111,7 +111,7 @@ impl Trust {
         let mut issuers = self.roots.subjects();
         issuers.extend(leaves.map(|facts| DistinguishedName::in_sequence(facts.issuer)));
         let algorithms = provider().signature_verification_algorithms;
-        Ok(Arc::new(Clients {
+        Ok(Arc::new(ClientVerifier {
             listed: self.listed.clone(),
             revoked: self.revoked(),
             chains,

@@ -16,12 +16,12 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use crate::{Facts, Revoked, Role};
 
-fn unrevoked(
+fn check_not_revoked(
     revoked: &Revoked,
-    shown: &CertificateDer<'_>,
+    presented: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
 ) -> Result<(), Error> {
-    if revoked.any(chain.iter().chain([shown])) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+    if revoked.any(chain.iter().chain([presented])) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
 }
 
 fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, CertificateError> {
@@ -40,7 +40,7 @@ fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, Certifi
 }
 
 #[derive(Debug)]
-pub(crate) struct Servers {
+pub(crate) struct ServerVerifier {
     pub listed: Vec<CertificateDer<'static>>,
     pub revoked: Arc<Revoked>,
     /// Chain verifiers. The first one that knows the CA decides.
@@ -48,23 +48,23 @@ pub(crate) struct Servers {
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Servers {
+impl ServerCertVerifier for ServerVerifier {
     fn verify_server_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         host: &ServerName<'_>,
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        unrevoked(&self.revoked, shown, chain)?;
-        if !self.listed.contains(shown) {
+        check_not_revoked(&self.revoked, presented, chain)?;
+        if !self.listed.contains(presented) {
             let unknown = Error::from(CertificateError::UnknownIssuer);
             let mut verdicts =
-                self.chains.iter().map(|by| by.verify_server_cert(shown, chain, host, ocsp, now));
+                self.chains.iter().map(|by| by.verify_server_cert(presented, chain, host, ocsp, now));
             return verdicts.find(|verdict| verdict.as_ref().err() != Some(&unknown)).unwrap_or(Err(unknown));
         }
-        let (parsed, facts) = (ParsedCertificate::try_from(shown)?, check(shown, Role::Server, now)?);
+        let (parsed, facts) = (ParsedCertificate::try_from(presented)?, check(presented, Role::Server, now)?);
         // Like curl, accept a certificate that has only a common name, as `-subj /CN=localhost` creates it.
         let only_name = facts.common_name().filter(|_| !facts.has_alternative_names());
         if !only_name.is_some_and(|name| name.eq_ignore_ascii_case(&host.to_str())) {
@@ -76,19 +76,19 @@ impl ServerCertVerifier for Servers {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, shown, signed, &self.algorithms)
+        crypto::verify_tls12_signature(message, presented, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, shown, signed, &self.algorithms)
+        crypto::verify_tls13_signature(message, presented, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
@@ -97,7 +97,7 @@ impl ServerCertVerifier for Servers {
 }
 
 #[derive(Debug)]
-pub(crate) struct Clients {
+pub(crate) struct ClientVerifier {
     pub listed: Vec<CertificateDer<'static>>,
     pub revoked: Arc<Revoked>,
     /// The chain verifier, or `None` if the trust store has no CA.
@@ -108,20 +108,20 @@ pub(crate) struct Clients {
     pub is_required: bool,
 }
 
-impl ClientCertVerifier for Clients {
+impl ClientCertVerifier for ClientVerifier {
     fn verify_client_cert(
         &self,
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         chain: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        unrevoked(&self.revoked, shown, chain)?;
-        if !self.listed.contains(shown) {
+        check_not_revoked(&self.revoked, presented, chain)?;
+        if !self.listed.contains(presented) {
             let chains = self.chains.as_ref().ok_or(CertificateError::UnknownIssuer)?;
-            return chains.verify_client_cert(shown, chain, now);
+            return chains.verify_client_cert(presented, chain, now);
         }
-        ParsedCertificate::try_from(shown)?;
-        check(shown, Role::Client, now)?;
+        ParsedCertificate::try_from(presented)?;
+        check(presented, Role::Client, now)?;
         Ok(ClientCertVerified::assertion())
     }
 
@@ -136,19 +136,19 @@ impl ClientCertVerifier for Clients {
     fn verify_tls12_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls12_signature(message, shown, signed, &self.algorithms)
+        crypto::verify_tls12_signature(message, presented, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
-        shown: &CertificateDer<'_>,
+        presented: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        crypto::verify_tls13_signature(message, shown, signed, &self.algorithms)
+        crypto::verify_tls13_signature(message, presented, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {

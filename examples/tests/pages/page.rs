@@ -7,21 +7,21 @@ use std::process::Command;
 pub struct Block {
     /// Whether its first line says to run it in another terminal.
     pub elsewhere: bool,
-    pub commands: Vec<Typed>,
+    pub commands: Vec<PageCommand>,
 }
 
 /// A command, which may span several lines.
 #[derive(Debug, PartialEq)]
-pub struct Typed {
+pub struct PageCommand {
     /// Its line number in the page, from 1.
     pub line: usize,
     pub text: String,
-    pub note: Note,
+    pub note: Expectation,
 }
 
 /// The expected result, from the command's trailing comment and the comment lines below it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Note {
+pub struct Expectation {
     /// `409 lock_held: …`
     pub status: Option<u16>,
     /// `exit code 4`
@@ -32,7 +32,7 @@ pub struct Note {
     pub answers: Vec<String>,
 }
 
-impl Note {
+impl Expectation {
     fn add(&mut self, comment: &str) {
         let comment = comment.trim();
         let first = comment.split([' ', ':', ',']).next().unwrap_or_default();
@@ -83,7 +83,7 @@ pub fn blocks(text: &str) -> Result<Vec<Block>, String> {
 /// Parses lines into commands, given the page's line number of the first.
 fn block(lines: &[&str], first: usize) -> Result<Block, String> {
     let elsewhere = lines.first().is_some_and(|line| line.starts_with('#') && line.contains("terminal"));
-    let mut commands: Vec<Typed> = Vec::new();
+    let mut commands: Vec<PageCommand> = Vec::new();
     let mut open = String::new();
     for (number, line) in (first..).zip(lines) {
         if open.is_empty() && (line.trim().is_empty() || line.trim_start().starts_with('#')) {
@@ -96,9 +96,9 @@ fn block(lines: &[&str], first: usize) -> Result<Block, String> {
         open.push('\n');
         if whole(&open) {
             let text = std::mem::take(&mut open);
-            let mut note = Note::default();
+            let mut note = Expectation::default();
             note.add(comment(&text));
-            commands.push(Typed { line: number + 1 - text.lines().count(), text, note });
+            commands.push(PageCommand { line: number + 1 - text.lines().count(), text, note });
         }
     }
     if open.is_empty() {
@@ -159,14 +159,14 @@ coracle lock x -- true   # exit code 4: it is held
     let blocks = blocks(page).expect("a good page");
     let seen: Vec<_> =
         blocks.iter().flat_map(|block| &block.commands).map(|typed| (typed.line, &typed.note)).collect();
-    let note = Note::default;
+    let note = Expectation::default;
     assert_eq!(
         seen,
         [
-            (3, &Note { status: Some(409), ..note() }),
+            (3, &Expectation { status: Some(409), ..note() }),
             (4, &note()),
-            (8, &Note { endless: true, answers: vec![r#"{"revision":1,…}"#.into()], ..note() }),
-            (18, &Note { exit: Some(4), ..note() }),
+            (8, &Expectation { endless: true, answers: vec![r#"{"revision":1,…}"#.into()], ..note() }),
+            (18, &Expectation { exit: Some(4), ..note() }),
         ]
     );
     assert_eq!(blocks.iter().map(|block| block.elsewhere).collect::<Vec<_>>(), [false, true]);

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use coracle_examples::{coracle_binary, free_ports};
 
-use crate::page::{Block, Note, Typed, blocks};
-use crate::terminal::{Running, Terminal, eventually};
+use crate::page::{Block, Expectation, PageCommand, blocks};
+use crate::terminal::{RunningCommand, Terminal, eventually};
 
 /// The timeout for a whole page.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -20,7 +20,7 @@ const STATUS: &str = "HTTP status ";
 const PORT: &str = "CORACLE_PAGES_PORT";
 
 /// The environment in which one page runs.
-struct Desk<'a> {
+struct PageRunner<'a> {
     page: &'a str,
     port: u16,
     terminals: usize,
@@ -39,7 +39,7 @@ pub fn page(root: &Path, name: &str) -> Result<(), String> {
     let given = std::env::var(PORT).ok().map(|port| port.parse().expect(PORT));
     let folder = tempfile::tempdir().expect("a folder");
     let mut desk =
-        Desk { page: name, port: given.unwrap_or_else(ports), terminals: 0, open: Vec::new(), folder };
+        PageRunner { page: name, port: given.unwrap_or_else(ports), terminals: 0, open: Vec::new(), folder };
     // A page that shows how to start nodes has its own.
     let starts = |block: &Block| block.commands.iter().any(|typed| typed.text.starts_with("coracle dev"));
     if given.is_none() && !blocks.iter().any(starts) {
@@ -64,11 +64,11 @@ fn ports() -> u16 {
 }
 
 /// Whether the command prints something or finishes in time.
-fn started(running: &Running, patience: Duration) -> bool {
+fn started(running: &RunningCommand, patience: Duration) -> bool {
     eventually(patience, || running.ended().is_some() || !running.said().0.is_empty())
 }
 
-impl Desk<'_> {
+impl PageRunner<'_> {
     /// Opens a terminal with `coracle`, and with a curl that reports the HTTP status.
     fn terminal(&mut self) -> Terminal {
         let folder = self.folder.path();
@@ -131,7 +131,7 @@ impl Desk<'_> {
     }
 
     /// Runs a command until it exits, or interrupts it with Ctrl-C if the page says so.
-    fn try_out(&self, here: &mut Terminal, typed: &Typed, end: Instant) -> Result<(), String> {
+    fn try_out(&self, here: &mut Terminal, typed: &PageCommand, end: Instant) -> Result<(), String> {
         let running = here.enter(&self.as_here(&typed.text));
         let mut note = typed.note.clone();
         if note.endless {
@@ -152,11 +152,11 @@ impl Desk<'_> {
         Ok(())
     }
 
-    fn judge(&self, typed: &Typed, running: &Running, note: &Note) -> Result<(), String> {
+    fn judge(&self, typed: &PageCommand, running: &RunningCommand, note: &Expectation) -> Result<(), String> {
         wrong(note, running).map_or(Ok(()), |wrong| Err(self.report(typed, running, &wrong)))
     }
 
-    fn report(&self, typed: &Typed, running: &Running, wrong: &str) -> String {
+    fn report(&self, typed: &PageCommand, running: &RunningCommand, wrong: &str) -> String {
         let (out, err) = running.said();
         let err: Vec<&str> =
             err.lines().filter(|line| !line.is_empty() && !line.starts_with(STATUS)).collect();
@@ -165,7 +165,7 @@ impl Desk<'_> {
 }
 
 /// Describes how the result so far differs from what the page promises.
-fn wrong(note: &Note, running: &Running) -> Option<String> {
+fn wrong(note: &Expectation, running: &RunningCommand) -> Option<String> {
     let (out, err) = running.said();
     let status = err.lines().rev().find_map(|line| line.strip_prefix(STATUS)?.parse::<u16>().ok());
     // 000 is no answer at all.

@@ -18,7 +18,7 @@ pub struct Terminal {
 }
 
 /// A submitted command. It starts once the earlier ones have finished.
-pub struct Running {
+pub struct RunningCommand {
     prints: PathBuf,
     number: usize,
 }
@@ -60,9 +60,9 @@ impl Terminal {
         Self { shell, keys: Some(keys), prints, typed: 0 }
     }
 
-    pub fn enter(&mut self, command: &str) -> Running {
+    pub fn enter(&mut self, command: &str) -> RunningCommand {
         self.typed += 1;
-        let running = Running { prints: self.prints.clone(), number: self.typed };
+        let running = RunningCommand { prints: self.prints.clone(), number: self.typed };
         let [out, err, code] = ["out", "err", "code"].map(|end| running.file(end).display().to_string());
         let line = format!("{{ {command}\n}} </dev/null >{out} 2>{err}\necho $? >{code}\n");
         self.keys.as_mut().expect("open").write_all(line.as_bytes()).expect("the shell reads");
@@ -93,7 +93,7 @@ impl Drop for Terminal {
     }
 }
 
-impl Running {
+impl RunningCommand {
     fn file(&self, end: &str) -> PathBuf {
         self.prints.join(format!("{}.{end}", self.number))
     }

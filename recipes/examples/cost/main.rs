@@ -11,18 +11,18 @@
     reason = "a stopwatch stands outside the recipes"
 )]
 
+mod bulk;
 mod claims;
-mod crowds;
-mod kept;
-mod meetings;
+mod fixture;
 mod meter;
+mod participants;
 mod queues;
 mod services;
-mod stage;
-mod streams;
+mod stored_data;
 mod topics;
+mod watches;
 
-use meter::{Figure, Meter};
+use meter::{Measurement, Meter};
 
 /// A set of measurements over a growing number of objects of one kind.
 struct Curve {
@@ -40,13 +40,13 @@ const fn curve(of: &'static str, beside: &'static str, most: usize, at: fn(usize
 }
 
 const CURVES: &[Curve] = &[
-    curve("keys", "keys", 1_000_000, kept::keys),
-    curve("sessions", "sessions with a key each", 1_000_000, kept::sessions),
-    curve("streams", "streams of each kind", 1_000_000, streams::streams),
+    curve("keys", "keys", 1_000_000, stored_data::keys),
+    curve("sessions", "sessions with a key each", 1_000_000, stored_data::sessions),
+    curve("streams", "streams of each kind", 1_000_000, watches::streams),
     curve("locks", "waiters, 9 000 in a line", 100_000, claims::locks),
     curve("locks-held", "locks that are held", 1_000_000, claims::held),
     curve("semaphores", "waiters, 9 000 in a line", 100_000, claims::semaphores),
-    curve("crowds", "readers, or parties of a barrier, at most 9 000", 10_000, crowds::crowds),
+    curve("crowds", "readers, or parties of a barrier, at most 9 000", 10_000, bulk::crowds),
     curve("elections", "candidates, 9 000 in a line", 100_000, claims::elections),
     curve("queues", "messages, a tenth each in flight, delayed, in one group", 1_000_000, queues::queues),
     curve("queue-waiters", "waiting receivers, 9 000 in a line", 100_000, queues::waiters),
@@ -54,11 +54,11 @@ const CURVES: &[Curve] = &[
     curve("topics", "messages, half of them in others", 1_000_000, topics::topics),
     curve("subscriptions", "subscriptions", 10_000, topics::subscriptions),
     curve("services", "instances, 10 000 of a service", 100_000, services::services),
-    curve("groups", "members, 9 000 in a group", 100_000, meetings::groups),
-    curve("barriers", "parties, 9 000 at a barrier", 100_000, meetings::barriers),
-    curve("latches", "counts, 9 000 of a latch", 100_000, meetings::latches),
-    curve("counters", "counters", 1_000_000, kept::counters),
-    curve("fences", "fences", 1_000_000, kept::fences),
+    curve("groups", "members, 9 000 in a group", 100_000, participants::groups),
+    curve("barriers", "parties, 9 000 at a barrier", 100_000, participants::barriers),
+    curve("latches", "counts, 9 000 of a latch", 100_000, participants::latches),
+    curve("counters", "counters", 1_000_000, stored_data::counters),
+    curve("fences", "fences", 1_000_000, stored_data::fences),
 ];
 
 /// The numbers of objects, one for each column of the table.
@@ -80,13 +80,13 @@ fn main() {
         let figures = |size| measured(curve, size, TIMES);
         let columns: Vec<_> = SIZES.into_iter().filter(|size| *size <= curve.most).map(figures).collect();
         for row in 0..columns[0].len() {
-            let across: Vec<Figure> = columns.iter().map(|column| column[row]).collect();
+            let across: Vec<Measurement> = columns.iter().map(|column| column[row]).collect();
             println!("{}", meter::row(&across, SIZES.len()));
         }
     }
 }
 
-fn measured(curve: &Curve, size: usize, times: usize) -> Vec<Figure> {
+fn measured(curve: &Curve, size: usize, times: usize) -> Vec<Measurement> {
     let mut meter = Meter::new(times);
     (curve.at)(size, &mut meter);
     meter.figures
@@ -126,9 +126,10 @@ mod tests {
     fn a_look_at_every_row_is_seen() {
         let all = |size| {
             let mut meter = Meter::new(1);
-            let mut stage = stage::Stage::new();
-            (0..size).for_each(|number| stage.put(kept::key(number)));
-            meter.of("count", 1, |_| assert_eq!(stage.view().seek(&kept::key(0)).count(), size));
+            let mut fixture = fixture::Fixture::new();
+            (0..size).for_each(|number| fixture.put(stored_data::key(number)));
+            meter
+                .measure("count", 1, |_| assert_eq!(fixture.view().seek(&stored_data::key(0)).count(), size));
             meter.figures[0].steps.rows
         };
         assert_eq!(all(1_000) - all(100), 900);

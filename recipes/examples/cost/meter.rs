@@ -1,17 +1,17 @@
 //! Measures the steps and CPU time of operations, and formats them as table rows.
 
-use coracle_store::steps::{Steps, taken};
+use coracle_store::testing::work_counter::{Steps, taken};
 use rustix::time::{ClockId, clock_gettime};
 
 /// Measures operations at one size.
 pub struct Meter {
     most: usize,
-    pub figures: Vec<Figure>,
+    pub figures: Vec<Measurement>,
 }
 
 /// The cost of one operation at one size.
 #[derive(Debug, Clone, Copy)]
-pub struct Figure {
+pub struct Measurement {
     pub what: &'static str,
     /// The number of runs.
     pub times: usize,
@@ -34,26 +34,31 @@ impl Meter {
     }
 
     /// Runs an operation up to `times` times, passing it the number of the run.
-    pub fn of(&mut self, what: &'static str, times: usize, mut work: impl FnMut(usize)) -> &mut Figure {
+    pub fn measure(
+        &mut self,
+        what: &'static str,
+        times: usize,
+        mut work: impl FnMut(usize),
+    ) -> &mut Measurement {
         let times = self.times(times);
         // Some tenths are disturbed by what else the machine does: by its caches if by nothing more.
         let tenth = times.div_ceil(10);
         let (before, mut nanos, mut done) = (taken(), f64::INFINITY, 0);
         while done < times {
             let upto = (done + tenth).min(times);
-            let begin = processor_nanos();
+            let begin = cpu_nanos();
             (done..upto).for_each(&mut work);
-            nanos = nanos.min((processor_nanos() - begin) / (upto - done) as f64);
+            nanos = nanos.min((cpu_nanos() - begin) / (upto - done) as f64);
             done = upto;
         }
         let Steps { rows, bytes } = taken();
         let steps = Steps { rows: rows - before.rows, bytes: bytes - before.bytes };
-        self.figures.push(Figure { what, times, steps, nanos, grows: None });
+        self.figures.push(Measurement { what, times, steps, nanos, grows: None });
         self.figures.last_mut().expect("just pushed")
     }
 }
 
-impl Figure {
+impl Measurement {
     /// Declares that each run of the last measurement did `many` operations.
     pub fn per(&mut self, many: usize) -> &mut Self {
         self.nanos /= many as f64;
@@ -68,12 +73,12 @@ impl Figure {
 }
 
 /// Formats one operation's results at all measured sizes.
-pub fn row(across: &[Figure], columns: usize) -> String {
+pub fn row(across: &[Measurement], columns: usize) -> String {
     let first = across[0];
     let cells: Vec<String> = (0..columns)
         .map(|column| across.get(column).map_or_else(String::new, |figure| micros(figure.nanos)))
         .collect();
-    let steps = |figure: &Figure| figure.steps.rows as f64 / figure.times as f64;
+    let steps = |figure: &Measurement| figure.steps.rows as f64 / figure.times as f64;
     let (least, most) = across
         .iter()
         .map(steps)
@@ -100,7 +105,7 @@ fn rounded(steps: f64) -> String {
 }
 
 /// Returns this thread's CPU time, so that other load on the machine does not distort the results.
-fn processor_nanos() -> f64 {
+fn cpu_nanos() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 * 1e9 + time.tv_nsec as f64
 }

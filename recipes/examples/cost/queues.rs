@@ -1,21 +1,22 @@
 //! Measures queues and barrier queues.
 
-use coracle_recipes::queue::barrier::{Barrier, HandOut};
+use coracle_recipes::queue::barrier::{BarrierQueueConfig, DeliveryMode};
 use coracle_recipes::queue::{
-    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Receive, Send, Terms,
+    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
+    Receive, Send,
 };
 use coracle_recipes::{Operation as Any, Outcome as Of};
 use coracle_store::{Action, Attach, ContentType, Millis, Revision, SessionId};
 
-use crate::claims::IN_LINE;
+use crate::claims::WAITERS_PER_QUEUE;
+use crate::fixture::{Fixture, VALUE};
 use crate::meter::Meter;
-use crate::stage::{Stage, VALUE};
 
 const FEW: usize = 5_000;
 const HOUR: Millis = Millis(3_600_000);
 
 struct Queue {
-    stage: Stage,
+    stage: Fixture,
 }
 
 impl Queue {
@@ -47,11 +48,17 @@ impl Queue {
         for begin in (0..count).step_by(1_000) {
             self.send(1_000.min(count - begin), group, delay);
         }
-        self.stage.forget();
+        self.stage.discard_history();
     }
 
     fn receive(&mut self, max: u32) -> Vec<Receipt> {
-        let terms = Terms { max, visibility: Some(HOUR), bound: false, at_most_once: false, node: None };
+        let terms = QueueReceiveOptions {
+            max,
+            visibility: Some(HOUR),
+            bound: false,
+            at_most_once: false,
+            node: None,
+        };
         let (attach, acks) = (Attach::None, Vec::new());
         let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks };
         let Outcome::Delivered(delivered) = self.run(Operation::Receive(receive)) else { panic!("refused") };
@@ -70,7 +77,7 @@ impl Queue {
 
 /// Measures a queue in which a tenth of the messages each are in flight, delayed and blocked. The rest are ready.
 pub fn queues(count: usize, meter: &mut Meter) {
-    let mut queue = Queue { stage: Stage::new() };
+    let mut queue = Queue { stage: Fixture::new() };
     let tenth = count / 10;
     queue.fill(tenth, None, Millis(0));
     for _ in 0..tenth.div_ceil(100) {
@@ -79,64 +86,75 @@ pub fn queues(count: usize, meter: &mut Meter) {
     queue.fill(tenth, None, HOUR);
     queue.fill(tenth, Some("one"), Millis(0));
     queue.fill(count - 3 * tenth, None, Millis(0));
-    meter.of("send", FEW, |_| queue.send(1, None, Millis(0)));
-    meter.of("send to the group", FEW, |_| queue.send(1, Some("one"), Millis(0)));
+    meter.measure("send", FEW, |_| queue.send(1, None, Millis(0)));
+    meter.measure("send to the group", FEW, |_| queue.send(1, Some("one"), Millis(0)));
     let mut receipts = Vec::new();
-    meter.of("receive", FEW, |_| receipts.extend(queue.receive(1)));
+    meter.measure("receive", FEW, |_| receipts.extend(queue.receive(1)));
     let half = meter.times(FEW) / 2;
     let mut given_back = receipts.split_off(half).into_iter();
-    meter.of("acknowledge", half, |_| queue.settle(receipts.pop().expect("received"), None));
-    meter.of("give back for later", half, |_| {
+    meter.measure("acknowledge", half, |_| queue.settle(receipts.pop().expect("received"), None));
+    meter.measure("give back for later", half, |_| {
         let later = Nack { delay: Some(Millis(1_000)), ..Nack::default() };
         queue.settle(given_back.next().expect("received"), Some(later));
     });
     queue.stage.now += 2_000;
     let due = half.min(256);
-    meter.of("come due", half / due, |_| drop(queue.stage.act(Action::Advance))).per(due);
-    meter.of("send and receive a hundred", FEW / 100, |_| {
+    meter.measure("come due", half / due, |_| drop(queue.stage.act(Action::Advance))).per(due);
+    meter.measure("send and receive a hundred", FEW / 100, |_| {
         queue.send(100, None, Millis(0));
         assert_eq!(queue.receive(100).len(), 100);
     });
     meter.figures.last_mut().expect("just measured").per(100);
-    meter.of("statistics", FEW, |_| assert!(queue::read(queue.stage.view(), "q").is_some()));
+    meter.measure("statistics", FEW, |_| assert!(queue::read(queue.stage.view(), "q").is_some()));
 }
 
 /// Measures with receivers that wait on an empty queue.
 pub fn waiters(count: usize, meter: &mut Meter) {
-    let mut queue = Queue { stage: Stage::new() };
+    let mut queue = Queue { stage: Fixture::new() };
     let wait = |session: u64, line: usize| {
-        let terms = Terms { max: 1, visibility: Some(HOUR), bound: false, at_most_once: false, node: None };
+        let terms = QueueReceiveOptions {
+            max: 1,
+            visibility: Some(HOUR),
+            bound: false,
+            at_most_once: false,
+            node: None,
+        };
         let (attach, acks) = (Attach::Session(SessionId(session)), Vec::new());
         let queue = if line == 0 { "q".into() } else { format!("q{line}").into() };
         Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks }))
     };
-    queue.stage.often(count, |stage, number| {
-        stage.open(number as u64 + 1);
-        stage.run(&wait(number as u64 + 1, number / IN_LINE));
+    queue.stage.repeat(count, |fixture, number| {
+        fixture.open(number as u64 + 1);
+        fixture.run(&wait(number as u64 + 1, number / WAITERS_PER_QUEUE));
     });
     let few = meter.times(100);
     let extra = |number: usize| 1_000_000_000 + number as u64;
     (0..few).for_each(|number| queue.stage.open(extra(number)));
-    meter.of("join the line", few, |number| drop(queue.stage.run(&wait(extra(number), 0))));
-    let middle = count.min(IN_LINE) / 2;
-    meter
-        .of("expire in the middle", few, |number| queue.stage.expire([(middle + number) as u64].into_iter()));
-    meter.of("send, the first is given it", few, |_| queue.send(1, None, Millis(0)));
+    meter.measure("join the line", few, |number| drop(queue.stage.run(&wait(extra(number), 0))));
+    let middle = count.min(WAITERS_PER_QUEUE) / 2;
+    meter.measure("expire in the middle", few, |number| {
+        queue.stage.expire([(middle + number) as u64].into_iter())
+    });
+    meter.measure("send, the first is given it", few, |_| queue.send(1, None, Millis(0)));
 }
 
 /// Measures a barrier queue. No operation reads the items, not even the send that releases them.
 pub fn generations(count: usize, meter: &mut Meter) {
-    let mut queue = Queue { stage: Stage::new() };
-    let barrier = Barrier { size: Some(count as u64), delivery: HandOut::Work, ..Barrier::default() };
+    let mut queue = Queue { stage: Fixture::new() };
+    let barrier = BarrierQueueConfig {
+        size: Some(count as u64),
+        delivery: DeliveryMode::Work,
+        ..BarrierQueueConfig::default()
+    };
     let config = Config { kind: Kind::Barrier, barrier: Some(barrier), ..Config::default() };
     queue.run(Operation::Configure("q".into(), Some(config)));
     let few = meter.times(100).min(count / 2);
     queue.fill(count - few - 1, None, Millis(0));
-    meter.of("put", few, |_| queue.send(1, None, Millis(0)));
-    meter.of("withdraw", 1, |_| {
+    meter.measure("put", few, |_| queue.send(1, None, Millis(0)));
+    meter.measure("withdraw", 1, |_| {
         queue.run(Operation::Remove("q".into(), MessageId { revision: Revision(2), number: 0 }));
     });
     queue.send(1, None, Millis(0));
-    meter.of("put that releases all", 1, |_| queue.send(1, None, Millis(0)));
-    meter.of("receive", few, |_| assert_eq!(queue.receive(1).len(), 1, "released"));
+    meter.measure("put that releases all", 1, |_| queue.send(1, None, Millis(0)));
+    meter.measure("receive", few, |_| assert_eq!(queue.receive(1).len(), 1, "released"));
 }

@@ -4,7 +4,7 @@ use coracle_store::command::Attach;
 use coracle_store::{Millis, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-use crate::{Forgotten, Named};
+use crate::{DeletedBatch, NamePrefix};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -14,20 +14,20 @@ pub enum Operation {
     Enter(#[n(0)] Enter),
     /// Leaves a double barrier. A party that is still waiting leaves the wait queue, which breaks a cyclic barrier.
     #[n(2)]
-    Leave(#[n(0)] Claim),
+    Leave(#[n(0)] PartyRef),
     /// Leaves the wait queue if the party is still waiting, and does nothing otherwise. The server sends this when a
     /// caller that did not ask to keep its position disconnects or times out.
     #[n(3)]
-    Withdraw(#[n(0)] Claim),
+    Withdraw(#[n(0)] PartyRef),
     /// Opens (true) or closes a gate, and creates it if it does not exist.
     #[n(4)]
-    Turn(#[n(0)] Box<str>, #[n(1)] bool),
+    SetGate(#[n(0)] Box<str>, #[n(1)] bool),
     /// Deletes the barrier, which breaks it for the waiting parties.
     #[n(5)]
     Delete(#[n(0)] Box<str>),
     /// Deletes one batch of the barriers whose names have a prefix.
     #[n(6)]
-    DeleteNamed(#[n(0)] Named),
+    DeleteByPrefix(#[n(0)] NamePrefix),
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -92,7 +92,7 @@ pub struct Enter {
 
 /// Identifies a party that has arrived.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Claim {
+pub struct PartyRef {
     #[n(0)]
     pub barrier: Box<str>,
     #[n(1)]
@@ -111,9 +111,9 @@ pub enum Outcome {
     #[n(0)]
     Barrier(#[n(0)] bool),
     #[n(1)]
-    Passed(#[n(0)] Passed),
+    Passed(#[n(0)] BarrierPassage),
     #[n(2)]
-    Waiting(#[n(0)] Place),
+    Waiting(#[n(0)] PartyPosition),
     /// The party has left. Contains the generation and the number of parties still inside (0 once all have left).
     #[n(3)]
     Left(#[n(0)] u64, #[n(1)] u64),
@@ -122,15 +122,15 @@ pub enum Outcome {
     Withdrawn,
     /// Whether the gate is open, and whether this operation changed that.
     #[n(5)]
-    Turned(#[n(0)] bool, #[n(1)] bool),
+    GateSet(#[n(0)] bool, #[n(1)] bool),
     #[n(6)]
     Deleted,
     #[n(7)]
-    DeletedNamed(#[n(0)] Forgotten),
+    DeletedByPrefix(#[n(0)] DeletedBatch),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Passed {
+pub struct BarrierPassage {
     #[n(0)]
     pub id: Box<str>,
     #[n(1)]
@@ -143,7 +143,7 @@ pub struct Passed {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Place {
+pub struct PartyPosition {
     #[n(0)]
     pub id: Box<str>,
     #[n(1)]
@@ -166,7 +166,7 @@ pub struct Place {
 /// Why a generation broke.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Why {
+pub enum BreakReason {
     /// The session of a waiting party ended.
     #[n(0)]
     Lost,
@@ -185,7 +185,7 @@ pub enum Why {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     #[n(0)]
     NotFound,
     /// The barrier is of a different kind, which this contains.
@@ -199,7 +199,7 @@ pub enum Refusal {
     Waiting(#[n(0)] u64, #[n(1)] u64),
     /// The generation broke.
     #[n(4)]
-    Broken(#[n(0)] u64, #[n(1)] Why),
+    Broken(#[n(0)] u64, #[n(1)] BreakReason),
     /// The barrier declares members, and this ID is not one of them.
     #[n(5)]
     NotMember(#[n(0)] Box<str>),

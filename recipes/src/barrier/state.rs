@@ -3,10 +3,10 @@
 use coracle_store::{Record, Revision, Timestamp};
 use minicbor::{Decode, Encode};
 
-use super::{Config, Kind, Why};
+use super::{BreakReason, Config, Kind};
 
 /// The number of runs of broken generations that are remembered for clients that retry.
-const BROKEN: usize = 16;
+const MAX_BROKEN_RUNS: usize = 16;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct State {
@@ -31,29 +31,29 @@ pub(super) struct State {
     pub due: Option<Timestamp>,
     /// The most recent runs of broken generations, oldest first.
     #[n(7)]
-    pub broken: Vec<Broken>,
+    pub broken: Vec<BrokenRun>,
     /// For a double barrier: the number of parties that have entered in this generation.
     #[n(8)]
-    pub came: Option<u64>,
+    pub entered: Option<u64>,
     /// Records of waiting and inside parties that were written up to this revision are deleted and await cleanup.
     #[n(9)]
-    pub gone: Option<Revision>,
+    pub members_deleted_upto: Option<Revision>,
     /// Records of parties that left, written up to this revision, are deleted and await cleanup.
     #[n(10)]
-    pub all_out: Option<Revision>,
+    pub exits_deleted_upto: Option<Revision>,
     /// For a double barrier: the part of the wait queue that is being admitted.
     #[n(11)]
-    pub entering: Option<Entering>,
+    pub entering: Option<PendingAdmission>,
 }
 
 /// Consecutive generations that broke for the same reason.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Broken {
+pub(super) struct BrokenRun {
     /// The last generation of the run.
     #[n(0)]
     pub generation: u64,
     #[n(1)]
-    pub why: Why,
+    pub reason: BreakReason,
     /// The first generation of the run, if it has more than one.
     #[n(2)]
     pub first: Option<u64>,
@@ -61,7 +61,7 @@ pub(super) struct Broken {
 
 /// The progress of admitting more parties than one entry can update.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Entering {
+pub(super) struct PendingAdmission {
     /// The arrival of the last party to admit.
     #[n(0)]
     pub last: (u64, u64),
@@ -72,7 +72,7 @@ pub(super) struct Entering {
 
 /// The stored record of a party.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Entrant {
+pub(super) struct PartyRecord {
     /// Log time of the arrival.
     #[n(0)]
     pub since: Timestamp,
@@ -85,85 +85,87 @@ pub(super) struct Entrant {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stage {
+pub(super) enum PartyStage {
     Waiting,
     Inside,
     Out,
 }
 
 impl State {
-    pub fn running(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.inside + self.leaving > 0
     }
 
     /// Returns whether a party that arrives now passes without waiting.
-    pub fn lets_in(&self, config: Config) -> bool {
+    pub fn admits_immediately(&self, config: Config) -> bool {
         let completes = self.waiting + 1 >= config.parties;
         match config.kind {
             Kind::Gate => self.open,
-            Kind::Double if self.running() => !config.exact,
+            Kind::Double if self.is_running() => !config.exact,
             Kind::Cyclic | Kind::Double => completes,
         }
     }
 
     /// Returns whether the record of a waiting or inside party is valid, rather than awaiting cleanup.
-    pub fn has(&self, record: &Record) -> bool {
-        self.gone.is_none_or(|gone| record.mod_revision > gone)
+    pub fn is_member_valid(&self, record: &Record) -> bool {
+        self.members_deleted_upto.is_none_or(|gone| record.mod_revision > gone)
     }
 
     /// Returns whether the record of a party that has left is valid, rather than awaiting cleanup.
-    pub fn has_out(&self, record: &Record) -> bool {
-        self.all_out.is_none_or(|all_out| record.mod_revision > all_out)
+    pub fn is_exit_valid(&self, record: &Record) -> bool {
+        self.exits_deleted_upto.is_none_or(|all_out| record.mod_revision > all_out)
     }
 
     /// Returns whether a party is being admitted, although its record still shows it as waiting.
-    pub fn is_entering(&self, entrant: &Entrant) -> bool {
-        entrant.inside.is_none() && self.entering.is_some_and(|entering| entrant.arrival <= entering.last)
+    pub fn is_entering(&self, party: &PartyRecord) -> bool {
+        party.inside.is_none() && self.entering.is_some_and(|entering| party.arrival <= entering.last)
     }
 
     /// Returns the arrival after which the valid wait queue entries start.
-    pub fn begin(&self) -> (u64, u64) {
-        self.gone.map_or((0, 0), |gone| (gone.0, u64::MAX))
+    pub fn queue_start(&self) -> (u64, u64) {
+        self.members_deleted_upto.map_or((0, 0), |gone| (gone.0, u64::MAX))
     }
 
     /// Returns the arrival after which the entries start that are waiting and not being admitted.
-    pub fn front(&self) -> (u64, u64) {
-        self.entering.map_or(self.begin(), |entering| entering.last.max(self.begin()))
+    pub fn waiters_start(&self) -> (u64, u64) {
+        self.entering.map_or(self.queue_start(), |entering| entering.last.max(self.queue_start()))
     }
 
     /// Returns the result of a finished generation, or `None` for the current or a future one. A generation of an
     /// earlier barrier with the same name is reported as deleted.
-    pub fn fate(&self, generation: u64) -> Option<Result<(), Why>> {
+    pub fn outcome_of(&self, generation: u64) -> Option<Result<(), BreakReason>> {
         if generation >= self.generation {
             return None;
         }
         if generation < self.first {
-            return Some(Err(Why::Deleted));
+            return Some(Err(BreakReason::Deleted));
         }
-        let run = |broken: &&Broken| {
+        let run = |broken: &&BrokenRun| {
             (broken.first.unwrap_or(broken.generation)..=broken.generation).contains(&generation)
         };
         if let Some(broken) = self.broken.iter().find(run) {
-            return Some(Err(broken.why));
+            return Some(Err(broken.reason));
         }
-        let forgotten =
-            self.broken.len() == BROKEN && self.broken.first().is_some_and(|it| generation < it.generation);
-        Some(if forgotten { Err(Why::Forgotten) } else { Ok(()) })
+        let forgotten = self.broken.len() == MAX_BROKEN_RUNS
+            && self.broken.first().is_some_and(|it| generation < it.generation);
+        Some(if forgotten { Err(BreakReason::Forgotten) } else { Ok(()) })
     }
 
     /// Records that the current generation broke. With `runs`, consecutive breaks for the same reason share one record.
-    pub fn note_broken(&mut self, why: Why, runs: bool) {
+    pub fn record_broken(&mut self, reason: BreakReason, runs: bool) {
         let generation = self.generation;
-        if let Some(last) =
-            self.broken.last_mut().filter(|last| runs && last.why == why && last.generation + 1 == generation)
+        if let Some(last) = self
+            .broken
+            .last_mut()
+            .filter(|last| runs && last.reason == reason && last.generation + 1 == generation)
         {
             last.first.get_or_insert(last.generation);
             last.generation = generation;
             return;
         }
-        if self.broken.len() == BROKEN {
+        if self.broken.len() == MAX_BROKEN_RUNS {
             self.broken.remove(0);
         }
-        self.broken.push(Broken { generation, why, first: None });
+        self.broken.push(BrokenRun { generation, reason, first: None });
     }
 }

@@ -2,196 +2,211 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
-use coracle_store::{Cause, Flaw, Key, Level, Refusal as StoreRefusal, SessionId, Txn, View};
+use coracle_store::{
+    Cause, FeatureLevel, InjectedBug, Key, Rejection as StoreRejection, SessionId, Txn, View,
+};
 
-use super::advance::{self, ARRIVES, CONVERTS};
-use super::{Acquire, AcquireMany, Hold, Lock, Mode, Outcome, Refusal, TOGETHER, WAITERS, config, cycle};
-use crate::Turn;
-use crate::bounded;
-use crate::line::{Claimed, Counts, Waiter};
+use super::grant::{self, RANK_NORMAL, RANK_UPGRADE};
+use super::{
+    Acquire, AcquireMany, Hold, Lock, MAX_LOCKS_PER_CLAIM, MAX_WAITERS, Mode, Outcome, Rejection, config,
+    deadlock,
+};
+use crate::ClaimState;
+use crate::check_bounds;
+use crate::wait_queue::{ClaimCounts, SessionClaim, WaitingClaim};
 
-pub(super) fn acquire(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, StoreRefusal> {
-    let Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert: _ } = wanted;
-    bounded("lock", name.len(), 1, NAME_BYTES)?;
-    bounded("owner", owner.len(), 0, NAME_BYTES)?;
-    bounded("meta", meta.len(), 0, META_BYTES)?;
+pub(super) fn acquire(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
+    let Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert: _ } = request;
+    check_bounds("lock", name.len(), 1, NAME_BYTES)?;
+    check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
+    check_bounds("meta", meta.len(), 0, META_BYTES)?;
     let session = session(&attach)?;
     let (lock, view) = (Lock::new(&name), txn.view());
     // Most locks have no keys at all. One lookup detects that and saves the others.
-    let idle = lock.has_at_most(view, 0);
+    let idle = lock.has_at_most_keys(view, 0);
     // A repeated request refers to the same claim.
     match if idle { None } else { lock.claim(view, session) } {
-        Some(Claimed::Wait(_, waiter)) if !waiter.together.is_empty() => {
-            return Err(Refusal::OtherClaim(name).into());
+        Some(SessionClaim::Wait(_, waiter)) if !waiter.together.is_empty() => {
+            return Err(Rejection::OtherClaim(name).into());
         }
         Some(claimed) if *claimed.terms() != mode => {
-            return Err(Refusal::ModeMismatch(*claimed.terms()).into());
+            return Err(Rejection::ModeMismatch(*claimed.terms()).into());
         }
-        Some(Claimed::Hold(hold)) if reentrant && hold.owner != owner => {
-            return Err(Refusal::OtherClaim(name).into());
+        Some(SessionClaim::Hold(hold)) if reentrant && hold.owner != owner => {
+            return Err(Rejection::OtherClaim(name).into());
         }
-        Some(Claimed::Hold(hold)) if reentrant => {
+        Some(SessionClaim::Hold(hold)) if reentrant => {
             let hold = Hold { count: hold.count.saturating_add(1), ..hold };
             lock.set_hold(txn, &hold);
             return Ok(Outcome::Held(hold));
         }
-        Some(Claimed::Hold(hold)) => return Ok(Outcome::Held(hold)),
-        Some(Claimed::Wait(key, waiter)) => {
-            return Ok(Outcome::Waiting(advance::place(&lock, view, &key, waiter)));
+        Some(SessionClaim::Hold(hold)) => return Ok(Outcome::Held(hold)),
+        Some(SessionClaim::Wait(key, waiter)) => {
+            return Ok(Outcome::Waiting(grant::position(&lock, view, &key, waiter)));
         }
         None => {}
     }
-    alive(view, &attach, session)?;
+    check_session_alive(view, &attach, session)?;
     let (mut counts, closed, held) = if idle {
-        (Counts::default(), None, None)
+        (ClaimCounts::default(), None, None)
     } else {
-        (lock.counts(view), config::closed(&lock, view), advance::mode(&lock, view))
+        (lock.counts(view), config::closed_until(&lock, view), grant::held_mode(&lock, view))
     };
-    let free = (counts.waiting == 0 || Flaw::ReaderJumpsLine.is_on()) && mode.joins(held) && closed.is_none();
+    let free = (counts.waiting == 0 || InjectedBug::ReaderJumpsLine.is_on())
+        && mode.can_join(held)
+        && closed.is_none();
     if !free && !wait {
         return Err(match closed {
-            Some(until) if held.is_none() => Refusal::Closed(until, counts.waiting),
-            _ => Refusal::Held(lock.blockers(view, &mode, None), counts.waiting),
+            Some(until) if held.is_none() => Rejection::Closed(until, counts.waiting),
+            _ => Rejection::Held(lock.blockers(view, &mode, None), counts.waiting),
         }
         .into());
     }
-    if !free && counts.waiting >= WAITERS {
-        return Err(Refusal::TooManyWaiters(WAITERS).into());
+    if !free && counts.waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
     txn.attach(&attach, None)?;
     let counter = if free || counts.waiting > 0 { 0 } else { KEY_OVERHEAD + name.len() };
-    txn.make_room(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
-    let waiter = Waiter { session, owner, terms: mode, since: txn.now(), meta, together: Vec::new() };
+    txn.check_quota(KEY_OVERHEAD + 64 + name.len() + owner.len() + meta.len() + counter)?;
+    let waiter = WaitingClaim { session, owner, terms: mode, since: txn.now(), meta, together: Vec::new() };
     if free {
         return Ok(Outcome::Held(if idle {
             lock.grant(txn, &mut counts, waiter)
         } else {
-            advance::grant(txn, &lock, waiter)
+            grant::grant_directly(txn, &lock, waiter)
         }));
     }
     let blockers = lock.blockers(txn.view(), &mode, None);
-    lock.join(txn, &mut counts, &waiter, ARRIVES);
+    lock.enqueue(txn, &mut counts, &waiter, RANK_NORMAL);
     lock.set_counts(txn, counts);
-    cycle::check(txn.view(), session)?;
-    let mut place = waiter.place(counts.waiting, blockers);
-    place.closed_until = closed;
-    Ok(Outcome::Waiting(place))
+    deadlock::check(txn.view(), session)?;
+    let mut position = waiter.into_position(counts.waiting, blockers);
+    position.closed_until = closed;
+    Ok(Outcome::Waiting(position))
 }
 
 /// Changes the mode of a hold. A downgrade to shared is immediate. An upgrade waits until there are no other holders.
-pub(super) fn convert(txn: &mut Txn<'_>, wanted: Acquire) -> Result<Outcome, StoreRefusal> {
-    let Acquire { lock: name, mode, attach, owner, wait, .. } = wanted;
+pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, StoreRejection> {
+    let Acquire { lock: name, mode, attach, owner, wait, .. } = request;
     let session = session(&attach)?;
     let (lock, view) = (Lock::new(&name), txn.view());
-    let Some(Claimed::Hold(hold)) = lock.claim(view, session) else { return Err(Refusal::NotHolder.into()) };
+    let Some(SessionClaim::Hold(hold)) = lock.claim(view, session) else {
+        return Err(Rejection::NotHolder.into());
+    };
     if hold.terms == mode {
         // Asking for the current mode cancels a pending upgrade.
-        let converts = |(key, _): &(Key, _)| lock.rank(key) == CONVERTS && txn.level() >= Level::TWO;
+        let converts = |(key, _): &(Key, _)| {
+            lock.rank(key) == RANK_UPGRADE && txn.level() >= FeatureLevel::UNIQUE_TOKENS
+        };
         if let Some((key, waiter)) = lock.waiter(view, session).filter(converts) {
-            advance::leave(txn, lock, &key, &waiter);
+            grant::withdraw(txn, lock, &key, &waiter);
         }
         return Ok(Outcome::Held(hold));
     }
     if mode == Mode::Shared {
         let hold = Hold { terms: mode, ..hold };
         lock.set_hold(txn, &hold);
-        advance::advance(txn, lock);
+        grant::grant_waiters(txn, lock);
         return Ok(Outcome::Held(hold));
     }
     if let Some((key, waiter)) = lock.waiter(view, session) {
-        return Ok(Outcome::Waiting(advance::place_of_convert(&lock, view, &key, waiter)));
+        return Ok(Outcome::Waiting(grant::upgrade_position(&lock, view, &key, waiter)));
     }
     let mut counts = lock.counts(view);
     let others: Vec<Hold> =
         lock.blockers(view, &mode, None).into_iter().filter(|other| other.session != session).collect();
     let owner = if owner.is_empty() { hold.owner.clone() } else { owner };
     let (since, meta) = (txn.now(), hold.meta.clone());
-    let waiter = Waiter { session, owner, terms: mode, since, meta, together: Vec::new() };
+    let waiter = WaitingClaim { session, owner, terms: mode, since, meta, together: Vec::new() };
     if others.is_empty() {
-        lock.end(txn, &mut counts, &hold, Cause::Command)?;
+        lock.end_hold(txn, &mut counts, &hold, Cause::Command)?;
         let converted = lock.grant(txn, &mut counts, waiter);
-        let converted = advance::go_on(txn, &lock, &hold, converted);
+        let converted = grant::finish_conversion(txn, &lock, &hold, converted);
         lock.set_counts(txn, counts);
         // Waiters that could have shared the lock now wait for this session, which may close a cycle.
-        cycle::check(txn.view(), session)?;
+        deadlock::check(txn.view(), session)?;
         return Ok(Outcome::Held(converted));
     }
-    if let Some((_, first)) = lock.first_waiter(view).filter(|(key, _)| lock.rank(key) == CONVERTS) {
+    if let Some((_, first)) = lock.first_waiter(view).filter(|(key, _)| lock.rank(key) == RANK_UPGRADE) {
         // Two upgrades would each wait for the other to release its shared hold.
-        let link = |session, owner: &str| cycle::Link { session, owner: owner.into(), lock: name.clone() };
+        let link = |session, owner: &str| deadlock::DeadlockLink {
+            session,
+            owner: owner.into(),
+            lock: name.clone(),
+        };
         let cycle = vec![link(session, &waiter.owner), link(first.session, &first.owner)];
-        return Err(Refusal::WouldDeadlock(cycle).into());
+        return Err(Rejection::WouldDeadlock(cycle).into());
     }
     if !wait {
-        return Err(Refusal::Held(others, counts.waiting).into());
+        return Err(Rejection::Held(others, counts.waiting).into());
     }
     txn.attach(&Attach::Session(session), None)?;
-    txn.make_room(2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len())?;
-    lock.join(txn, &mut counts, &waiter, CONVERTS);
+    txn.check_quota(2 * KEY_OVERHEAD + 64 + name.len() + waiter.owner.len() + waiter.meta.len())?;
+    lock.enqueue(txn, &mut counts, &waiter, RANK_UPGRADE);
     lock.set_counts(txn, counts);
-    cycle::check(txn.view(), session)?;
-    Ok(Outcome::Waiting(waiter.place(1, others)))
+    deadlock::check(txn.view(), session)?;
+    Ok(Outcome::Waiting(waiter.into_position(1, others)))
 }
 
 /// Acquires all of the locks atomically, or waits in all of their queues until that is possible.
-pub(super) fn acquire_many(txn: &mut Txn<'_>, wanted: AcquireMany) -> Result<Outcome, StoreRefusal> {
-    let AcquireMany { mut locks, attach, owner, wait } = wanted;
-    bounded("locks", locks.len(), 1, TOGETHER)?;
-    bounded("owner", owner.len(), 0, NAME_BYTES)?;
+pub(super) fn acquire_many(txn: &mut Txn<'_>, request: AcquireMany) -> Result<Outcome, StoreRejection> {
+    let AcquireMany { mut locks, attach, owner, wait } = request;
+    check_bounds("locks", locks.len(), 1, MAX_LOCKS_PER_CLAIM)?;
+    check_bounds("owner", owner.len(), 0, NAME_BYTES)?;
     locks.sort_by(|(one, _), (other, _)| one.cmp(other));
     if locks.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-        return Err(StoreRefusal::Malformed);
+        return Err(StoreRejection::Malformed);
     }
     for (name, _) in &locks {
-        bounded("lock", name.len(), 1, NAME_BYTES)?;
+        check_bounds("lock", name.len(), 1, NAME_BYTES)?;
     }
     let session = session(&attach)?;
     let together: Vec<Box<str>> = locks.iter().map(|(name, _)| name.clone()).collect();
     let view = txn.view();
-    if let Some(outcome) = same_claim(view, &locks, &together, session)? {
+    if let Some(outcome) = existing_claim(view, &locks, &together, session)? {
         return Ok(outcome);
     }
-    alive(view, &attach, session)?;
-    let mut in_the_way = Vec::new();
+    check_session_alive(view, &attach, session)?;
+    let mut blockers = Vec::new();
     let (mut free, mut waiting, mut closed) = (true, 0, None);
     for (name, mode) in &locks {
         let lock = Lock::new(name);
         let counts = lock.counts(view);
-        let shut = config::closed(&lock, view);
+        let shut = config::closed_until(&lock, view);
         closed = closed.max(shut);
         waiting = waiting.max(counts.waiting);
-        if !mode.joins(advance::mode(&lock, view)) || counts.waiting > 0 || shut.is_some() {
+        if !mode.can_join(grant::held_mode(&lock, view)) || counts.waiting > 0 || shut.is_some() {
             free = false;
-            in_the_way.extend(lock.blockers(view, mode, None));
+            blockers.extend(lock.blockers(view, mode, None));
         }
     }
-    in_the_way.truncate(crate::line::BLOCKERS);
+    blockers.truncate(crate::wait_queue::MAX_BLOCKERS);
     if !free && !wait {
         return Err(match closed {
-            Some(until) if in_the_way.is_empty() => Refusal::Closed(until, waiting),
-            _ => Refusal::Held(in_the_way, waiting),
+            Some(until) if blockers.is_empty() => Rejection::Closed(until, waiting),
+            _ => Rejection::Held(blockers, waiting),
         }
         .into());
     }
-    if !free && waiting >= WAITERS {
-        return Err(Refusal::TooManyWaiters(WAITERS).into());
+    if !free && waiting >= MAX_WAITERS {
+        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
     }
     let names: usize = together.iter().map(|name| name.len()).sum();
     if let Attach::Private(_) = &attach {
         txn.attach(&attach, None)?;
     } else if view.attached(session).count() + locks.len() > coracle_store::limits::HOLDS {
-        return Err(StoreRefusal::TooManyHolds(session, coracle_store::limits::HOLDS as u64));
+        return Err(StoreRejection::TooManyHolds(session, coracle_store::limits::HOLDS as u64));
     }
-    txn.make_room(locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
+    txn.check_quota(locks.len() * (2 * KEY_OVERHEAD + 64 + owner.len() + names) + 2 * names)?;
     let since = txn.now();
     let waiter = |terms, together: &[Box<str>]| {
         let (owner, together) = (owner.clone(), together.to_vec());
-        Waiter { session, owner, terms, since, meta: "".into(), together }
+        WaitingClaim { session, owner, terms, since, meta: "".into(), together }
     };
     if free {
-        let token = txn.token();
+        let token = txn.next_token();
         let grant = |(name, mode): (Box<str>, Mode)| {
-            let hold = advance::grant_as(txn, &Lock::new(&name), waiter(mode, &[]), token);
+            let hold = grant::grant_with_token(txn, &Lock::new(&name), waiter(mode, &[]), token);
             (name, hold)
         };
         return Ok(Outcome::HeldMany(locks.into_iter().map(grant).collect()));
@@ -199,31 +214,31 @@ pub(super) fn acquire_many(txn: &mut Txn<'_>, wanted: AcquireMany) -> Result<Out
     for (name, mode) in &locks {
         let lock = Lock::new(name);
         let mut counts = lock.counts(txn.view());
-        lock.join(txn, &mut counts, &waiter(*mode, &together), ARRIVES);
+        lock.enqueue(txn, &mut counts, &waiter(*mode, &together), RANK_NORMAL);
         lock.set_counts(txn, counts);
     }
-    cycle::check(txn.view(), session)?;
-    let mut place = waiter(locks[0].1, &[]).place(waiting + 1, in_the_way);
-    place.closed_until = closed;
-    Ok(Outcome::Waiting(place))
+    deadlock::check(txn.view(), session)?;
+    let mut position = waiter(locks[0].1, &[]).into_position(waiting + 1, blockers);
+    position.closed_until = closed;
+    Ok(Outcome::Waiting(position))
 }
 
 /// Returns the state of an identical earlier claim on these locks, if there is one.
-fn same_claim(
+fn existing_claim(
     view: View<'_>,
     locks: &[(Box<str>, Mode)],
     together: &[Box<str>],
     session: SessionId,
-) -> Result<Option<Outcome>, StoreRefusal> {
+) -> Result<Option<Outcome>, StoreRejection> {
     let mut claims = 0;
     for (name, mode) in locks {
         match Lock::new(name).claim(view, session) {
             None => {}
             Some(claimed) if *claimed.terms() != *mode => {
-                return Err(Refusal::ModeMismatch(*claimed.terms()).into());
+                return Err(Rejection::ModeMismatch(*claimed.terms()).into());
             }
-            Some(Claimed::Wait(_, waiter)) if waiter.together != together => {
-                return Err(Refusal::OtherClaim(name.clone()).into());
+            Some(SessionClaim::Wait(_, waiter)) if waiter.together != together => {
+                return Err(Rejection::OtherClaim(name.clone()).into());
             }
             Some(_) => claims += 1,
         }
@@ -233,26 +248,26 @@ fn same_claim(
     }
     if let Some((name, _)) = locks.iter().find(|(name, _)| Lock::new(name).claim(view, session).is_none()) {
         // The session has claims on some of the locks but not on this one, so they come from a different request.
-        return Err(Refusal::OtherClaim(name.clone()).into());
+        return Err(Rejection::OtherClaim(name.clone()).into());
     }
     Ok(match super::poll_many(view, together, session) {
-        Turn::Granted(holds) => Some(Outcome::HeldMany(holds)),
-        Turn::Waiting(place) => Some(Outcome::Waiting(place)),
-        Turn::Gone => None,
+        ClaimState::Granted(holds) => Some(Outcome::HeldMany(holds)),
+        ClaimState::Waiting(position) => Some(Outcome::Waiting(position)),
+        ClaimState::Gone => None,
     })
 }
 
-fn session(attach: &Attach) -> Result<SessionId, StoreRefusal> {
+fn session(attach: &Attach) -> Result<SessionId, StoreRejection> {
     match attach {
         Attach::Session(id) => Ok(*id),
         Attach::Private(open) => Ok(open.id),
-        Attach::None | Attach::Keep => Err(StoreRefusal::Malformed),
+        Attach::None | Attach::Keep => Err(StoreRejection::Malformed),
     }
 }
 
-fn alive(view: View<'_>, attach: &Attach, session: SessionId) -> Result<(), StoreRefusal> {
+fn check_session_alive(view: View<'_>, attach: &Attach, session: SessionId) -> Result<(), StoreRejection> {
     if matches!(attach, Attach::Session(_)) && view.session(session).is_none() {
-        return Err(StoreRefusal::SessionExpired(session));
+        return Err(StoreRejection::SessionExpired(session));
     }
     Ok(())
 }

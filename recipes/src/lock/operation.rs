@@ -4,8 +4,8 @@ use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-use super::Link;
-use crate::line;
+use super::DeadlockLink;
+use crate::wait_queue;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
@@ -23,14 +23,14 @@ pub enum Operation {
     /// Releases the hold or leaves the wait queue. Rejected if the session has no claim, so a retry is only idempotent
     /// with an idempotency key.
     #[n(1)]
-    Release(#[n(0)] Claim),
+    Release(#[n(0)] LockClaimRef),
     /// Leaves the wait queue if the session is still waiting, and does nothing otherwise. The server sends this when a
     /// caller that did not ask to keep its position disconnects or times out.
     #[n(2)]
-    Withdraw(#[n(0)] Claim),
+    Withdraw(#[n(0)] LockClaimRef),
     /// Transfers the hold to another live session, ahead of all waiters. The mode is kept and the token is new.
     #[n(3)]
-    Transfer(#[n(0)] Claim, #[n(1)] SessionId),
+    Transfer(#[n(0)] LockClaimRef, #[n(1)] SessionId),
     /// Ends every hold of the lock and grants the next waiters. The broken tokens are invalid at once. For operators.
     #[n(4)]
     Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
@@ -44,7 +44,7 @@ pub enum Operation {
 
 /// Identifies one session's claim on one lock.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Claim {
+pub struct LockClaimRef {
     #[n(0)]
     pub lock: Box<str>,
     #[n(1)]
@@ -118,7 +118,7 @@ pub enum Outcome {
     /// The claim is waiting. Its position belongs to the session: repeat the request on any node, or watch for a
     /// change.
     #[n(1)]
-    Waiting(#[n(0)] Place),
+    Waiting(#[n(0)] LockPosition),
     /// The result of a release, withdrawal, transfer or break: the holds that ended, and those granted as a result.
     #[n(2)]
     Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
@@ -137,16 +137,16 @@ pub enum Outcome {
 }
 
 /// A granted claim on a lock.
-pub type Hold = line::Hold<Mode>;
+pub type Hold = wait_queue::Hold<Mode>;
 /// A position in a lock's wait queue. For a claim on several locks, this is the position that is farthest back.
-pub type Place = line::Place<Mode>;
+pub type LockPosition = wait_queue::WaitQueuePosition<Mode>;
 /// Whether a claim on one lock is granted, waiting or gone.
-pub type Turn = crate::Turn<Hold, Place>;
+pub type LockClaimState = crate::ClaimState<Hold, LockPosition>;
 /// Whether a claim on several locks is granted, waiting or gone.
-pub type TurnOfMany = crate::Turn<Vec<(Box<str>, Hold)>, Place>;
+pub type MultiLockClaimState = crate::ClaimState<Vec<(Box<str>, Hold)>, LockPosition>;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// The lock is not free and the caller did not ask to wait. Contains up to 16 blockers and the number of waiters.
     #[n(0)]
     Held(#[n(0)] Vec<Hold>, #[n(1)] u64),
@@ -170,7 +170,7 @@ pub enum Refusal {
     /// Waiting, or accepting a transferred hold, would complete this cycle. Each session waits for a lock that the next
     /// one holds or will get first.
     #[n(7)]
-    WouldDeadlock(#[n(0)] Vec<Link>),
+    WouldDeadlock(#[n(0)] Vec<DeadlockLink>),
     /// The session already has a different claim on this lock.
     #[n(8)]
     OtherClaim(#[n(0)] Box<str>),

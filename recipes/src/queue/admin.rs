@@ -1,22 +1,27 @@
 //! Administrative queue operations: remove, purge, configure, pause and transfer.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{Key, Refusal as StoreRefusal, Revision, SessionId, Txn};
+use coracle_store::{Key, Rejection as StoreRejection, Revision, SessionId, Txn};
 
-use super::barrier::{Barrier, DECLARED, End, HandOut, ITEMS, NAMED};
-use super::delivery::Failure;
-use super::desk::Desk;
+use super::barrier::{
+    BarrierQueueConfig, DeliveryMode, ItemOutcome, MAX_CONDITION_NAMES, MAX_DECLARED_IDS, MAX_ITEMS,
+};
+use super::delivery::DeliveryFailure;
 use super::keys::MessageId;
-use super::state::{Body, Flight};
-use super::{Backoff, Config, Kind, Outcome, Refusal, SLICE, VISIBILITY, check_queue, decoded, former, look};
-use crate::bounded;
+use super::state::{InFlightMessage, MessageBody};
+use super::txn::QueueTxn;
+use super::{
+    Backoff, Config, Kind, MAX_MESSAGES_PER_ENTRY, MIN_VISIBILITY, Outcome, Rejection, check_queue, decoded,
+    legacy, read,
+};
+use crate::check_bounds;
 
-pub(super) fn remove(txn: &mut Txn<'_>, queue: &str, id: MessageId) -> Result<Outcome, StoreRefusal> {
-    let mut desk = Desk::open(txn, queue);
-    if !desk.remove(id, End::Dropped) {
-        return Err(Refusal::MessageNotFound(id).into());
+pub(super) fn remove(txn: &mut Txn<'_>, queue: &str, id: MessageId) -> Result<Outcome, StoreRejection> {
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    if !queue_txn.remove(id, ItemOutcome::Dropped) {
+        return Err(Rejection::MessageNotFound(id).into());
     }
-    desk.finish();
+    queue_txn.finish();
     Ok(Outcome::Moved(1, false))
 }
 
@@ -27,26 +32,26 @@ pub(super) fn purge(
     queue: &str,
     until: Revision,
     in_flight: bool,
-) -> Result<Outcome, StoreRefusal> {
+) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
-    let mut desk = Desk::open(txn, queue);
-    let mut ids = Vec::with_capacity(SLICE);
-    let (keys, view) = (&desk.keys, desk.txn.view());
-    let flights = in_flight.then(|| keys.flights());
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let mut ids = Vec::with_capacity(MAX_MESSAGES_PER_ENTRY);
+    let (keys, view) = (&queue_txn.keys, queue_txn.txn.view());
+    let flights = in_flight.then(|| keys.all_in_flight());
     for part in [keys.all_ready(), keys.all_blocked(), keys.all_delayed()].into_iter().chain(flights) {
-        let found = view.under(part).filter_map(|(key, _)| last_id(key));
-        ids.extend(found.filter(|id| id.revision <= until).take(SLICE - ids.len()));
+        let found = view.with_prefix(part).filter_map(|(key, _)| last_id(key));
+        ids.extend(found.filter(|id| id.revision <= until).take(MAX_MESSAGES_PER_ENTRY - ids.len()));
     }
     let mut gone = 0;
     for id in &ids {
-        desk.remove(*id, End::Dropped);
+        queue_txn.remove(*id, ItemOutcome::Dropped);
         gone += 1;
-        if desk.is_enough() {
+        if queue_txn.is_over_budget() {
             break;
         }
     }
-    desk.finish();
-    Ok(Outcome::Moved(gone as u64, gone == SLICE || gone < ids.len()))
+    queue_txn.finish();
+    Ok(Outcome::Moved(gone as u64, gone == MAX_MESSAGES_PER_ENTRY || gone < ids.len()))
 }
 
 fn last_id(key: &Key) -> Option<MessageId> {
@@ -58,130 +63,132 @@ pub(super) fn configure(
     txn: &mut Txn<'_>,
     queue: &str,
     config: Option<Config>,
-) -> Result<Outcome, StoreRefusal> {
+) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
-    let mut desk = Desk::open(txn, queue);
-    let key = desk.keys.config();
-    let before = desk.config.clone();
-    let fresh = desk.txn.get(&key).is_none();
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let key = queue_txn.keys.config();
+    let before = queue_txn.config.clone();
+    let fresh = queue_txn.txn.get(&key).is_none();
     match config {
         Some(config) => {
             check(queue, &config)?;
-            turn_into(&desk, &config)?;
+            check_kind_change(&queue_txn, &config)?;
             let ids = config.barrier.as_ref().map_or(&[][..], |barrier| &barrier.contains);
             let room: usize = ids.iter().map(|id| KEY_OVERHEAD + key.as_bytes().len() + id.len()).sum();
-            desk.txn.make_room(if fresh {
+            queue_txn.txn.check_quota(if fresh {
                 KEY_OVERHEAD + key.as_bytes().len() + 512 + room
             } else {
                 room
             })?;
-            desk.config = config;
-            let barrier = desk.config.barrier.clone();
-            desk.set_barrier(barrier.as_ref())?;
-            desk.config.barrier = barrier.map(|barrier| barrier.short());
-            desk.keep_config(true);
+            queue_txn.config = config;
+            let barrier = queue_txn.config.barrier.clone();
+            queue_txn.set_barrier(barrier.as_ref())?;
+            queue_txn.config.barrier = barrier.map(|barrier| barrier.without_large_fields());
+            queue_txn.save_config(true);
         }
-        None if fresh => return Err(Refusal::NotFound.into()),
+        None if fresh => return Err(Rejection::NotFound.into()),
         None => {
-            turn_into(&desk, &look::plain(queue))?;
-            desk.set_barrier(None)?;
-            desk.config = look::plain(queue);
-            desk.keep_config(false);
+            check_kind_change(&queue_txn, &read::default_config(queue))?;
+            queue_txn.set_barrier(None)?;
+            queue_txn.config = read::default_config(queue);
+            queue_txn.save_config(false);
         }
     }
-    if before.retention != desk.config.retention && desk.head.retention.is_some() {
-        let oldest = desk.txn.view().front(desk.keys.bodies()).next();
-        let sent = oldest.map(|(_, record)| decoded::<Body<'_>>(&record.value).sent);
+    if before.retention != queue_txn.config.retention && queue_txn.head.retention.is_some() {
+        let oldest = queue_txn.txn.view().forward_from_prefix(queue_txn.keys.bodies()).next();
+        let sent = oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
         if let Some(sent) = sent {
-            desk.watch_retention(sent.after(desk.config.retention).max(desk.txn.now()));
+            queue_txn.set_retention_timer(sent.after(queue_txn.config.retention).max(queue_txn.txn.now()));
         }
     }
-    if before.single_active && !desk.config.single_active {
-        desk.delete(&desk.keys.active());
+    if before.single_active && !queue_txn.config.single_active {
+        queue_txn.delete(&queue_txn.keys.active());
     }
-    desk.finish();
+    queue_txn.finish();
     Ok(Outcome::Configured(fresh))
 }
 
 /// Rejects a configuration change that the current contents do not allow. Barrier queues store messages differently
 /// from other kinds, and a released generation must finish in the delivery mode in which it started.
-fn turn_into(desk: &Desk<'_, '_>, config: &Config) -> Result<(), StoreRefusal> {
+fn check_kind_change(queue_txn: &QueueTxn<'_, '_>, config: &Config) -> Result<(), StoreRejection> {
     let how = |config: &Config| config.barrier.as_ref().map(|barrier| (barrier.delivery, barrier.strict));
-    let kind =
-        (desk.config.kind == Kind::Barrier) != (config.kind == Kind::Barrier) && desk.head.length() > 0;
-    if kind || (how(&desk.config) != how(config) && !desk.at_rest()) {
-        return Err(Refusal::NotEmpty(desk.head.length()).into());
+    let kind = (queue_txn.config.kind == Kind::Barrier) != (config.kind == Kind::Barrier)
+        && queue_txn.head.length() > 0;
+    if kind || (how(&queue_txn.config) != how(config) && !queue_txn.is_drained()) {
+        return Err(Rejection::NotEmpty(queue_txn.head.length()).into());
     }
     Ok(())
 }
 
-fn check(queue: &str, config: &Config) -> Result<(), StoreRefusal> {
-    super::span("visibility", config.visibility, VISIBILITY.0)?;
-    super::span("retention", config.retention, VISIBILITY.0)?;
-    super::span("dedup_window", config.dedup_window, 1)?;
-    bounded("max_deliveries", config.max_deliveries as usize, 0, 1_000)?;
+fn check(queue: &str, config: &Config) -> Result<(), StoreRejection> {
+    super::check_duration("visibility", config.visibility, MIN_VISIBILITY.0)?;
+    super::check_duration("retention", config.retention, MIN_VISIBILITY.0)?;
+    super::check_duration("dedup_window", config.dedup_window, 1)?;
+    check_bounds("max_deliveries", config.max_deliveries as usize, 0, 1_000)?;
     if let Some(dead_letter) = &config.dead_letter {
         check_queue(dead_letter)?;
         if **dead_letter == *queue {
-            return Err(StoreRefusal::OutOfBounds("dead_letter".into(), 0, 0));
+            return Err(StoreRejection::OutOfBounds("dead_letter".into(), 0, 0));
         }
     }
     if let Some(Backoff { min, max, factor }) = config.retry {
-        super::span("min", min, 0)?;
-        super::span("max", max, min.0)?;
-        bounded("factor", factor as usize, 1, 10)?;
+        super::check_duration("min", min, 0)?;
+        super::check_duration("max", max, min.0)?;
+        check_bounds("factor", factor as usize, 1, 10)?;
     }
     if config.max_length == Some(0) {
-        return Err(StoreRefusal::OutOfBounds("max_length".into(), 1, 0));
+        return Err(StoreRejection::OutOfBounds("max_length".into(), 1, 0));
     }
     match &config.barrier {
         Some(barrier) if config.kind == Kind::Barrier => check_barrier(barrier),
         None if config.kind != Kind::Barrier => Ok(()),
-        Some(_) | None => Err(Refusal::WrongKind(config.kind, "barrier".into()).into()),
+        Some(_) | None => Err(Rejection::WrongKind(config.kind, "barrier".into()).into()),
     }
 }
 
-fn check_barrier(barrier: &Barrier) -> Result<(), StoreRefusal> {
-    let items = usize::try_from(ITEMS).unwrap_or(usize::MAX);
+fn check_barrier(barrier: &BarrierQueueConfig) -> Result<(), StoreRejection> {
+    let items = usize::try_from(MAX_ITEMS).unwrap_or(usize::MAX);
     let size = barrier.size.map_or(1, |size| usize::try_from(size).unwrap_or(usize::MAX));
-    bounded("size", size, 1, items)?;
+    check_bounds("size", size, 1, items)?;
     for (what, names, most) in [
-        ("contains", &barrier.contains, DECLARED),
-        ("absent", &barrier.absent, NAMED),
-        ("signals", &barrier.signals, NAMED),
+        ("contains", &barrier.contains, MAX_DECLARED_IDS),
+        ("absent", &barrier.absent, MAX_CONDITION_NAMES),
+        ("signals", &barrier.signals, MAX_CONDITION_NAMES),
     ] {
-        bounded(what, names.len(), 0, most)?;
-        names.iter().try_for_each(|name| bounded(what, name.len(), 1, NAME_BYTES))?;
+        check_bounds(what, names.len(), 0, most)?;
+        names.iter().try_for_each(|name| check_bounds(what, name.len(), 1, NAME_BYTES))?;
     }
-    barrier.deadline.map_or(Ok(()), |deadline| super::span("deadline", deadline.after, 1))?;
+    barrier.deadline.map_or(Ok(()), |deadline| super::check_duration("deadline", deadline.after, 1))?;
     // Broadcast items are not settled individually, so there is no order to enforce and no end to finalize.
-    if barrier.delivery == HandOut::Broadcast && (barrier.finalizer.is_some() || barrier.strict) {
-        return Err(
-            Refusal::WrongKind(Kind::Barrier, "strict and finalizer with delivery=broadcast".into()).into()
-        );
+    if barrier.delivery == DeliveryMode::Broadcast && (barrier.finalizer.is_some() || barrier.strict) {
+        return Err(Rejection::WrongKind(
+            Kind::Barrier,
+            "strict and finalizer with delivery=broadcast".into(),
+        )
+        .into());
     }
     Ok(())
 }
 
-pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outcome, StoreRefusal> {
+pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
-    let mut desk = Desk::open(txn, queue);
-    if desk.config.paused != paused {
-        desk.config.paused = paused;
-        let stays = if desk.is_former() {
-            former::stays(&desk, queue)
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    if queue_txn.config.paused != paused {
+        queue_txn.config.paused = paused;
+        let stays = if queue_txn.is_legacy() {
+            legacy::keeps_config(&queue_txn, queue)
         } else {
-            if !desk.head.configured {
-                desk.config.implied = Some(true);
+            if !queue_txn.head.configured {
+                queue_txn.config.implied = Some(true);
             }
-            paused || desk.config.implied.is_none()
+            paused || queue_txn.config.implied.is_none()
         };
         if !stays {
-            desk.config.implied = None;
+            queue_txn.config.implied = None;
         }
-        desk.keep_config(stays);
+        queue_txn.save_config(stays);
     }
-    desk.finish();
+    queue_txn.finish();
     Ok(Outcome::Done)
 }
 
@@ -191,25 +198,25 @@ pub(super) fn transfer(
     queue: &str,
     from: SessionId,
     to: SessionId,
-) -> Result<Outcome, StoreRefusal> {
-    let mut desk = Desk::open(txn, queue);
-    let active = desk.active();
+) -> Result<Outcome, StoreRejection> {
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let active = queue_txn.active_consumer();
     if active != Some(from) {
-        return Err(Refusal::NotActive(active).into());
+        return Err(Rejection::NotActive(active).into());
     }
     if from == to {
         return Ok(Outcome::Done);
     }
-    desk.txn.attach(&coracle_store::Attach::Session(to), None)?;
-    let view = desk.txn.view();
-    let keys = view.attached_under(from, desk.keys.flights().as_bytes());
-    let flights: Vec<Flight> =
+    queue_txn.txn.attach(&coracle_store::Attach::Session(to), None)?;
+    let view = queue_txn.txn.view();
+    let keys = view.attached_under(from, queue_txn.keys.all_in_flight().as_bytes());
+    let flights: Vec<InFlightMessage> =
         keys.filter_map(|key| view.get(key)).map(|record| decoded(&record.value)).collect();
-    for flight in flights {
-        desk.fail(flight, &Failure { taken: true, ..Failure::default() });
+    for in_flight in flights {
+        queue_txn.fail_delivery(in_flight, &DeliveryFailure { revoked: true, ..DeliveryFailure::default() });
     }
-    desk.recall(from);
-    desk.activate(to);
-    desk.finish();
+    queue_txn.revoke_assignments(from);
+    queue_txn.activate(to);
+    queue_txn.finish();
     Ok(Outcome::Done)
 }

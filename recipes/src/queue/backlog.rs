@@ -2,9 +2,9 @@
 
 use coracle_store::{Timestamp, View};
 
-use super::keys::Keys;
-use super::state::{Body, Head};
-use super::{decoded, look};
+use super::keys::QueueKeys;
+use super::state::{MessageBody, QueueHead};
+use super::{decoded, read};
 
 /// The message counts of [`Statistics`](super::Statistics).
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -37,13 +37,16 @@ impl Backlog {
 /// Reads a queue's backlog. Returns `None` in the same cases as [`read`](super::read()).
 #[must_use]
 pub fn backlog(view: View<'_>, queue: &str) -> Option<Backlog> {
-    let keys = Keys::of_queue(view, queue);
+    let keys = QueueKeys::current(view, queue);
     let is_configured = view.get(&keys.config()).is_some();
-    let Some(head) = look::head(view, &keys).filter(Head::is_shown) else {
+    let Some(head) = read::head(view, &keys).filter(QueueHead::is_visible) else {
         return is_configured.then(Backlog::default);
     };
-    let Head { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
+    let QueueHead { ready, blocked, delayed, in_flight, held, dropped, .. } = head;
     let dropped = dropped.map_or(0, |dropped| dropped.count);
-    let oldest = view.front(keys.bodies()).next().map(|(_, record)| decoded::<Body<'_>>(&record.value).sent);
+    let oldest = view
+        .forward_from_prefix(keys.bodies())
+        .next()
+        .map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent);
     Some(Backlog { ready, blocked, delayed, in_flight, held, dropped, oldest })
 }

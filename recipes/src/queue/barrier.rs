@@ -18,28 +18,33 @@
 //! | `i` | the finalizer's content | Only if a finalizer is configured |
 //! | `x` slot, block | a bitmap | The holes among 1,024 arrivals |
 
+pub(crate) mod control;
+mod drain;
+pub(crate) mod generation;
+pub(crate) mod progress;
+
 use coracle_store::{ContentType, Millis, Revision, Timestamp, Value, View};
 use minicbor::{Decode, Encode};
 
 use super::Header;
-use super::desk::Desk;
-use super::keys::Keys;
+use super::keys::QueueKeys;
+use super::txn::QueueTxn;
 
 /// Maximum number of items in one generation.
-pub const ITEMS: u64 = 100_000;
+pub const MAX_ITEMS: u64 = 100_000;
 /// Maximum number of IDs in `contains`.
-pub const DECLARED: usize = 1_000;
+pub const MAX_DECLARED_IDS: usize = 1_000;
 /// Maximum number of IDs in `absent`, and of names in `signals`.
-pub const NAMED: usize = 16;
+pub const MAX_CONDITION_NAMES: usize = 16;
 /// Maximum size of a finalizer's value, in bytes.
-pub const FINALIZER_BYTES: usize = 64 * 1024;
+pub const MAX_FINALIZER_BYTES: usize = 64 * 1024;
 /// The number of arrivals covered by one bitmap of holes.
 const BLOCK: u64 = 1024;
 
 /// When a generation is released, and how it is delivered. Without a condition, only `open` or the deadline releases
 /// it.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Barrier {
+pub struct BarrierQueueConfig {
     /// If true, one condition is enough. Otherwise all must be met.
     #[n(0)]
     pub any: bool,
@@ -58,7 +63,7 @@ pub struct Barrier {
     #[n(5)]
     pub deadline: Option<Deadline>,
     #[n(6)]
-    pub delivery: HandOut,
+    pub delivery: DeliveryMode,
     /// Whether an item is delivered only after the previous one is settled.
     #[n(7)]
     pub strict: bool,
@@ -69,7 +74,7 @@ pub struct Barrier {
     pub on_break: OnBreak,
     /// If set, only the holder of this lock or the leader of this election may signal, open and break.
     #[n(10)]
-    pub guard: Option<Authority>,
+    pub guard: Option<ControlGuard>,
 }
 
 /// A time limit for a generation, measured from its first item.
@@ -85,7 +90,7 @@ pub struct Deadline {
 /// How the items of a released generation are delivered.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum HandOut {
+pub enum DeliveryMode {
     /// Receivers get the items one message at a time.
     #[default]
     #[n(0)]
@@ -125,7 +130,7 @@ pub enum OnBreak {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Authority {
+pub enum ControlGuard {
     #[n(0)]
     Lock(#[n(0)] Box<str>),
     #[n(1)]
@@ -141,11 +146,11 @@ pub struct Control {
     #[n(1)]
     pub token: Option<Revision>,
     #[n(2)]
-    pub act: Act,
+    pub act: ControlAction,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Act {
+pub enum ControlAction {
     #[n(0)]
     Signal(#[n(0)] Box<str>),
     /// Releases the generation now, regardless of the conditions. Does nothing if it has no items.
@@ -163,7 +168,7 @@ pub struct Generation {
     #[n(0)]
     pub number: u64,
     #[n(1)]
-    pub stage: Stage,
+    pub stage: GenerationStage,
     /// The number of items that have arrived, including those that were later withdrawn.
     #[n(2)]
     pub arrivals: u64,
@@ -184,7 +189,7 @@ pub struct Generation {
     pub deadline: Option<Timestamp>,
     /// Set once the generation is released.
     #[n(8)]
-    pub released: Option<Released>,
+    pub released: Option<GenerationRelease>,
     #[n(9)]
     pub acked: u64,
     #[n(10)]
@@ -201,7 +206,7 @@ pub struct Generation {
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub enum Stage {
+pub enum GenerationStage {
     #[default]
     #[n(0)]
     Filling,
@@ -209,12 +214,12 @@ pub enum Stage {
     Released,
     /// The items are being removed, one batch per entry.
     #[n(2)]
-    Sweeping(#[n(0)] Sweep),
+    Sweeping(#[n(0)] SweepReason),
 }
 
 /// How the items that a sweep removes are accounted for.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Sweep {
+pub enum SweepReason {
     /// They were acknowledged as a batch.
     #[n(0)]
     Acked,
@@ -226,7 +231,7 @@ pub enum Sweep {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Released {
+pub struct GenerationRelease {
     #[n(0)]
     pub revision: Revision,
     #[n(1)]
@@ -241,24 +246,24 @@ pub struct Released {
 
 /// How an item ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub(super) enum ItemOutcome {
     Acked,
     Dead,
     Dropped,
 }
 
-impl Barrier {
+impl BarrierQueueConfig {
     /// Returns the part that is stored in the configuration key. `contains` and `finalizer` have their own keys.
-    pub(super) fn short(&self) -> Self {
+    pub(super) fn without_large_fields(&self) -> Self {
         Self { contains: Vec::new(), finalizer: None, ..self.clone() }
     }
 }
 
 /// Returns an item's ordinal: the number of earlier arrivals minus the holes. Costs one lookup per 1,024 arrivals.
-pub(super) fn ordinal(view: View<'_>, keys: &Keys, slot: u64, arrival: u64) -> u64 {
+pub(super) fn ordinal(view: View<'_>, keys: &QueueKeys, slot: u64, arrival: u64) -> u64 {
     let (block, bit) = (arrival / BLOCK, arrival % BLOCK);
     let mut holes = 0;
-    for (key, record) in view.under(keys.all_holes(slot)) {
+    for (key, record) in view.with_prefix(keys.all_holes(slot)) {
         let bytes = key.as_bytes();
         let number = bytes.last_chunk().map_or(u64::MAX, |number| u64::from_be_bytes(*number));
         if number > block {
@@ -278,9 +283,9 @@ fn ones(bits: &[u8], upto: u64) -> u64 {
     u64::from(whole + rest)
 }
 
-impl Desk<'_, '_> {
+impl QueueTxn<'_, '_> {
     /// Records that the item with this arrival number was withdrawn before the release.
-    pub fn dig(&mut self, slot: u64, arrival: u64) {
+    pub fn add_hole(&mut self, slot: u64, arrival: u64) {
         let key = self.keys.holes(slot, arrival / BLOCK);
         let bytes = usize::try_from(BLOCK / 8).unwrap_or(0);
         let mut bits = self.txn.get(&key).map_or_else(|| vec![0; bytes], |record| record.value.to_vec());
@@ -290,9 +295,9 @@ impl Desk<'_, '_> {
     }
 
     /// Deletes the holes of a slot.
-    pub fn fill_holes(&mut self, slot: u64) {
+    pub fn clear_holes(&mut self, slot: u64) {
         let view = self.txn.view();
-        let keys: Vec<_> = view.under(self.keys.all_holes(slot)).map(|(key, _)| key.clone()).collect();
+        let keys: Vec<_> = view.with_prefix(self.keys.all_holes(slot)).map(|(key, _)| key.clone()).collect();
         for key in keys {
             self.delete(&key);
         }

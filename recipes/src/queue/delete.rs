@@ -3,77 +3,86 @@
 //! If one entry cannot remove all keys, the queue starts a new *incarnation*, whose messages have a different key
 //! prefix. Later entries remove the keys of the old incarnation.
 
-use coracle_store::{Cause, Record, Refusal as StoreRefusal, Txn};
+use coracle_store::{Cause, Record, Rejection as StoreRejection, Txn};
 
 use super::barrier::Generation;
-use super::desk::Desk;
-use super::keys::{CONTENTS, Keys, Part};
-use super::state::{Body, Delayed, Flight, Head};
-use super::{Outcome, Refusal, check_queue, decoded, look, time};
+use super::keys::{INCARNATION_TAGS, QueueKeyKind, QueueKeys};
+use super::state::{Delayed, InFlightMessage, MessageBody, QueueHead};
+use super::txn::QueueTxn;
+use super::{Outcome, Rejection, check_queue, decoded, read, timers};
 
-pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRefusal> {
+pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
-    let mut desk = Desk::open(txn, queue);
-    if desk.is_former() {
-        return Err(StoreRefusal::Malformed);
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    if queue_txn.is_legacy() {
+        return Err(StoreRejection::Malformed);
     }
-    if !desk.head.configured && !desk.head.is_shown() {
-        return Err(Refusal::NotFound.into());
+    if !queue_txn.head.configured && !queue_txn.head.is_visible() {
+        return Err(Rejection::NotFound.into());
     }
-    let length = desk.head.length();
-    desk.forget_sends();
-    desk.forget_dropped();
-    desk.begin_life();
-    desk.set_barrier(None)?;
-    desk.delete(&desk.keys.active());
-    desk.config = look::plain(queue);
-    desk.keep_config(false);
-    desk.finish();
+    let length = queue_txn.head.length();
+    queue_txn.invalidate_dedup_ids();
+    queue_txn.reset_dropped();
+    queue_txn.start_incarnation();
+    queue_txn.set_barrier(None)?;
+    queue_txn.delete(&queue_txn.keys.active());
+    queue_txn.config = read::default_config(queue);
+    queue_txn.save_config(false);
+    queue_txn.finish();
     Ok(Outcome::Moved(length, false))
 }
 
-impl Desk<'_, '_> {
+impl QueueTxn<'_, '_> {
     /// Empties the queue, and starts a new incarnation if this entry cannot remove all keys.
-    fn begin_life(&mut self) {
-        let former = self.keys.life;
-        if !self.clear(former) {
+    fn start_incarnation(&mut self) {
+        let former = self.keys.incarnation;
+        if !self.clean_up_incarnation(former) {
             // The number must exceed all earlier ones, including any from this same entry.
-            let life = self.txn.revision().0.max(former.unwrap_or(0) + 1);
-            self.head.clearing = Some(self.head.clearing.unwrap_or(0) + 1);
-            (self.keys.life, self.head.life) = (Some(life), Some(life));
-            time::set_clearing(self.txn, &self.keys, former);
+            let incarnation = self.txn.revision().0.max(former.unwrap_or(0) + 1);
+            self.head.incarnations_to_clean = Some(self.head.incarnations_to_clean.unwrap_or(0) + 1);
+            (self.keys.incarnation, self.head.incarnation) = (Some(incarnation), Some(incarnation));
+            timers::set_cleanup(self.txn, &self.keys, former);
         }
         if let Some(at) = self.head.retention.take() {
-            time::clear_retention(self.txn, &self.keys, at);
+            timers::clear_retention(self.txn, &self.keys, at);
         }
-        let Head { waiting, configured, life, clearing, .. } = self.head;
-        self.head = Head { waiting, configured, life, clearing, ..Head::default() };
+        let QueueHead { waiting, configured, incarnation, incarnations_to_clean: clearing, .. } = self.head;
+        self.head = QueueHead {
+            waiting,
+            configured,
+            incarnation,
+            incarnations_to_clean: clearing,
+            ..QueueHead::default()
+        };
     }
 
     /// Removes the next batch of keys of an old incarnation.
-    pub fn clear_on(&mut self, life: Option<u64>) {
-        if self.clear(life) {
-            self.head.clearing = self.head.clearing.map(|lives| lives - 1).filter(|lives| *lives > 0);
+    pub fn continue_cleanup(&mut self, incarnation: Option<u64>) {
+        if self.clean_up_incarnation(incarnation) {
+            self.head.incarnations_to_clean =
+                self.head.incarnations_to_clean.map(|lives| lives - 1).filter(|lives| *lives > 0);
         } else {
-            time::set_clearing(self.txn, &self.keys, life);
+            timers::set_cleanup(self.txn, &self.keys, incarnation);
         }
     }
 
     /// Removes as many of an incarnation's keys as the entry's budget allows. Returns whether none are left.
-    fn clear(&mut self, life: Option<u64>) -> bool {
-        let keys = self.keys.of_life(life);
-        for part in CONTENTS {
+    fn clean_up_incarnation(&mut self, incarnation: Option<u64>) -> bool {
+        let keys = self.keys.for_incarnation(incarnation);
+        for part in INCARNATION_TAGS {
             let all = keys.part(part);
             loop {
-                let first = self.txn.view().front(all.clone()).next().map(|(key, _)| key.clone());
+                let first =
+                    self.txn.view().forward_from_prefix(all.clone()).next().map(|(key, _)| key.clone());
                 let Some(key) = first else { break };
-                if self.is_enough() {
+                if self.is_over_budget() {
                     return false;
                 }
                 // A consumer with a message in flight gets a `taken` event.
-                let cause = if part == CONTENTS[0] { Cause::Broken } else { Cause::Command };
-                if let (Some((_, part)), Some(record)) = (Keys::of(&key), self.txn.take(&key, cause)) {
-                    self.wait_no_more(part, &record);
+                let cause = if part == INCARNATION_TAGS[0] { Cause::Broken } else { Cause::Command };
+                if let (Some((_, part)), Some(record)) = (QueueKeys::parse(&key), self.txn.take(&key, cause))
+                {
+                    self.cancel_timers(part, &record);
                 }
             }
         }
@@ -81,23 +90,25 @@ impl Desk<'_, '_> {
     }
 
     /// Cancels the timers of a deleted key.
-    fn wait_no_more(&mut self, part: Part, record: &Record) {
+    fn cancel_timers(&mut self, part: QueueKeyKind, record: &Record) {
         let (txn, keys) = (&mut *self.txn, &self.keys);
         match part {
-            Part::Flight(id) => {
-                if let Some(until) = decoded::<Flight>(&record.value).until {
-                    time::clear_visibility(txn, keys, id, until);
+            QueueKeyKind::InFlight(id) => {
+                if let Some(until) = decoded::<InFlightMessage>(&record.value).until {
+                    timers::clear_visibility(txn, keys, id, until);
                 }
             }
-            Part::Delayed(id) => time::clear_delay(txn, keys, id, decoded::<Delayed>(&record.value).until),
-            Part::Generation(slot) => {
+            QueueKeyKind::Delayed(id) => {
+                timers::clear_delay(txn, keys, id, decoded::<Delayed>(&record.value).until)
+            }
+            QueueKeyKind::Generation(slot) => {
                 if let Some(at) = decoded::<Generation>(&record.value).deadline {
-                    time::clear_deadline(txn, keys, slot, at);
+                    timers::clear_deadline(txn, keys, slot, at);
                 }
             }
-            Part::Body(id) => {
-                if let Some(at) = decoded::<Body<'_>>(&record.value).expires {
-                    time::clear_expiry(txn, keys, id, at);
+            QueueKeyKind::Body(id) => {
+                if let Some(at) = decoded::<MessageBody<'_>>(&record.value).expires {
+                    timers::clear_expiry(txn, keys, id, at);
                 }
             }
             _ => {}

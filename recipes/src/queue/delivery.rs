@@ -3,67 +3,73 @@
 use coracle_store::limits::HOLDS;
 use coracle_store::{Cause, ContentType, Key, Millis, Record, SessionId, Value};
 
-use super::barrier::{Barrier, End, HandOut};
-use super::desk::Desk;
-use super::generation::ASIDE;
-use super::keys::{MessageId, Position, Ticket};
-use super::state::{Body, Flight, Role, Tally, Terms};
-use super::{Backoff, Delivery, RECEIVE_BYTES, decoded, encoded, look, time};
+use super::barrier::generation::UNORDERED_SLOT;
+use super::barrier::{BarrierQueueConfig, DeliveryMode, ItemOutcome};
+use super::keys::{MessageId, ReadyPosition, Ticket};
+use super::state::{BarrierMessageRole, DeliveryHistory, InFlightMessage, MessageBody, QueueReceiveOptions};
+use super::txn::QueueTxn;
+use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, read, timers};
 
 /// How a delivery failed.
 #[derive(Default)]
-pub(super) struct Failure<'f> {
+pub(super) struct DeliveryFailure<'f> {
     pub counted: bool,
     pub delay: Option<Millis>,
     pub fatal: bool,
     pub reason: Option<&'f str>,
     /// Whether the delivery was ended by something other than its consumer.
-    pub taken: bool,
+    pub revoked: bool,
 }
 
-impl Desk<'_, '_> {
+impl QueueTxn<'_, '_> {
     /// Returns the first message that can be delivered.
-    pub fn front(&self) -> Option<(Position, Tally)> {
+    pub fn next_ready(&self) -> Option<(ReadyPosition, DeliveryHistory)> {
         if self.config.paused {
             return None;
         }
         let view = self.txn.view();
-        let first = |part: Key| view.front(part).next();
+        let first = |part: Key| view.forward_from_prefix(part).next();
         let found = match &self.config.barrier {
             None => first(self.keys.slot(0)),
-            Some(barrier) => self.front_of(barrier, first),
+            Some(barrier) => self.next_ready_of_barrier(barrier, first),
         };
         let (key, record) = found?;
-        Some((Position::last_of(key)?, decoded(&record.value)))
+        Some((ReadyPosition::from_key(key)?, decoded(&record.value)))
     }
 
     /// Returns the first message of a barrier queue that can be delivered to a receiver.
-    fn front_of<T>(&self, barrier: &Barrier, first: impl Fn(Key) -> Option<T>) -> Option<T> {
+    fn next_ready_of_barrier<T>(
+        &self,
+        barrier: &BarrierQueueConfig,
+        first: impl Fn(Key) -> Option<T>,
+    ) -> Option<T> {
         let slot = self.head.front;
-        let of = |role: Role| first(self.keys.order(slot, role.order()));
-        let aside = || first(self.keys.slot(ASIDE));
+        let of = |role: BarrierMessageRole| first(self.keys.order(slot, role.order()));
+        let aside = || first(self.keys.slot(UNORDERED_SLOT));
         if slot == self.head.filling {
             return aside();
         }
         match barrier.delivery {
-            HandOut::Work if barrier.strict && self.head.in_flight + self.head.delayed > 0 => None,
-            HandOut::Work => first(self.keys.slot(slot)),
-            HandOut::Batch => of(Role::Batch).or_else(|| of(Role::Finalizer)),
-            HandOut::Own | HandOut::Broadcast => of(Role::Finalizer).or_else(aside),
+            DeliveryMode::Work if barrier.strict && self.head.in_flight + self.head.delayed > 0 => None,
+            DeliveryMode::Work => first(self.keys.slot(slot)),
+            DeliveryMode::Batch => {
+                of(BarrierMessageRole::Batch).or_else(|| of(BarrierMessageRole::Finalizer))
+            }
+            DeliveryMode::Own | DeliveryMode::Broadcast => of(BarrierMessageRole::Finalizer).or_else(aside),
         }
     }
 
     /// Removes a message from the ready state.
-    fn take(&mut self, place: Position, body: &Body<'_>) {
-        self.delete(&self.keys.ready(place));
-        *self.counted(place) -= 1;
+    fn remove_ready(&mut self, position: ReadyPosition, body: &MessageBody<'_>) {
+        self.delete(&self.keys.ready(position));
+        *self.counter_for(position) -= 1;
         if let Some(group) = body.group {
-            self.occupy(group, None);
+            self.set_group_head(group, None);
         }
     }
 
     /// Delivers up to `terms.max` messages. The session must be alive.
-    pub fn deliver(&mut self, terms: Terms, session: Option<SessionId>) -> Vec<Delivery> {
+    pub fn deliver(&mut self, terms: QueueReceiveOptions, session: Option<SessionId>) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
         let mut bytes = 0;
         let bound = if terms.bound { session } else { None };
@@ -71,11 +77,11 @@ impl Desk<'_, '_> {
             Some(id) => HOLDS.saturating_sub(self.txn.view().attached(id).take(HOLDS).count()),
             None => usize::MAX,
         };
-        while deliveries.len() < terms.max as usize && bytes < RECEIVE_BYTES && room > 0 {
-            let departs = |desk: &mut Self, flight, record: &Record, body: Body<'_>| {
-                desk.depart(flight, terms, &record.content_type, body)
+        while deliveries.len() < terms.max as usize && bytes < MAX_RECEIVE_BYTES && room > 0 {
+            let departs = |queue_txn: &mut Self, in_flight, record: &Record, body: MessageBody<'_>| {
+                queue_txn.start_delivery(in_flight, terms, &record.content_type, body)
             };
-            let Some(delivery) = self.fetch(bound, None, departs) else { break };
+            let Some(delivery) = self.with_next_message(bound, None, departs) else { break };
             room -= 1;
             bytes += delivery.value.len();
             deliveries.push(delivery);
@@ -85,16 +91,22 @@ impl Desk<'_, '_> {
 
     /// Assigns messages to a waiting receiver, which must then collect them. The whole assignment uses only one key
     /// that is attached to the session.
-    pub fn pack(&mut self, terms: Terms, session: SessionId, ticket: Ticket) -> Vec<MessageId> {
+    pub fn assign_messages(
+        &mut self,
+        terms: QueueReceiveOptions,
+        session: SessionId,
+        ticket: Ticket,
+    ) -> Vec<MessageId> {
         let mut messages = Vec::new();
         let mut bytes = 0;
         let bound = terms.bound.then_some(session);
-        while messages.len() < terms.max as usize && bytes < RECEIVE_BYTES {
-            let packs = |desk: &mut Self, flight: Flight, _: &Record, body: Body<'_>| {
-                desk.fly(&flight);
-                (flight.place.id, body.value.len())
-            };
-            let Some((id, length)) = self.fetch(bound, Some(ticket), packs) else { break };
+        while messages.len() < terms.max as usize && bytes < MAX_RECEIVE_BYTES {
+            let packs =
+                |queue_txn: &mut Self, in_flight: InFlightMessage, _: &Record, body: MessageBody<'_>| {
+                    queue_txn.write_in_flight(&in_flight);
+                    (in_flight.position.id, body.value.len())
+                };
+            let Some((id, length)) = self.with_next_message(bound, Some(ticket), packs) else { break };
             bytes += length;
             messages.push(id);
         }
@@ -102,134 +114,148 @@ impl Desk<'_, '_> {
     }
 
     /// Takes the next ready message and passes it to `then`. Expired messages ahead of it are dropped.
-    fn fetch<T>(
+    fn with_next_message<T>(
         &mut self,
         session: Option<SessionId>,
         ticket: Option<Ticket>,
-        then: impl FnOnce(&mut Self, Flight, &Record, Body<'_>) -> T,
+        then: impl FnOnce(&mut Self, InFlightMessage, &Record, MessageBody<'_>) -> T,
     ) -> Option<T> {
         loop {
-            let (place, mut tally) = self.front()?;
-            let record = self.record(place.id).expect("a ready message must have a body");
-            let body: Body<'_> = decoded(&record.value);
+            let (position, mut history) = self.next_ready()?;
+            let record = self.record(position.id).expect("a ready message must have a body");
+            let body: MessageBody<'_> = decoded(&record.value);
             if body.expires.is_some_and(|at| at <= self.txn.now()) {
-                if self.is_enough() {
-                    self.go_on();
+                if self.is_over_budget() {
+                    self.schedule_continuation();
                     return None;
                 }
-                self.drop_counted(place.id);
+                self.drop_counted(position.id);
                 continue;
             }
-            self.take(place, &body);
-            tally.deliveries = tally.deliveries.saturating_add(1);
+            self.remove_ready(position, &body);
+            history.deliveries = history.deliveries.saturating_add(1);
             let (delivery, since) = (self.txn.revision(), self.txn.now());
             self.head.in_flight += 1;
-            let flight = Flight { tally, delivery, since, until: None, session, ticket, place };
-            return Some(then(self, flight, &record, body));
+            let in_flight =
+                InFlightMessage { history, delivery, since, until: None, session, ticket, position };
+            return Some(then(self, in_flight, &record, body));
         }
     }
 
     /// Hands a message to its consumer. This starts the visibility timeout, or deletes the message if at most once.
-    pub fn depart(
+    pub fn start_delivery(
         &mut self,
-        mut flight: Flight,
-        terms: Terms,
+        mut in_flight: InFlightMessage,
+        terms: QueueReceiveOptions,
         content_type: &ContentType,
-        body: Body<'_>,
+        body: MessageBody<'_>,
     ) -> Delivery {
-        flight.ticket = None;
-        flight.since = self.txn.now();
-        let id = flight.place.id;
+        in_flight.ticket = None;
+        in_flight.since = self.txn.now();
+        let id = in_flight.position.id;
         if terms.at_most_once {
-            self.fly(&flight);
+            self.write_in_flight(&in_flight);
             // Build the delivery before the message and its generation are deleted.
-            let delivery = Delivery { since: None, ..self.delivery(&flight, content_type, body) };
-            self.remove(id, End::Acked);
+            let delivery = Delivery { since: None, ..self.delivery(&in_flight, content_type, body) };
+            self.remove(id, ItemOutcome::Acked);
             return delivery;
         }
-        let visibility = terms.visibility.or(flight.session.is_none().then_some(self.config.visibility));
-        flight.until = visibility.map(|span| self.txn.now().after(span));
-        if let Some(until) = flight.until {
-            time::set_visibility(self.txn, &self.keys, id, until);
+        let visibility = terms.visibility.or(in_flight.session.is_none().then_some(self.config.visibility));
+        in_flight.until = visibility.map(|span| self.txn.now().after(span));
+        if let Some(until) = in_flight.until {
+            timers::set_visibility(self.txn, &self.keys, id, until);
         }
-        self.fly(&flight);
-        self.delivery(&flight, content_type, body)
+        self.write_in_flight(&in_flight);
+        self.delivery(&in_flight, content_type, body)
     }
 
     /// Writes an in-flight record. Until it is collected, it depends on its assignment and is not attached to the
     /// session.
-    pub fn fly(&mut self, flight: &Flight) {
-        let session = flight.session.filter(|_| flight.ticket.is_none());
-        self.txn.put(self.keys.flight(flight.place.id), encoded(flight), ContentType::Binary, session);
+    pub fn write_in_flight(&mut self, in_flight: &InFlightMessage) {
+        let session = in_flight.session.filter(|_| in_flight.ticket.is_none());
+        self.txn.put(
+            self.keys.in_flight(in_flight.position.id),
+            encoded(in_flight),
+            ContentType::Binary,
+            session,
+        );
     }
 
-    pub fn flight(&self, id: MessageId) -> Option<Flight> {
-        self.txn.get(&self.keys.flight(id)).map(|record| decoded(&record.value))
+    pub fn in_flight(&self, id: MessageId) -> Option<InFlightMessage> {
+        self.txn.get(&self.keys.in_flight(id)).map(|record| decoded(&record.value))
     }
 
     /// Ends a delivery without deciding what happens to the message. `taken` is true if its consumer did not end it.
-    pub fn land(&mut self, flight: &Flight, taken: bool) {
-        if let Some(until) = flight.until {
-            time::clear_visibility(self.txn, &self.keys, flight.place.id, until);
+    pub fn end_delivery(&mut self, in_flight: &InFlightMessage, taken: bool) {
+        if let Some(until) = in_flight.until {
+            timers::clear_visibility(self.txn, &self.keys, in_flight.position.id, until);
         }
         // If the session has ended, the store has already deleted the key.
         let cause = if taken { Cause::Broken } else { Cause::Command };
-        self.txn.delete(&self.keys.flight(flight.place.id), cause);
+        self.txn.delete(&self.keys.in_flight(in_flight.position.id), cause);
         self.head.in_flight -= 1;
     }
 
     /// Ends a failed delivery. The message is requeued at its old position, delayed, dead-lettered, or dropped if
     /// expired.
-    pub fn fail(&mut self, flight: Flight, failure: &Failure<'_>) {
-        self.land(&flight, failure.taken);
-        let (id, mut tally) = (flight.place.id, flight.tally);
+    pub fn fail_delivery(&mut self, in_flight: InFlightMessage, failure: &DeliveryFailure<'_>) {
+        self.end_delivery(&in_flight, failure.revoked);
+        let (id, mut history) = (in_flight.position.id, in_flight.history);
         let Some(record) = self.record(id) else { return };
-        let body: Body<'_> = decoded(&record.value);
+        let body: MessageBody<'_> = decoded(&record.value);
         if !failure.counted {
-            tally.deliveries = tally.deliveries.saturating_sub(1);
+            history.deliveries = history.deliveries.saturating_sub(1);
         }
         if let Some(reason) = failure.reason.filter(|reason| !reason.is_empty()) {
-            tally.reason = Some(reason.into());
+            history.reason = Some(reason.into());
         }
         let most = self.config.max_deliveries;
         // A dead-letter queue normally has no dead-letter queue of its own.
-        let mortal = look::dead_letter(&self.config, &self.keys.name()).is_some();
+        let mortal = read::dead_letter(&self.config, &self.keys.name()).is_some();
         if body.expires.is_some_and(|at| at <= self.txn.now()) {
-            self.forget(id, &body, End::Dropped);
+            self.delete_message(id, &body, ItemOutcome::Dropped);
             self.count_dropped();
-            self.vacate(&body);
-        } else if mortal && (failure.fatal || (failure.counted && most > 0 && tally.deliveries >= most)) {
+            self.advance_group_of(&body);
+        } else if mortal && (failure.fatal || (failure.counted && most > 0 && history.deliveries >= most)) {
             let why = if failure.fatal { "fatal" } else { "max_deliveries" };
-            if self.is_enough() {
-                return self.doom(id, tally, why);
+            if self.is_over_budget() {
+                return self.defer_dead_letter(id, history, why);
             }
-            self.bury(id, &record, &tally, why);
-            self.vacate(&body);
+            self.move_to_dead_letters(id, &record, &history, why);
+            self.advance_group_of(&body);
         } else {
             let backoff = || self.config.retry.filter(|_| failure.counted);
-            let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(tally.deliveries)));
+            let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
             match delay.filter(|delay| delay.0 > 0) {
-                Some(delay) => self.delay(id, tally, self.txn.now().after(delay), true),
-                None => self.stand_again(id, &body, &tally),
+                Some(delay) => self.delay(id, history, self.txn.now().after(delay), true),
+                None => self.requeue(id, &body, &history),
             }
         }
     }
 
     /// Builds the delivery that is returned to the consumer.
-    fn delivery(&self, flight: &Flight, content_type: &ContentType, body: Body<'_>) -> Delivery {
+    fn delivery(
+        &self,
+        in_flight: &InFlightMessage,
+        content_type: &ContentType,
+        body: MessageBody<'_>,
+    ) -> Delivery {
         Delivery {
-            id: flight.place.id,
-            delivery: flight.delivery,
-            deliveries: flight.tally.deliveries,
+            id: in_flight.position.id,
+            delivery: in_flight.delivery,
+            deliveries: in_flight.history.deliveries,
             sent: body.sent,
             priority: body.priority,
             group: body.group.map(Into::into),
             headers: body.headers,
             value: Value::from(body.value),
             content_type: content_type.clone(),
-            since: Some(flight.since),
-            until: flight.until,
-            place: body.item.as_ref().and_then(|arrival| look::place(self.txn.view(), &self.keys, arrival)),
+            since: Some(in_flight.since),
+            until: in_flight.until,
+            generation_info: body
+                .item
+                .as_ref()
+                .and_then(|arrival| read::generation_info(self.txn.view(), &self.keys, arrival)),
             death: body.death,
         }
     }

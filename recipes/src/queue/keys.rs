@@ -6,9 +6,9 @@ use std::str::FromStr;
 use coracle_store::{Key, Revision, View};
 use minicbor::{Decode, Encode};
 
-use super::state::Head;
-use super::{FAMILY, decoded};
-use crate::names;
+use super::state::QueueHead;
+use super::{RESOURCE_TYPE, decoded};
+use crate::common::names;
 
 /// Identifies a message within its queue: the revision of the send, and the message's number in that entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
@@ -30,7 +30,7 @@ pub struct Ticket {
 
 /// The sort position of a ready message: by generation slot, then by priority, then by send order.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub(super) struct Position {
+pub(super) struct ReadyPosition {
     /// Always 0, except in a barrier queue.
     #[n(0)]
     pub slot: u64,
@@ -42,25 +42,25 @@ pub(super) struct Position {
 
 /// Builds the keys of one queue from its prefix (resource type byte and name).
 #[derive(Debug, Clone)]
-pub(super) struct Keys {
+pub(super) struct QueueKeys {
     prefix: Key,
     /// The incarnation of the queue that the message keys belong to. See [`QueueHead::incarnation`].
-    pub life: Option<u64>,
+    pub incarnation: Option<u64>,
 }
 
 /// The kind of a queue key, decoded from the bytes after the name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Part {
+pub(super) enum QueueKeyKind {
     Head,
     Config,
     Body(MessageId),
-    Ready(Position),
+    Ready(ReadyPosition),
     Blocked(MessageId),
-    Occupied,
+    GroupHead,
     Delayed(MessageId),
-    Flight(MessageId),
+    InFlight(MessageId),
     Waiter,
-    Parcel(Ticket),
+    Assignment(Ticket),
     Active,
     Dedup,
     /// The record of a barrier queue's generation in this slot. See the `barrier` module.
@@ -73,75 +73,76 @@ const CONFIG: u8 = b'c';
 const BODY: u8 = b'b';
 const READY: u8 = b'r';
 const BLOCKED: u8 = b'g';
-const OCCUPIED: u8 = b'o';
+const GROUP_HEAD: u8 = b'o';
 const DELAYED: u8 = b'd';
-const FLIGHT: u8 = b'f';
+const IN_FLIGHT: u8 = b'f';
 const WAITER: u8 = b'w';
-const PARCEL: u8 = b'p';
+const ASSIGNMENT: u8 = b'p';
 const ACTIVE: u8 = b'k';
 const DEDUP: u8 = b'u';
 const GENERATION: u8 = b'n';
-const PRESENT: u8 = b'y';
+const NAMED_ITEM: u8 = b'y';
 const DECLARED: u8 = b'e';
 const FINALIZER: u8 = b'i';
 const RELEASED: u8 = b'm';
 const HOLES: u8 = b'x';
 /// Precedes the message keys of a later incarnation. It is followed by the incarnation's number and a tag from above.
-const LIFE: u8 = b'l';
+const INCARNATION: u8 = b'l';
 /// The tags of the keys that belong to an incarnation, in cleanup order.
-pub(super) const CONTENTS: [u8; 10] =
-    [FLIGHT, DELAYED, READY, BLOCKED, OCCUPIED, PRESENT, RELEASED, HOLES, GENERATION, BODY];
+pub(super) const INCARNATION_TAGS: [u8; 10] =
+    [IN_FLIGHT, DELAYED, READY, BLOCKED, GROUP_HEAD, NAMED_ITEM, RELEASED, HOLES, GENERATION, BODY];
 
-impl Keys {
+impl QueueKeys {
     pub fn new(name: &str) -> Self {
-        Self { prefix: names::object(FAMILY, name), life: None }
+        Self { prefix: names::object_prefix(RESOURCE_TYPE, name), incarnation: None }
     }
 
     /// Returns the keys of the queue's current incarnation.
-    pub fn of_queue(view: View<'_>, name: &str) -> Self {
+    pub fn current(view: View<'_>, name: &str) -> Self {
         let keys = Self::new(name);
-        let life = view.get(&keys.head()).and_then(|record| decoded::<Head>(&record.value).life);
-        Self { life, ..keys }
+        let incarnation =
+            view.get(&keys.head()).and_then(|record| decoded::<QueueHead>(&record.value).incarnation);
+        Self { incarnation, ..keys }
     }
 
     /// Returns the keys of another incarnation of the same queue.
-    pub fn of_life(&self, life: Option<u64>) -> Self {
-        Self { life, ..self.clone() }
+    pub fn for_incarnation(&self, incarnation: Option<u64>) -> Self {
+        Self { incarnation, ..self.clone() }
     }
 
     /// Parses a key into the queue's name and the kind of key.
-    pub fn of(key: &Key) -> Option<(String, Part)> {
+    pub fn parse(key: &Key) -> Option<(String, QueueKeyKind)> {
         let (name, rest) = names::split(key.name())?;
         let (part, rest) = match rest.split_first()? {
-            (&LIFE, rest) => rest.get(8..)?.split_first()?,
+            (&INCARNATION, rest) => rest.get(8..)?.split_first()?,
             base => base,
         };
         let part = match *part {
-            HEAD => Part::Head,
-            CONFIG => Part::Config,
-            BODY => Part::Body(MessageId::from_bytes(rest)?),
-            READY => Part::Ready(Position::from_bytes(rest)?),
+            HEAD => QueueKeyKind::Head,
+            CONFIG => QueueKeyKind::Config,
+            BODY => QueueKeyKind::Body(MessageId::from_bytes(rest)?),
+            READY => QueueKeyKind::Ready(ReadyPosition::from_bytes(rest)?),
             // The ID follows the name of the group.
-            BLOCKED => Part::Blocked(MessageId::from_end(rest)?),
-            OCCUPIED => Part::Occupied,
-            DELAYED => Part::Delayed(MessageId::from_bytes(rest)?),
-            FLIGHT => Part::Flight(MessageId::from_bytes(rest)?),
-            WAITER => Part::Waiter,
-            PARCEL => Part::Parcel(Ticket::from_bytes(rest)?),
-            ACTIVE => Part::Active,
-            DEDUP => Part::Dedup,
-            GENERATION => Part::Generation(u64::from_be_bytes(*rest.first_chunk()?)),
-            PRESENT | DECLARED | FINALIZER | RELEASED | HOLES => Part::Barrier,
+            BLOCKED => QueueKeyKind::Blocked(MessageId::from_end(rest)?),
+            GROUP_HEAD => QueueKeyKind::GroupHead,
+            DELAYED => QueueKeyKind::Delayed(MessageId::from_bytes(rest)?),
+            IN_FLIGHT => QueueKeyKind::InFlight(MessageId::from_bytes(rest)?),
+            WAITER => QueueKeyKind::Waiter,
+            ASSIGNMENT => QueueKeyKind::Assignment(Ticket::from_bytes(rest)?),
+            ACTIVE => QueueKeyKind::Active,
+            DEDUP => QueueKeyKind::Dedup,
+            GENERATION => QueueKeyKind::Generation(u64::from_be_bytes(*rest.first_chunk()?)),
+            NAMED_ITEM | DECLARED | FINALIZER | RELEASED | HOLES => QueueKeyKind::Barrier,
             _ => return None,
         };
         Some((name, part))
     }
 
     /// Returns the incarnation that a message key belongs to.
-    pub fn life_of(key: &Key) -> Option<u64> {
+    pub fn incarnation_of(key: &Key) -> Option<u64> {
         let (_, rest) = names::split(key.name())?;
-        let life = rest.strip_prefix(&[LIFE])?;
-        life.first_chunk().map(|life| u64::from_be_bytes(*life))
+        let incarnation = rest.strip_prefix(&[INCARNATION])?;
+        incarnation.first_chunk().map(|incarnation| u64::from_be_bytes(*incarnation))
     }
 
     /// Returns the prefix of all keys with the tag `part`.
@@ -173,8 +174,8 @@ impl Keys {
     pub fn bodies(&self) -> Key {
         self.key(BODY, &[], &[])
     }
-    pub fn ready(&self, place: Position) -> Key {
-        self.key(READY, &place.bytes(), &[])
+    pub fn ready(&self, position: ReadyPosition) -> Key {
+        self.key(READY, &position.bytes(), &[])
     }
     pub fn all_ready(&self) -> Key {
         self.key(READY, &[], &[])
@@ -188,18 +189,18 @@ impl Keys {
         self.key(READY, &slot.to_be_bytes(), &[order])
     }
     /// The key of a message that is blocked behind another of its group.
-    pub fn blocked(&self, group: &str, place: Position) -> Key {
-        self.key(BLOCKED, &names::closed(group), &place.bytes())
+    pub fn blocked(&self, group: &str, position: ReadyPosition) -> Key {
+        self.key(BLOCKED, &names::encode(group), &position.bytes())
     }
     pub fn all_blocked(&self) -> Key {
         self.key(BLOCKED, &[], &[])
     }
     pub fn blocked_of(&self, group: &str) -> Key {
-        self.key(BLOCKED, &names::closed(group), &[])
+        self.key(BLOCKED, &names::encode(group), &[])
     }
     /// The key that records the head of a message group.
-    pub fn occupied(&self, group: &str) -> Key {
-        self.key(OCCUPIED, &names::closed(group), &[])
+    pub fn group_head(&self, group: &str) -> Key {
+        self.key(GROUP_HEAD, &names::encode(group), &[])
     }
     pub fn delayed(&self, id: MessageId) -> Key {
         self.key(DELAYED, &id.bytes(), &[])
@@ -207,11 +208,11 @@ impl Keys {
     pub fn all_delayed(&self) -> Key {
         self.key(DELAYED, &[], &[])
     }
-    pub fn flight(&self, id: MessageId) -> Key {
-        self.key(FLIGHT, &id.bytes(), &[])
+    pub fn in_flight(&self, id: MessageId) -> Key {
+        self.key(IN_FLIGHT, &id.bytes(), &[])
     }
-    pub fn flights(&self) -> Key {
-        self.key(FLIGHT, &[], &[])
+    pub fn all_in_flight(&self) -> Key {
+        self.key(IN_FLIGHT, &[], &[])
     }
     pub fn waiter(&self, ticket: Ticket) -> Key {
         self.key(WAITER, &ticket.bytes(), &[])
@@ -219,14 +220,14 @@ impl Keys {
     pub fn waiters(&self) -> Key {
         self.key(WAITER, &[], &[])
     }
-    pub fn parcel(&self, ticket: Ticket) -> Key {
-        self.key(PARCEL, &ticket.bytes(), &[])
+    pub fn assignment(&self, ticket: Ticket) -> Key {
+        self.key(ASSIGNMENT, &ticket.bytes(), &[])
     }
-    pub fn parcels(&self) -> Key {
-        self.key(PARCEL, &[], &[])
+    pub fn assignments(&self) -> Key {
+        self.key(ASSIGNMENT, &[], &[])
     }
     pub fn dedup(&self, id: &str) -> Key {
-        self.key(DEDUP, &names::closed(id), &[])
+        self.key(DEDUP, &names::encode(id), &[])
     }
     pub fn dedups(&self) -> Key {
         self.key(DEDUP, &[], &[])
@@ -238,12 +239,12 @@ impl Keys {
         self.key(GENERATION, &[], &[])
     }
     /// The key of an item of a generation, by the ID that its producer gave it.
-    pub fn present(&self, slot: u64, id: &str) -> Key {
-        self.key(PRESENT, &slot.to_be_bytes(), &names::closed(id))
+    pub fn named_item(&self, slot: u64, id: &str) -> Key {
+        self.key(NAMED_ITEM, &slot.to_be_bytes(), &names::encode(id))
     }
     /// The key of an ID that `contains` waits for.
     pub fn declared(&self, id: &str) -> Key {
-        self.key(DECLARED, &names::closed(id), &[])
+        self.key(DECLARED, &names::encode(id), &[])
     }
     pub fn all_declared(&self) -> Key {
         self.key(DECLARED, &[], &[])
@@ -273,11 +274,11 @@ impl Keys {
 
     /// Builds a key from a tag and a suffix. With an empty suffix, this is the prefix of all keys with that tag.
     fn key(&self, part: u8, of: &[u8], rest: &[u8]) -> Key {
-        match self.life {
-            Some(life) if CONTENTS.contains(&part) => {
-                self.prefix.within(&[&[LIFE], &life.to_be_bytes(), &[part], of, rest])
+        match self.incarnation {
+            Some(incarnation) if INCARNATION_TAGS.contains(&part) => {
+                self.prefix.extended(&[&[INCARNATION], &incarnation.to_be_bytes(), &[part], of, rest])
             }
-            _ => self.prefix.within(&[&[part], of, rest]),
+            _ => self.prefix.extended(&[&[part], of, rest]),
         }
     }
 }
@@ -290,11 +291,11 @@ impl MessageId {
     }
 
     pub(super) fn bytes(self) -> [u8; 12] {
-        twelve(self.revision, self.number)
+        encode_id(self.revision, self.number)
     }
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (revision, number) = halves(bytes)?;
+        let (revision, number) = decode_id(bytes)?;
         Some(Self { revision, number })
     }
 }
@@ -322,16 +323,16 @@ impl FromStr for MessageId {
 
 impl Ticket {
     pub(super) fn bytes(self) -> [u8; 12] {
-        twelve(self.revision, self.number)
+        encode_id(self.revision, self.number)
     }
 
     pub(super) fn from_bytes(bytes: &[u8]) -> Option<Self> {
-        let (revision, number) = halves(bytes)?;
+        let (revision, number) = decode_id(bytes)?;
         Some(Self { revision, number })
     }
 }
 
-impl Position {
+impl ReadyPosition {
     fn bytes(self) -> [u8; 21] {
         let mut bytes = [0; 21];
         bytes[..8].copy_from_slice(&self.slot.to_be_bytes());
@@ -347,20 +348,20 @@ impl Position {
     }
 
     /// Decodes the position at the end of a key.
-    pub(super) fn last_of(key: &Key) -> Option<Self> {
+    pub(super) fn from_key(key: &Key) -> Option<Self> {
         let bytes = key.as_bytes();
         Self::from_bytes(&bytes[bytes.len().checked_sub(21)?..])
     }
 }
 
-fn twelve(revision: Revision, number: u32) -> [u8; 12] {
+fn encode_id(revision: Revision, number: u32) -> [u8; 12] {
     let mut bytes = [0; 12];
     bytes[..8].copy_from_slice(&revision.0.to_be_bytes());
     bytes[8..].copy_from_slice(&number.to_be_bytes());
     bytes
 }
 
-fn halves(bytes: &[u8]) -> Option<(Revision, u32)> {
+fn decode_id(bytes: &[u8]) -> Option<(Revision, u32)> {
     let (revision, rest) = bytes.split_first_chunk()?;
     let number: [u8; 4] = rest.try_into().ok()?;
     Some((Revision(u64::from_be_bytes(*revision)), u32::from_be_bytes(number)))

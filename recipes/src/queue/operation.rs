@@ -4,8 +4,8 @@ use coracle_store::command::Attach;
 use coracle_store::{ContentType, Millis, Revision, SessionId, Value};
 use minicbor::{Decode, Encode};
 
-use super::barrier::{Barrier, Control};
-use super::{MessageId, Terms, Ticket};
+use super::barrier::{BarrierQueueConfig, Control};
+use super::{MessageId, QueueReceiveOptions, Ticket};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -106,7 +106,7 @@ pub struct Receive {
     #[n(0)]
     pub queue: Box<str>,
     #[n(1)]
-    pub terms: Terms,
+    pub terms: QueueReceiveOptions,
     /// The consuming session, or a private session that lives while the receiver waits (longer, if `bound` is set).
     #[n(2)]
     pub attach: Attach,
@@ -211,7 +211,7 @@ pub struct Config {
     pub paused: bool,
     /// Set for a barrier queue, and only for one.
     #[n(11)]
-    pub barrier: Option<Barrier>,
+    pub barrier: Option<BarrierQueueConfig>,
     /// Set if the configuration exists only because the queue is paused. It is then deleted when the queue resumes.
     #[n(12)]
     pub implied: Option<bool>,

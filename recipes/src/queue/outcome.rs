@@ -3,7 +3,7 @@
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
 
-use super::{Header, Kind, MessageId, Receipt, Role, Ticket};
+use super::{BarrierMessageRole, Header, Kind, MessageId, Receipt, Ticket};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Outcome {
@@ -89,10 +89,10 @@ pub struct Delivery {
     #[n(9)]
     pub until: Option<Timestamp>,
     #[n(10)]
-    pub death: Option<Death>,
+    pub death: Option<DeadLetterOrigin>,
     /// The message's place in a barrier queue's generation.
     #[n(11)]
-    pub place: Option<Ordinal>,
+    pub generation_info: Option<GenerationInfo>,
     /// When the message went in flight. `None` if it was already deleted (at most once).
     #[n(12)]
     pub since: Option<Timestamp>,
@@ -100,9 +100,9 @@ pub struct Delivery {
 
 /// The role and place of a delivered message within its barrier queue generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Ordinal {
+pub struct GenerationInfo {
     #[n(0)]
-    pub role: Role,
+    pub role: BarrierMessageRole,
     #[n(1)]
     pub generation: u64,
     /// For an item, its index in arrival order: 0..size.
@@ -118,7 +118,7 @@ pub struct Ordinal {
 
 /// Where a dead letter came from, and why it was dead-lettered.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Death {
+pub struct DeadLetterOrigin {
     #[n(0)]
     pub queue: Box<str>,
     #[n(1)]
@@ -142,7 +142,7 @@ pub struct Death {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// The queue is full. Contains its length and its maximum length.
     #[n(0)]
     Full(#[n(0)] u64, #[n(1)] u64),

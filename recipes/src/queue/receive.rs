@@ -4,170 +4,186 @@ use std::collections::BTreeMap;
 
 use coracle_store::command::Attach;
 use coracle_store::limits::KEY_OVERHEAD;
-use coracle_store::{Cause, ContentType, Flaw, Refusal as StoreRefusal, SessionId, Txn};
+use coracle_store::{Cause, ContentType, InjectedBug, Rejection as StoreRejection, SessionId, Txn};
 
-use super::barrier::HandOut;
-use super::delivery::Failure;
-use super::desk::Desk;
-use super::keys::{Part, Ticket};
-use super::state::{Parcel, Terms, Waiter};
+use super::barrier::DeliveryMode;
+use super::delivery::DeliveryFailure;
+use super::keys::{QueueKeyKind, Ticket};
+use super::state::{Assignment, QueueReceiveOptions, ReceiverRecord};
+use super::txn::QueueTxn;
 use super::{
-    Delivered, Gone, Outcome, RECEIVE, Receive, Refusal, VISIBILITY, WAITERS, check_queue, decoded, encoded,
-    settle, time,
+    Delivered, DetachedKey, MAX_RECEIVE_BATCH, MAX_WAITERS, MIN_VISIBILITY, Outcome, Receive, Rejection,
+    check_queue, decoded, encoded, settle, timers,
 };
-use crate::bounded;
+use crate::check_bounds;
 
-pub(super) fn receive(txn: &mut Txn<'_>, wanted: Receive) -> Result<Outcome, StoreRefusal> {
-    let Receive { queue, terms, attach, wait, acks } = wanted;
+pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, StoreRejection> {
+    let Receive { queue, terms, attach, wait, acks } = request;
     check_queue(&queue)?;
-    bounded("max", terms.max as usize, 1, RECEIVE)?;
-    bounded("acks", acks.len(), 0, RECEIVE)?;
-    terms.visibility.map_or(Ok(()), |span| super::span("visibility", span, VISIBILITY.0))?;
+    check_bounds("max", terms.max as usize, 1, MAX_RECEIVE_BATCH)?;
+    check_bounds("acks", acks.len(), 0, MAX_RECEIVE_BATCH)?;
+    terms.visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))?;
     let session = match &attach {
         Attach::None => None,
         Attach::Session(id) if txn.view().session(*id).is_none() => {
-            return Err(StoreRefusal::SessionExpired(*id));
+            return Err(StoreRejection::SessionExpired(*id));
         }
         Attach::Session(id) => Some(*id),
         Attach::Private(open) => Some(open.id),
-        Attach::Keep => return Err(StoreRefusal::Malformed),
+        Attach::Keep => return Err(StoreRejection::Malformed),
     };
     if session.is_none() && (wait || terms.bound) {
-        return Err(StoreRefusal::Malformed);
+        return Err(StoreRejection::Malformed);
     }
-    let mut desk = Desk::open(txn, &queue);
-    if desk.config.single_active && !terms.bound {
-        return Err(Refusal::SessionRequired.into());
+    let mut queue_txn = QueueTxn::open(txn, &queue);
+    if queue_txn.config.single_active && !terms.bound {
+        return Err(Rejection::SessionRequired.into());
     }
-    let to_all = desk.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == HandOut::Broadcast);
-    if to_all && !desk.is_former() {
+    let to_all =
+        queue_txn.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == DeliveryMode::Broadcast);
+    if to_all && !queue_txn.is_legacy() {
         // The items of a broadcast queue are read, not received.
-        return Err(Refusal::WrongKind(desk.config.kind, "receive".into()).into());
+        return Err(Rejection::WrongKind(queue_txn.config.kind, "receive".into()).into());
     }
-    let acked = settle::acknowledge(&mut desk, &acks);
+    let acked = settle::acknowledge(&mut queue_txn, &acks);
     // Messages that the acks made ready go first to receivers that were already waiting.
-    desk.assign();
+    queue_txn.assign();
     let mut attached = false;
     let mut messages = Vec::new();
-    if desk.may_take(session) {
+    if queue_txn.may_receive(session) {
         // Attach the session only if there is a message. An unbound receive needs neither a session nor this check.
-        if terms.bound && desk.front().is_some() {
-            desk.txn.attach(&attach, None)?;
+        if terms.bound && queue_txn.next_ready().is_some() {
+            queue_txn.txn.attach(&attach, None)?;
             attached = true;
         }
-        messages = desk.deliver(terms, session);
+        messages = queue_txn.deliver(terms, session);
     }
-    if let Some(session) = session.filter(|_| attached && desk.config.single_active && !messages.is_empty()) {
-        desk.activate(session);
+    if let Some(session) =
+        session.filter(|_| attached && queue_txn.config.single_active && !messages.is_empty())
+    {
+        queue_txn.activate(session);
     }
     if messages.is_empty() && wait {
-        let session = session.ok_or(StoreRefusal::Malformed)?;
-        if desk.head.waiting >= WAITERS {
-            return Err(Refusal::TooManyWaiters(WAITERS).into());
+        let session = session.ok_or(StoreRejection::Malformed)?;
+        if queue_txn.head.waiting >= MAX_WAITERS {
+            return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
         }
         if !attached {
-            desk.txn.attach(&attach, None)?;
+            queue_txn.txn.attach(&attach, None)?;
         }
-        let ticket = join(&mut desk, terms, session)?;
-        desk.finish();
+        let ticket = enqueue_receiver(&mut queue_txn, terms, session)?;
+        queue_txn.finish();
         return Ok(Outcome::Waiting(ticket, session, acked));
     }
-    desk.finish();
+    queue_txn.finish();
     let session = session.filter(|_| terms.bound && !terms.at_most_once && !messages.is_empty());
     Ok(Outcome::Delivered(Delivered { messages, acked, session }))
 }
 
-impl Desk<'_, '_> {
+impl QueueTxn<'_, '_> {
     /// Returns whether this receiver may take the ready messages.
-    fn may_take(&self, session: Option<SessionId>) -> bool {
+    fn may_receive(&self, session: Option<SessionId>) -> bool {
         if self.config.single_active {
-            return self.active().is_none_or(|active| Some(active) == session);
+            return self.active_consumer().is_none_or(|active| Some(active) == session);
         }
         // If the entry ran out of budget while assigning, the ready messages still belong to the waiting receivers.
-        self.head.waiting == 0 || self.is_former() || self.front().is_none()
+        self.head.waiting == 0 || self.is_legacy() || self.next_ready().is_none()
     }
 }
 
 /// Adds a receiver to the end of the wait queue.
-fn join(desk: &mut Desk<'_, '_>, terms: Terms, session: SessionId) -> Result<Ticket, StoreRefusal> {
-    desk.txn.make_room_to_drain(3 * (KEY_OVERHEAD + desk.keys.prefix().as_bytes().len() + 64))?;
-    let ticket = Ticket { revision: desk.txn.revision(), number: desk.txn.number() };
-    let waiter = Waiter { session, terms, since: desk.txn.now() };
-    desk.txn.put(desk.keys.waiter(ticket), encoded(&waiter), ContentType::Binary, Some(session));
-    desk.txn.record_waiter(&desk.keys.waiter(ticket));
-    desk.head.waiting += 1;
+fn enqueue_receiver(
+    queue_txn: &mut QueueTxn<'_, '_>,
+    terms: QueueReceiveOptions,
+    session: SessionId,
+) -> Result<Ticket, StoreRejection> {
+    queue_txn.txn.check_drain_quota(3 * (KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64))?;
+    let ticket = Ticket { revision: queue_txn.txn.revision(), number: queue_txn.txn.next_sequence() };
+    let waiter = ReceiverRecord { session, terms, since: queue_txn.txn.now() };
+    queue_txn.txn.put(queue_txn.keys.waiter(ticket), encoded(&waiter), ContentType::Binary, Some(session));
+    queue_txn.txn.record_waiter(&queue_txn.keys.waiter(ticket));
+    queue_txn.head.waiting += 1;
     Ok(ticket)
 }
 
 /// Turns a receiver's assignment into deliveries, just before the receiver responds to its client.
-pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<Outcome, StoreRefusal> {
-    let mut desk = Desk::open(txn, queue);
-    let key = desk.keys.parcel(ticket);
-    let Some(parcel) = desk.txn.get(&key).map(|record| decoded::<Parcel>(&record.value)) else {
-        let waits = desk.txn.get(&desk.keys.waiter(ticket)).and_then(|record| record.session);
+pub(super) fn collect(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Result<Outcome, StoreRejection> {
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let key = queue_txn.keys.assignment(ticket);
+    let Some(assignment) = queue_txn.txn.get(&key).map(|record| decoded::<Assignment>(&record.value)) else {
+        let waits = queue_txn.txn.get(&queue_txn.keys.waiter(ticket)).and_then(|record| record.session);
         return match waits {
             Some(session) => Ok(Outcome::Waiting(ticket, session, Vec::new())),
-            None => Err(Refusal::TicketGone.into()),
+            None => Err(Rejection::TicketGone.into()),
         };
     };
-    desk.delete(&key);
-    let Parcel { waiter, messages, until } = parcel;
-    time::clear_parcel(desk.txn, &desk.keys, ticket, until);
+    queue_txn.delete(&key);
+    let Assignment { waiter, messages, until } = assignment;
+    timers::clear_collect_timeout(queue_txn.txn, &queue_txn.keys, ticket, until);
     let mut delivered = Delivered {
         session: (waiter.terms.bound && !waiter.terms.at_most_once).then_some(waiter.session),
         ..Delivered::default()
     };
     for id in messages {
         // The message may have been removed since it was assigned.
-        let Some(flight) = desk.flight(id).filter(|flight| flight.ticket == Some(ticket)) else { continue };
-        let record = desk.record(id).expect("an in-flight message must have a body");
+        let Some(in_flight) = queue_txn.in_flight(id).filter(|in_flight| in_flight.ticket == Some(ticket))
+        else {
+            continue;
+        };
+        let record = queue_txn.record(id).expect("an in-flight message must have a body");
         let body = decoded(&record.value);
-        delivered.messages.push(desk.depart(flight, waiter.terms, &record.content_type, body));
+        delivered.messages.push(queue_txn.start_delivery(
+            in_flight,
+            waiter.terms,
+            &record.content_type,
+            body,
+        ));
     }
-    desk.finish();
+    queue_txn.finish();
     Ok(Outcome::Delivered(delivered))
 }
 
 /// Removes a receiver that gives up, and requeues any messages that were assigned to it.
 pub(super) fn leave(txn: &mut Txn<'_>, queue: &str, ticket: Ticket) -> Outcome {
-    let mut desk = Desk::open(txn, queue);
-    let key = desk.keys.parcel(ticket);
-    if let Some(parcel) = desk.txn.get(&key).map(|record| decoded::<Parcel>(&record.value)) {
-        desk.delete(&key);
-        if !Flaw::LeaverLosesMessage.is_on() {
-            give_back(&mut desk, ticket, &parcel);
+    let mut queue_txn = QueueTxn::open(txn, queue);
+    let key = queue_txn.keys.assignment(ticket);
+    if let Some(assignment) = queue_txn.txn.get(&key).map(|record| decoded::<Assignment>(&record.value)) {
+        queue_txn.delete(&key);
+        if !InjectedBug::LeaverLosesMessage.is_on() {
+            requeue_assignment(&mut queue_txn, ticket, &assignment);
         }
-    } else if desk.delete(&desk.keys.waiter(ticket)) {
-        desk.head.waiting -= 1;
+    } else if queue_txn.delete(&queue_txn.keys.waiter(ticket)) {
+        queue_txn.head.waiting -= 1;
     }
-    desk.finish();
+    queue_txn.finish();
     Outcome::Done
 }
 
 /// Requeues the messages of an uncollected assignment. No client has seen them, so the attempt does not count.
-pub(super) fn give_back(desk: &mut Desk<'_, '_>, ticket: Ticket, parcel: &Parcel) {
-    time::clear_parcel(desk.txn, &desk.keys, ticket, parcel.until);
-    for id in &parcel.messages {
-        if let Some(flight) = desk.flight(*id).filter(|flight| flight.ticket == Some(ticket)) {
-            desk.fail(flight, &Failure::default());
+pub(super) fn requeue_assignment(queue_txn: &mut QueueTxn<'_, '_>, ticket: Ticket, assignment: &Assignment) {
+    timers::clear_collect_timeout(queue_txn.txn, &queue_txn.keys, ticket, assignment.until);
+    for id in &assignment.messages {
+        if let Some(in_flight) = queue_txn.in_flight(*id).filter(|in_flight| in_flight.ticket == Some(ticket))
+        {
+            queue_txn.fail_delivery(in_flight, &DeliveryFailure::default());
         }
     }
 }
 
 /// Removes the receivers of ended sessions from the counts of all queues, before any queue assigns messages.
-pub(super) fn released(txn: &mut Txn<'_>, queues: &BTreeMap<String, Vec<Gone<'_>>>) {
+pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, queues: &BTreeMap<String, Vec<DetachedKey<'_>>>) {
     for (name, gone) in queues {
-        let left = gone.iter().filter(|gone| gone.part == Part::Waiter).count() as u64;
+        let left = gone.iter().filter(|gone| gone.part == QueueKeyKind::Waiter).count() as u64;
         if left > 0 {
-            let mut desk = Desk::open(txn, name);
-            desk.head.waiting = desk.head.waiting.saturating_sub(left);
-            desk.keep();
+            let mut queue_txn = QueueTxn::open(txn, name);
+            queue_txn.head.waiting = queue_txn.head.waiting.saturating_sub(left);
+            queue_txn.save();
         }
     }
 }
 
 /// Returns whether a session's end counts as a failure of its deliveries. A crash does, and a clean close does not.
-pub(super) fn counts(cause: Cause) -> bool {
+pub(super) fn counts_as_failure(cause: Cause) -> bool {
     match cause {
         Cause::SessionExpired | Cause::Broken => true,
         Cause::SessionClosed | Cause::Command => false,

@@ -2,25 +2,28 @@
 
 use std::sync::Arc;
 
-use coracle_store::access::{Denial, Verb};
-use coracle_store::{Principal, Record, Refusal as StoreRefusal, Txn, View};
+use coracle_store::auth::{Denial, Verb};
+use coracle_store::{Principal, Record, Rejection as StoreRejection, Txn, View};
 
-use super::barrier::End;
-use super::desk::{Desk, Draft};
+use super::barrier::ItemOutcome;
 use super::keys::MessageId;
-use super::state::Body;
-use super::{DEAD, Death, Kind, Outcome, Refusal, SLICE, check_queue, decoded, former, look};
-use crate::{bounded, rights};
+use super::state::MessageBody;
+use super::txn::{NewMessage, QueueTxn};
+use super::{
+    DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, Outcome, Rejection, check_queue,
+    decoded, legacy, read,
+};
+use crate::{auth, check_bounds};
 
 /// Maximum number of messages that one entry scans. Messages sent directly to a dead-letter queue have no origin, and
 /// are skipped unless the request names a destination.
-const LOOKED_AT: usize = 4 * SLICE;
+const MAX_SCANNED: usize = 4 * MAX_MESSAGES_PER_ENTRY;
 /// Limits on the messages and bytes that one entry moves. The last message may exceed the byte limit.
-const MOVED: usize = 250;
-const BYTES: usize = 4 * 1024 * 1024;
+const MAX_MOVED: usize = 250;
+const MAX_MOVED_BYTES: usize = 4 * 1024 * 1024;
 
 /// Which dead letters to move, and where to.
-pub(super) struct Letters<'l> {
+pub(super) struct RedriveBatch<'l> {
     /// The dead-letter queue.
     pub source: String,
     /// A destination that overrides each message's original queue.
@@ -30,96 +33,105 @@ pub(super) struct Letters<'l> {
 }
 
 /// A message taken from the dead-letter queue, with its destination and origin.
-struct Letter {
+struct RedrivenMessage {
     target: String,
-    death: Option<Death>,
+    death: Option<DeadLetterOrigin>,
     record: Arc<Record>,
 }
 
 /// Returns `queue` if it is a dead-letter queue or has none, and otherwise the name of its dead-letter queue.
-pub(crate) fn dead_letters(view: View<'_>, queue: &str) -> String {
-    let of_it = || look::dead_letter(&look::config(view, &super::Keys::new(queue), queue), queue);
-    (!queue.ends_with(DEAD)).then(of_it).flatten().unwrap_or_else(|| queue.to_owned())
+pub(crate) fn dead_letter_source(view: View<'_>, queue: &str) -> String {
+    let of_it = || read::dead_letter(&read::config(view, &super::QueueKeys::new(queue), queue), queue);
+    (!queue.ends_with(DEAD_LETTER_SUFFIX)).then(of_it).flatten().unwrap_or_else(|| queue.to_owned())
 }
 
 /// Moves one batch of dead letters. `queue` is either the dead-letter queue or the queue that it belongs to.
 pub(super) fn redrive(
     txn: &mut Txn<'_>,
-    who: &Principal,
+    principal: &Principal,
     queue: &str,
     to: Option<&str>,
     limit: u32,
     after: Option<MessageId>,
-) -> Result<Outcome, StoreRefusal> {
+) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     to.map_or(Ok(()), check_queue)?;
     let limit = limit as usize;
-    bounded("limit", limit, 1, SLICE)?;
-    let source =
-        Some(dead_letters(txn.view(), queue)).filter(|source| to != Some(source)).ok_or(Refusal::NotFound)?;
-    let letters = Letters { source, to, limit, after };
-    let mut desk = Desk::open(txn, &letters.source);
-    if desk.is_former() {
-        return former::redrive(txn, &letters);
+    check_bounds("limit", limit, 1, MAX_MESSAGES_PER_ENTRY)?;
+    let source = Some(dead_letter_source(txn.view(), queue))
+        .filter(|source| to != Some(source))
+        .ok_or(Rejection::NotFound)?;
+    let letters = RedriveBatch { source, to, limit, after };
+    let mut queue_txn = QueueTxn::open(txn, &letters.source);
+    if queue_txn.is_legacy() {
+        return legacy::redrive(txn, &letters);
     }
-    let (mut taken, next) = letters.take(&mut desk);
-    desk.keep();
+    let (mut taken, next) = letters.take(&mut queue_txn);
+    queue_txn.save();
     // Restore the send order, which can differ from the order in which the messages were dead-lettered.
-    taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |death| death.id));
+    taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |origin| origin.id));
     for (_, letter) in &taken {
-        let need = Verb::Write.on(rights::object(super::FAMILY, &letter.target));
-        if !txn.view().may(who, &need) {
-            return Err(Denial::Lacks(need).into());
+        let need = Verb::Write.on(auth::object(super::RESOURCE_TYPE, &letter.target));
+        if !txn.view().is_allowed(principal, &need) {
+            return Err(Denial::MissingPermission(need).into());
         }
-        txn.make_room(1)?;
+        txn.check_quota(1)?;
         letter.send(txn);
     }
     Ok(Outcome::Redriven(taken.len() as u64, next))
 }
 
-impl Letters<'_> {
+impl RedriveBatch<'_> {
     /// Removes the first ready messages that have a destination. Also returns the ID to continue after, if there may be
     /// more.
-    fn take(&self, desk: &mut Desk<'_, '_>) -> (Vec<(MessageId, Letter)>, Option<MessageId>) {
+    fn take(
+        &self,
+        queue_txn: &mut QueueTxn<'_, '_>,
+    ) -> (Vec<(MessageId, RedrivenMessage)>, Option<MessageId>) {
         let (mut found, mut last, mut bytes) = (Vec::new(), None, 0);
-        let view = desk.txn.view();
-        let from =
-            self.after.map_or_else(|| desk.keys.bodies(), |after| desk.keys.body(after).within(&[&[0]]));
-        let bodies =
-            view.seek(&from).take_while(|(key, _)| key.as_bytes().starts_with(desk.keys.bodies().as_bytes()));
+        let view = queue_txn.txn.view();
+        let from = self
+            .after
+            .map_or_else(|| queue_txn.keys.bodies(), |after| queue_txn.keys.body(after).extended(&[&[0]]));
+        let bodies = view
+            .seek(&from)
+            .take_while(|(key, _)| key.as_bytes().starts_with(queue_txn.keys.bodies().as_bytes()));
         let mut more = false;
         for (looked_at, (key, record)) in bodies.enumerate() {
-            more = looked_at == LOOKED_AT || found.len() == self.limit.min(MOVED) || bytes >= BYTES;
+            more = looked_at == MAX_SCANNED
+                || found.len() == self.limit.min(MAX_MOVED)
+                || bytes >= MAX_MOVED_BYTES;
             if more {
                 break;
             }
             last = MessageId::from_end(key.as_bytes());
             let Some(id) = last else { continue };
-            let mut body: Body<'_> = decoded(&record.value);
-            let death = body.death.take();
-            let target = self.to.map(str::to_owned).or(death.as_ref().map(|death| death.queue.to_string()));
+            let mut body: MessageBody<'_> = decoded(&record.value);
+            let origin = body.death.take();
+            let target =
+                self.to.map(str::to_owned).or(origin.as_ref().map(|origin| origin.queue.to_string()));
             if let Some(target) = target
-                && view.get(&desk.keys.ready(Desk::place(id, &body))).is_some()
+                && view.get(&queue_txn.keys.ready(QueueTxn::ready_position(id, &body))).is_some()
             {
                 bytes += record.value.len();
-                found.push((id, Letter { target, death, record: record.clone() }));
+                found.push((id, RedrivenMessage { target, death: origin, record: record.clone() }));
             }
         }
         for (id, _) in &found {
-            desk.remove(*id, End::Acked);
+            queue_txn.remove(*id, ItemOutcome::Acked);
         }
         (found, last.filter(|_| more))
     }
 }
 
-impl Letter {
+impl RedrivenMessage {
     /// Adds the message to its destination, with those original attributes that the destination's kind supports.
     fn send(&self, txn: &mut Txn<'_>) {
-        let body: Body<'_> = decoded(&self.record.value);
-        let mut desk = Desk::open(txn, &self.target);
-        let kind = desk.config.kind;
+        let body: MessageBody<'_> = decoded(&self.record.value);
+        let mut queue_txn = QueueTxn::open(txn, &self.target);
+        let kind = queue_txn.config.kind;
         let was = self.death.as_ref();
-        let draft = Draft {
+        let draft = NewMessage {
             value: body.value,
             content_type: self.record.content_type.clone(),
             priority: was.and_then(|was| was.priority).filter(|_| kind == Kind::Priority).unwrap_or(0),
@@ -128,10 +140,10 @@ impl Letter {
             headers: body.headers,
             death: None,
         };
-        let slot = desk.head.filling;
-        let taken = |name: &&str| desk.txn.get(&desk.keys.present(slot, name)).is_some();
+        let slot = queue_txn.head.filling;
+        let taken = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_some();
         let name = was.and_then(|was| was.item.as_deref()).filter(|name| !taken(name));
-        desk.add(draft, name);
-        desk.finish();
+        queue_txn.add_unchecked(draft, name);
+        queue_txn.finish();
     }
 }

@@ -2,27 +2,27 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, TTL_MS, VALUE_BYTES};
-use coracle_store::{Refusal as StoreRefusal, SessionId, Txn};
+use coracle_store::{Rejection as StoreRejection, SessionId, Txn};
 
-use super::desk::{Desk, Draft};
-use super::state::Tally;
-use super::{BATCH, HEADERS, Kind, Message, Outcome, Refusal, Send, Sent, check_queue};
-use crate::bounded;
+use super::state::DeliveryHistory;
+use super::txn::{NewMessage, QueueTxn};
+use super::{Kind, MAX_HEADERS, MAX_SEND_BATCH, Message, Outcome, Rejection, Send, Sent, check_queue};
+use crate::check_bounds;
 
-pub(super) fn send(txn: &mut Txn<'_>, wanted: Send) -> Result<Outcome, StoreRefusal> {
-    let Send { queue, mut messages, mut attach } = wanted;
+pub(super) fn send(txn: &mut Txn<'_>, request: Send) -> Result<Outcome, StoreRejection> {
+    let Send { queue, mut messages, mut attach } = request;
     check_queue(&queue)?;
-    bounded("messages", messages.len(), 1, BATCH)?;
+    check_bounds("messages", messages.len(), 1, MAX_SEND_BATCH)?;
     messages.iter().try_for_each(check)?;
-    let mut desk = Desk::open(txn, &queue);
-    messages.iter().try_for_each(|message| fits(desk.config.kind, message, &attach))?;
+    let mut queue_txn = QueueTxn::open(txn, &queue);
+    messages.iter().try_for_each(|message| check_kind(queue_txn.config.kind, message, &attach))?;
     if let Attach::Private(open) = &attach {
-        if desk.config.kind == Kind::Barrier {
+        if queue_txn.config.kind == Kind::Barrier {
             // In a barrier queue, `ttl` is the TTL of the private session, as it is for the other recipes.
             let ttl = open.ttl.0;
             if !TTL_MS.contains(&ttl) {
                 let bound = ttl.clamp(*TTL_MS.start(), *TTL_MS.end());
-                return Err(StoreRefusal::OutOfBounds("ttl".into(), bound, ttl));
+                return Err(StoreRejection::OutOfBounds("ttl".into(), bound, ttl));
             }
             for message in &mut messages {
                 message.ttl = None;
@@ -31,29 +31,33 @@ pub(super) fn send(txn: &mut Txn<'_>, wanted: Send) -> Result<Outcome, StoreRefu
             attach = Attach::None;
         }
     }
-    let session = desk.txn.attach(&attach, None)?;
+    let session = queue_txn.txn.attach(&attach, None)?;
     let mut sent = Vec::with_capacity(messages.len());
     for message in messages {
-        sent.push(one(&mut desk, message, session)?);
+        sent.push(send_one(&mut queue_txn, message, session)?);
     }
-    desk.finish();
+    queue_txn.finish();
     Ok(Outcome::Sent(sent))
 }
 
-fn one(desk: &mut Desk<'_, '_>, message: Message, session: Option<SessionId>) -> Result<Sent, StoreRefusal> {
+fn send_one(
+    queue_txn: &mut QueueTxn<'_, '_>,
+    message: Message,
+    session: Option<SessionId>,
+) -> Result<Sent, StoreRejection> {
     if let Some(dedup_id) = &message.dedup_id
-        && let Some(id) = desk.duplicate_of(dedup_id)
+        && let Some(id) = queue_txn.duplicate_of(dedup_id)
     {
         return Ok(Sent { id, duplicate: true, generation: None, session: None });
     }
-    if let Some(known) = desk.known_item(&message, session)? {
+    if let Some(known) = queue_txn.existing_item(&message, session)? {
         return Ok(known);
     }
-    desk.check_delay(message.delay, message.ttl)?;
-    desk.make_place()?;
-    desk.txn.make_room(growth(desk, &message))?;
-    let now = desk.txn.now();
-    let draft = Draft {
+    queue_txn.check_delay(message.delay, message.ttl)?;
+    queue_txn.enforce_max_length()?;
+    queue_txn.txn.check_quota(quota_bytes(queue_txn, &message))?;
+    let now = queue_txn.txn.now();
+    let draft = NewMessage {
         value: &message.value,
         content_type: message.content_type.clone(),
         priority: message.priority,
@@ -62,30 +66,30 @@ fn one(desk: &mut Desk<'_, '_>, message: Message, session: Option<SessionId>) ->
         headers: message.headers.clone(),
         death: None,
     };
-    let sent = if desk.config.kind == Kind::Barrier {
-        desk.check_items()?;
-        desk.arrive(draft, message.item.as_deref(), session)?
+    let sent = if queue_txn.config.kind == Kind::Barrier {
+        queue_txn.check_items()?;
+        queue_txn.add_item(draft, message.item.as_deref(), session)?
     } else {
-        let (id, body) = desk.write(draft, None);
+        let (id, body) = queue_txn.write_body(draft, None);
         if message.delay.0 > 0 {
-            desk.delay(id, Tally::default(), now.after(message.delay), false);
+            queue_txn.delay(id, DeliveryHistory::default(), now.after(message.delay), false);
         } else {
-            desk.make_ready(id, &body, &Tally::default());
+            queue_txn.make_ready(id, &body, &DeliveryHistory::default());
         }
         Sent { id, duplicate: false, generation: None, session: None }
     };
     if let Some(dedup_id) = message.dedup_id {
-        desk.remember(&dedup_id, sent.id);
+        queue_txn.record_dedup_id(&dedup_id, sent.id);
     }
     Ok(sent)
 }
 
 /// Estimates how many bytes of the quota a message and its state keys use. It never underestimates.
-fn growth(desk: &Desk<'_, '_>, message: &Message) -> usize {
+fn quota_bytes(queue_txn: &QueueTxn<'_, '_>, message: &Message) -> usize {
     let text = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| 2 * text.len());
     let headers: usize =
         message.headers.iter().map(|header| header.name.len() + header.value.len() + 8).sum();
-    let key = KEY_OVERHEAD + desk.keys.prefix().as_bytes().len() + 64;
+    let key = KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64;
     let timers = [message.delay.0 > 0, message.ttl.is_some(), message.group.is_some()];
     let keys =
         3 + timers.iter().filter(|there| **there).count() + 2 * usize::from(message.dedup_id.is_some());
@@ -93,22 +97,22 @@ fn growth(desk: &Desk<'_, '_>, message: &Message) -> usize {
     message.value.len() + headers + texts + keys * key
 }
 
-fn check(message: &Message) -> Result<(), StoreRefusal> {
-    bounded("value", message.value.len(), 0, VALUE_BYTES)?;
-    bounded("priority", usize::from(message.priority), 0, 9)?;
+fn check(message: &Message) -> Result<(), StoreRejection> {
+    check_bounds("value", message.value.len(), 0, VALUE_BYTES)?;
+    check_bounds("priority", usize::from(message.priority), 0, 9)?;
     for (what, name) in [("group", &message.group), ("dedup_id", &message.dedup_id), ("id", &message.item)] {
-        name.as_ref().map_or(Ok(()), |name| bounded(what, name.len(), 1, NAME_BYTES))?;
+        name.as_ref().map_or(Ok(()), |name| check_bounds(what, name.len(), 1, NAME_BYTES))?;
     }
-    super::span("delay", message.delay, 0)?;
-    message.ttl.map_or(Ok(()), |ttl| super::span("ttl", ttl, 1))?;
-    bounded("headers", message.headers.len(), 0, HEADERS)?;
+    super::check_duration("delay", message.delay, 0)?;
+    message.ttl.map_or(Ok(()), |ttl| super::check_duration("ttl", ttl, 1))?;
+    check_bounds("headers", message.headers.len(), 0, MAX_HEADERS)?;
     let headers = message.headers.iter().map(|header| header.name.len() + header.value.len()).sum();
-    bounded("headers", headers, 0, META_BYTES)
+    check_bounds("headers", headers, 0, META_BYTES)
 }
 
 /// Rejects options that this kind of queue does not support, instead of ignoring them.
-fn fits(kind: Kind, message: &Message, attach: &Attach) -> Result<(), StoreRefusal> {
-    let wrong = |what: &str| Err(Refusal::WrongKind(kind, what.into()).into());
+fn check_kind(kind: Kind, message: &Message, attach: &Attach) -> Result<(), StoreRejection> {
+    let wrong = |what: &str| Err(Rejection::WrongKind(kind, what.into()).into());
     match kind {
         Kind::Fifo | Kind::Barrier if message.priority > 0 => wrong("priority"),
         Kind::Fifo | Kind::Priority if message.item.is_some() => wrong("id"),

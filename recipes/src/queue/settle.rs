@@ -1,143 +1,162 @@
 //! Settles deliveries, either by receipt (ack, nack, renew) or because their session ended.
 
 use coracle_store::limits::NAME_BYTES;
-use coracle_store::{Cause, Flaw, Millis, Refusal as StoreRefusal, Txn};
+use coracle_store::{Cause, InjectedBug, Millis, Rejection as StoreRejection, Txn};
 
-use super::barrier::End;
-use super::delivery::Failure;
-use super::desk::Desk;
-use super::keys::{Keys, Part};
-use super::state::{Flight, Parcel};
+use super::barrier::ItemOutcome;
+use super::delivery::DeliveryFailure;
+use super::keys::{QueueKeyKind, QueueKeys};
+use super::state::{Assignment, InFlightMessage};
+use super::txn::QueueTxn;
 use super::{
-    Gone, Nack, Outcome, RECEIVE, Receipt, Receipts, Refusal, VISIBILITY, check_queue, decoded, receive, time,
+    DetachedKey, MAX_RECEIVE_BATCH, MIN_VISIBILITY, Nack, Outcome, Receipt, Receipts, Rejection, check_queue,
+    decoded, receive, timers,
 };
-use crate::bounded;
+use crate::check_bounds;
 
-pub(super) fn ack(txn: &mut Txn<'_>, wanted: &Receipts) -> Result<Outcome, StoreRefusal> {
-    let mut desk = counter(txn, wanted)?;
-    let acked = acknowledge(&mut desk, &wanted.receipts);
-    finish(desk, wanted, acked)
+pub(super) fn ack(txn: &mut Txn<'_>, request: &Receipts) -> Result<Outcome, StoreRejection> {
+    let mut queue_txn = open_queue(txn, request)?;
+    let acked = acknowledge(&mut queue_txn, &request.receipts);
+    finish(queue_txn, request, acked)
 }
 
-pub(super) fn nack(txn: &mut Txn<'_>, wanted: &Receipts, nack: &Nack) -> Result<Outcome, StoreRefusal> {
-    bounded("reason", nack.reason.len(), 0, NAME_BYTES)?;
-    nack.delay.map_or(Ok(()), |delay| super::span("delay", delay, 0))?;
-    let mut desk = counter(txn, wanted)?;
+pub(super) fn nack(txn: &mut Txn<'_>, request: &Receipts, nack: &Nack) -> Result<Outcome, StoreRejection> {
+    check_bounds("reason", nack.reason.len(), 0, NAME_BYTES)?;
+    nack.delay.map_or(Ok(()), |delay| super::check_duration("delay", delay, 0))?;
+    let mut queue_txn = open_queue(txn, request)?;
     if let Some(delay) = nack.delay.filter(|_| !nack.fatal) {
-        desk.check_delay(delay, None)?;
+        queue_txn.check_delay(delay, None)?;
     }
-    let mut settled = Vec::with_capacity(wanted.receipts.len());
-    for receipt in &wanted.receipts {
-        let flight = current(&desk, *receipt);
-        settled.push(flight.is_some());
-        if let Some(flight) = flight {
+    let mut settled = Vec::with_capacity(request.receipts.len());
+    for receipt in &request.receipts {
+        let in_flight = current_delivery(&queue_txn, *receipt);
+        settled.push(in_flight.is_some());
+        if let Some(in_flight) = in_flight {
             let reason = Some(&*nack.reason);
-            let failure = Failure {
+            let failure = DeliveryFailure {
                 counted: !nack.uncounted,
                 delay: nack.delay,
                 fatal: nack.fatal,
                 reason,
-                taken: false,
+                revoked: false,
             };
-            desk.fail(flight, &failure);
+            queue_txn.fail_delivery(in_flight, &failure);
         }
     }
-    finish(desk, wanted, settled)
+    finish(queue_txn, request, settled)
 }
 
 pub(super) fn renew(
     txn: &mut Txn<'_>,
-    wanted: &Receipts,
+    request: &Receipts,
     visibility: Option<Millis>,
-) -> Result<Outcome, StoreRefusal> {
-    visibility.map_or(Ok(()), |span| super::span("visibility", span, VISIBILITY.0))?;
-    let mut desk = counter(txn, wanted)?;
-    let span = visibility.unwrap_or(desk.config.visibility);
-    let until = desk.txn.now().after(span);
-    let mut renewed = Vec::with_capacity(wanted.receipts.len());
-    for receipt in &wanted.receipts {
-        let flight = current(&desk, *receipt);
-        renewed.push(flight.is_some());
-        let Some(mut flight) = flight else { continue };
+) -> Result<Outcome, StoreRejection> {
+    visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))?;
+    let mut queue_txn = open_queue(txn, request)?;
+    let span = visibility.unwrap_or(queue_txn.config.visibility);
+    let until = queue_txn.txn.now().after(span);
+    let mut renewed = Vec::with_capacity(request.receipts.len());
+    for receipt in &request.receipts {
+        let in_flight = current_delivery(&queue_txn, *receipt);
+        renewed.push(in_flight.is_some());
+        let Some(mut in_flight) = in_flight else { continue };
         // A delivery without a visibility timeout continues to depend only on its session.
-        if flight.until.is_none() && visibility.is_none() {
+        if in_flight.until.is_none() && visibility.is_none() {
             continue;
         }
-        if let Some(before) = flight.until.replace(until) {
-            time::clear_visibility(desk.txn, &desk.keys, receipt.id, before);
+        if let Some(before) = in_flight.until.replace(until) {
+            timers::clear_visibility(queue_txn.txn, &queue_txn.keys, receipt.id, before);
         }
-        time::set_visibility(desk.txn, &desk.keys, receipt.id, until);
-        desk.fly(&flight);
+        timers::set_visibility(queue_txn.txn, &queue_txn.keys, receipt.id, until);
+        queue_txn.write_in_flight(&in_flight);
     }
-    stale(wanted, &renewed)?;
-    desk.finish();
+    check_stale(request, &renewed)?;
+    queue_txn.finish();
     Ok(Outcome::Settled(renewed, Some(span)))
 }
 
 /// Requeues those of the deliveries that are current, without counting a failure.
-pub(super) fn take_back(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) {
+pub(super) fn requeue_uncounted(queue_txn: &mut QueueTxn<'_, '_>, receipts: &[Receipt]) {
     for receipt in receipts {
-        if let Some(flight) = current(desk, *receipt) {
-            desk.fail(flight, &Failure::default());
+        if let Some(in_flight) = current_delivery(queue_txn, *receipt) {
+            queue_txn.fail_delivery(in_flight, &DeliveryFailure::default());
         }
     }
 }
 
 /// Acknowledges deliveries and deletes their messages. Returns which receipts were current.
-pub(super) fn acknowledge(desk: &mut Desk<'_, '_>, receipts: &[Receipt]) -> Vec<bool> {
+pub(super) fn acknowledge(queue_txn: &mut QueueTxn<'_, '_>, receipts: &[Receipt]) -> Vec<bool> {
     let mut acked = Vec::with_capacity(receipts.len());
     for receipt in receipts {
-        acked.push(match current(desk, *receipt) {
-            Some(flight) => desk.settle(&flight),
-            None => desk.is_own(*receipt) && desk.remove(receipt.id, End::Acked),
+        acked.push(match current_delivery(queue_txn, *receipt) {
+            Some(in_flight) => queue_txn.settle(&in_flight),
+            None => {
+                queue_txn.is_producer_receipt(*receipt) && queue_txn.remove(receipt.id, ItemOutcome::Acked)
+            }
         });
     }
     acked
 }
 
 /// Returns the unsettled delivery of a receipt. A delivery from this same entry is ignored: no client can know it.
-fn current(desk: &Desk<'_, '_>, receipt: Receipt) -> Option<Flight> {
-    let known = receipt.delivery < desk.txn.revision();
-    let is_its = |flight: &Flight| flight.delivery == receipt.delivery || Flaw::OldReceiptSettles.is_on();
-    desk.flight(receipt.id).filter(|flight| known && is_its(flight) && flight.ticket.is_none())
+fn current_delivery(queue_txn: &QueueTxn<'_, '_>, receipt: Receipt) -> Option<InFlightMessage> {
+    let known = receipt.delivery < queue_txn.txn.revision();
+    let is_its = |in_flight: &InFlightMessage| {
+        in_flight.delivery == receipt.delivery || InjectedBug::OldReceiptSettles.is_on()
+    };
+    queue_txn
+        .in_flight(receipt.id)
+        .filter(|in_flight| known && is_its(in_flight) && in_flight.ticket.is_none())
 }
 
-fn counter<'t, 'a>(txn: &'t mut Txn<'a>, wanted: &Receipts) -> Result<Desk<'t, 'a>, StoreRefusal> {
-    check_queue(&wanted.queue)?;
-    bounded("receipts", wanted.receipts.len(), 1, RECEIVE)?;
-    Ok(Desk::open(txn, &wanted.queue))
+fn open_queue<'t, 'a>(txn: &'t mut Txn<'a>, request: &Receipts) -> Result<QueueTxn<'t, 'a>, StoreRejection> {
+    check_queue(&request.queue)?;
+    check_bounds("receipts", request.receipts.len(), 1, MAX_RECEIVE_BATCH)?;
+    Ok(QueueTxn::open(txn, &request.queue))
 }
 
-fn finish(desk: Desk<'_, '_>, wanted: &Receipts, settled: Vec<bool>) -> Result<Outcome, StoreRefusal> {
-    stale(wanted, &settled)?;
-    desk.finish();
+fn finish(
+    queue_txn: QueueTxn<'_, '_>,
+    request: &Receipts,
+    settled: Vec<bool>,
+) -> Result<Outcome, StoreRejection> {
+    check_stale(request, &settled)?;
+    queue_txn.finish();
     Ok(Outcome::Settled(settled, None))
 }
 
-fn stale(wanted: &Receipts, settled: &[bool]) -> Result<(), StoreRefusal> {
-    let stale = wanted.receipts.iter().zip(settled).find(|(_, settled)| !**settled);
-    match stale.filter(|_| wanted.all) {
-        Some((receipt, _)) => Err(Refusal::ReceiptStale(*receipt).into()),
+fn check_stale(request: &Receipts, settled: &[bool]) -> Result<(), StoreRejection> {
+    let stale = request.receipts.iter().zip(settled).find(|(_, settled)| !**settled);
+    match stale.filter(|_| request.all) {
+        Some((receipt, _)) => Err(Rejection::ReceiptStale(*receipt).into()),
         None => Ok(()),
     }
 }
 
 /// Requeues the messages of ended sessions. Their waiting receivers have already been removed.
-pub(super) fn released(txn: &mut Txn<'_>, name: &str, gone: &[Gone<'_>], cause: Cause) {
-    let mut desk = Desk::open(txn, name);
-    for Gone { part, key, record } in gone {
+pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedKey<'_>], cause: Cause) {
+    let mut queue_txn = QueueTxn::open(txn, name);
+    for DetachedKey { part, key, record } in gone {
         // Keys of an earlier incarnation do not affect the current queue.
-        let lives = || Keys::life_of(key) == desk.keys.life;
+        let lives = || QueueKeys::incarnation_of(key) == queue_txn.keys.incarnation;
         match part {
-            Part::Flight(_) | Part::Ready(_) if !lives() => {}
-            Part::Flight(_) => {
-                let flight: Flight = decoded(&record.value);
-                desk.fail(flight, &Failure { counted: receive::counts(cause), ..Failure::default() });
+            QueueKeyKind::InFlight(_) | QueueKeyKind::Ready(_) if !lives() => {}
+            QueueKeyKind::InFlight(_) => {
+                let in_flight: InFlightMessage = decoded(&record.value);
+                queue_txn.fail_delivery(
+                    in_flight,
+                    &DeliveryFailure {
+                        counted: receive::counts_as_failure(cause),
+                        ..DeliveryFailure::default()
+                    },
+                );
             }
-            Part::Ready(place) => desk.orphan(*place, record),
-            Part::Parcel(ticket) => receive::give_back(&mut desk, *ticket, &decoded::<Parcel>(&record.value)),
+            QueueKeyKind::Ready(position) => queue_txn.on_producer_ended(*position, record),
+            QueueKeyKind::Assignment(ticket) => {
+                receive::requeue_assignment(&mut queue_txn, *ticket, &decoded::<Assignment>(&record.value))
+            }
             _ => {}
         }
     }
-    desk.finish();
+    queue_txn.finish();
 }

@@ -3,14 +3,14 @@
 use coracle_store::{Epoch, Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-use super::dropped::Dropped;
-use super::keys::{MessageId, Position};
-use super::{Death, Header};
+use super::dropped::DroppedCount;
+use super::keys::{MessageId, ReadyPosition};
+use super::{DeadLetterOrigin, Header};
 
 /// The counts of a queue. The record exists while the queue has messages or waiters. A barrier queue keeps it while it
 /// is configured, because it numbers the generations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Head {
+pub(super) struct QueueHead {
     /// Messages that can be delivered now.
     #[n(0)]
     pub ready: u64,
@@ -52,21 +52,21 @@ pub(super) struct Head {
     /// The number of released generations that are drained in order and are not done. `None` if they have not been
     /// counted since there were last none.
     #[n(13)]
-    pub in_line: Option<u64>,
+    pub queued_generations: Option<u64>,
     /// The queue's current incarnation. A new one starts when the queue is deleted with more messages than one entry
     /// can remove. Its messages have their own keys, separate from those that await cleanup.
     #[n(14)]
-    pub life: Option<u64>,
+    pub incarnation: Option<u64>,
     /// The number of earlier incarnations that await cleanup.
     #[n(15)]
-    pub clearing: Option<u32>,
+    pub incarnations_to_clean: Option<u32>,
     #[n(16)]
-    pub dropped: Option<Dropped>,
+    pub dropped: Option<DroppedCount>,
 }
 
 /// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Body<'b> {
+pub(super) struct MessageBody<'b> {
     #[n(0)]
     pub sent: Timestamp,
     #[n(1)]
@@ -82,15 +82,15 @@ pub(super) struct Body<'b> {
     pub value: &'b [u8],
     /// Set if the message is a dead letter.
     #[n(6)]
-    pub death: Option<Death>,
+    pub death: Option<DeadLetterOrigin>,
     /// Set if the message belongs to a generation of a barrier queue.
     #[b(7)]
-    pub item: Option<Arrival<'b>>,
+    pub item: Option<ItemArrival<'b>>,
 }
 
 /// The place of a message in a generation.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Arrival<'b> {
+pub(super) struct ItemArrival<'b> {
     #[n(0)]
     pub slot: u64,
     /// The arrival number within the generation, starting at 0 and including withdrawn items. For a batch or finalizer
@@ -101,13 +101,13 @@ pub(super) struct Arrival<'b> {
     #[b(2)]
     pub id: Option<&'b str>,
     #[n(3)]
-    pub role: Role,
+    pub role: BarrierMessageRole,
 }
 
 /// The role of a message in a barrier queue.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 #[cbor(index_only)]
-pub enum Role {
+pub enum BarrierMessageRole {
     #[n(0)]
     Item,
     /// Represents all items of its generation.
@@ -120,7 +120,7 @@ pub enum Role {
 
 /// The delivery history of a message.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Tally {
+pub(super) struct DeliveryHistory {
     /// The number of deliveries that count towards `max_deliveries`.
     #[n(0)]
     pub deliveries: u32,
@@ -133,7 +133,7 @@ pub(super) struct Tally {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub(super) struct Delayed {
     #[n(0)]
-    pub tally: Tally,
+    pub history: DeliveryHistory,
     #[n(1)]
     pub until: Timestamp,
     /// Whether the message was delivered before. If so, it is still the head of its group.
@@ -142,14 +142,14 @@ pub(super) struct Delayed {
     /// If set, the message is dead-lettered with this reason when the delay ends. This is used when the entry in which
     /// it failed had used its budget.
     #[n(3)]
-    pub dies: Option<Box<str>>,
+    pub dead_letter_reason: Option<Box<str>>,
 }
 
 /// A delivery that is not settled.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Flight {
+pub(super) struct InFlightMessage {
     #[n(0)]
-    pub tally: Tally,
+    pub history: DeliveryHistory,
     /// The revision of the entry that assigned the message. It is part of the receipt.
     #[n(1)]
     pub delivery: Revision,
@@ -165,24 +165,24 @@ pub(super) struct Flight {
     #[n(5)]
     pub ticket: Option<super::Ticket>,
     #[n(6)]
-    pub place: Position,
+    pub position: ReadyPosition,
 }
 
 /// A receiver that is waiting, or that has an assignment to collect.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Waiter {
+pub(super) struct ReceiverRecord {
     #[n(0)]
     pub session: SessionId,
     /// The options of its receive request.
     #[n(1)]
-    pub terms: Terms,
+    pub terms: QueueReceiveOptions,
     #[n(2)]
     pub since: Timestamp,
 }
 
 /// The options of a receive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct Terms {
+pub struct QueueReceiveOptions {
     /// The maximum number of messages: 1..=100.
     #[n(0)]
     pub max: u32,
@@ -202,9 +202,9 @@ pub struct Terms {
 
 /// The messages assigned to a waiting receiver.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Parcel {
+pub(super) struct Assignment {
     #[n(0)]
-    pub waiter: Waiter,
+    pub waiter: ReceiverRecord,
     #[n(1)]
     pub messages: Vec<MessageId>,
     /// The messages are requeued unless they are collected by this time, for which a timer is set.
@@ -214,19 +214,19 @@ pub(super) struct Parcel {
 
 /// The head of a message group: the position of its ready message, or `None` if one is in flight or awaits a retry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Occupant {
+pub(super) struct GroupHead {
     #[n(0)]
-    pub ready: Option<Position>,
+    pub ready: Option<ReadyPosition>,
 }
 
-impl Head {
+impl QueueHead {
     /// Returns the total number of messages.
     pub fn length(&self) -> u64 {
         self.ready + self.blocked + self.delayed + self.in_flight + self.held
     }
 
     /// Returns whether the queue has anything to report, apart from a configuration.
-    pub fn is_shown(&self) -> bool {
+    pub fn is_visible(&self) -> bool {
         !self.is_idle() || self.dropped.is_some()
     }
 

@@ -4,7 +4,7 @@ use coracle_store::command::Attach;
 use coracle_store::{Revision, SessionId};
 use minicbor::{Decode, Encode};
 
-use crate::line;
+use crate::wait_queue;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -12,13 +12,13 @@ pub enum Operation {
     Acquire(#[n(0)] Acquire),
     /// Releases the permits or leaves the wait queue. Rejected if the session has no claim.
     #[n(1)]
-    Release(#[n(0)] Claim),
+    Release(#[n(0)] PermitClaimRef),
     /// Leaves the wait queue if the session is still waiting, and does nothing otherwise.
     #[n(2)]
-    Withdraw(#[n(0)] Claim),
+    Withdraw(#[n(0)] PermitClaimRef),
     /// Transfers the permits to another live session, ahead of all waiters and with a new token.
     #[n(3)]
-    Transfer(#[n(0)] Claim, #[n(1)] SessionId),
+    Transfer(#[n(0)] PermitClaimRef, #[n(1)] SessionId),
     /// Ends every hold and grants the next waiters. The limit is deleted once no claims remain. For operators.
     #[n(4)]
     Break(#[n(0)] Box<str>, #[n(1)] Box<str>),
@@ -29,7 +29,7 @@ pub enum Operation {
 
 /// Identifies one session's claim on permits.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Claim {
+pub struct PermitClaimRef {
     #[n(0)]
     pub semaphore: Box<str>,
     #[n(1)]
@@ -67,7 +67,7 @@ pub enum Outcome {
     #[n(0)]
     Held(#[n(0)] Hold),
     #[n(1)]
-    Waiting(#[n(0)] Place),
+    Waiting(#[n(0)] SemaphorePosition),
     /// The holds that ended, and those granted as a result.
     #[n(2)]
     Freed(#[n(0)] Vec<Hold>, #[n(1)] Vec<Hold>),
@@ -80,9 +80,9 @@ pub enum Outcome {
 }
 
 /// The permits that one session holds.
-pub type Hold = line::Hold<Permits>;
-pub type Place = line::Place<Permits>;
-pub type Turn = crate::Turn<Hold, Place>;
+pub type Hold = wait_queue::Hold<Permits>;
+pub type SemaphorePosition = wait_queue::WaitQueuePosition<Permits>;
+pub type SemaphoreClaimState = crate::ClaimState<Hold, SemaphorePosition>;
 
 /// A number of permits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -96,11 +96,11 @@ pub struct Limit {
     pub limit: u64,
     /// Whether the limit was configured explicitly, and is therefore kept when there are no claims.
     #[n(1)]
-    pub stays: bool,
+    pub is_configured: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// Too few permits are free and the caller did not ask to wait. Contains up to 16 blockers, the number of free
     /// permits and the number of waiters.
     #[n(0)]

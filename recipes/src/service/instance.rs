@@ -43,7 +43,7 @@ pub enum Liveness {
 
 /// The attributes that an instance provides when it registers.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Description {
+pub struct InstanceDescription {
     /// Host name or IP address; 1..=255 bytes.
     #[n(0)]
     pub address: Box<str>,
@@ -76,10 +76,10 @@ pub struct Instance {
     #[n(0)]
     pub generation: Revision,
     #[n(1)]
-    pub description: Description,
+    pub description: InstanceDescription,
     /// The status that the instance last reported.
     #[n(2)]
-    pub told: Status,
+    pub reported_status: Status,
     /// The load that the instance last reported, in thousandths.
     #[n(3)]
     pub load: Option<u16>,
@@ -102,7 +102,7 @@ pub struct Instance {
     pub ejected: Option<Timestamp>,
     /// When the instance will be removed, because it is draining or lost.
     #[n(10)]
-    pub leaves: Option<Timestamp>,
+    pub remove_at: Option<Timestamp>,
 }
 
 impl Instance {
@@ -114,7 +114,7 @@ impl Instance {
         } else if self.drain.is_some() {
             Status::Draining
         } else {
-            self.told
+            self.reported_status
         }
     }
 
@@ -132,7 +132,7 @@ impl Instance {
 
     /// Returns whether the instance is expected to be up: it is neither draining nor in maintenance.
     #[must_use]
-    pub fn is_wanted(&self) -> bool {
+    pub fn is_expected_up(&self) -> bool {
         !matches!(self.status(), Status::Draining | Status::Maintenance)
     }
 

@@ -4,7 +4,7 @@ use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId};
 use minicbor::{Decode, Encode};
 
-use super::{Description, Instance, Status};
+use super::{Instance, InstanceDescription, Status};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 #[allow(clippy::large_enum_variant, reason = "one at a time, decoded and moved once")]
@@ -14,15 +14,15 @@ pub enum Operation {
     Register(#[n(0)] Box<Register>),
     /// Updates an instance's status, weight or load. Keep-alives are not logged, because they are session renewals.
     #[n(1)]
-    Renew(#[n(0)] Named, #[n(1)] News),
+    Renew(#[n(0)] InstanceRef, #[n(1)] InstanceUpdate),
     #[n(2)]
-    Deregister(#[n(0)] Named),
+    Deregister(#[n(0)] InstanceRef),
     /// Stops picking the instance, and removes it after this time.
     #[n(3)]
-    Drain(#[n(0)] Named, #[n(1)] Millis),
+    Drain(#[n(0)] InstanceRef, #[n(1)] Millis),
     /// Reports the result of a call to the instance: true for a success.
     #[n(4)]
-    Report(#[n(0)] Named, #[n(1)] bool),
+    Report(#[n(0)] InstanceRef, #[n(1)] bool),
     #[n(5)]
     Configure(#[n(0)] Box<str>, #[n(1)] Settings),
     /// Restores the default settings.
@@ -32,7 +32,7 @@ pub enum Operation {
 
 /// Identifies one instance of one service.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Named {
+pub struct InstanceRef {
     #[n(0)]
     pub service: Box<str>,
     /// 1..=512 bytes of UTF-8.
@@ -47,9 +47,9 @@ pub struct Named {
 pub struct Register {
     /// The instance. If a generation is set, only that generation is replaced.
     #[n(0)]
-    pub named: Named,
+    pub named: InstanceRef,
     #[n(1)]
-    pub description: Description,
+    pub description: InstanceDescription,
     #[n(2)]
     pub status: Status,
     /// `None` makes the instance permanent. `Keep` leaves its liveness unchanged, or makes a new instance permanent.
@@ -59,7 +59,7 @@ pub struct Register {
 
 /// The fields that a renewal can change. `None` leaves a field unchanged.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct News {
+pub struct InstanceUpdate {
     #[n(0)]
     pub status: Option<Status>,
     /// 0..=1000.
@@ -108,7 +108,7 @@ pub enum Outcome {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// No such instance.
     #[n(0)]
     NotFound,

@@ -10,16 +10,16 @@ use std::sync::Arc;
 
 use coracle_store::{Timestamp, View};
 
-use super::group::Group;
-use super::ring::{GOLDEN, mix};
-use super::{Filter, Instance, Row, SCALE, Settings, instances, settings};
+use super::candidate_set::CandidateSet;
+use super::hash_ring::{GOLDEN, mix};
+use super::{Filter, Instance, SCALE, Settings, StoredInstance, instances, settings};
 
 /// The load assumed for an instance that has not reported one, in thousandths.
 const UNKNOWN_LOAD: u16 = 500;
 /// Up to this many instances can be indexed during a pick without a noticeable delay.
-const FEW: usize = 100;
+const SMALL_POOL: usize = 100;
 /// The number of attempts, per requested instance, to find one that is neither excluded nor held back by slow start.
-const TRIES: usize = 16;
+const TRIES_PER_PICK: usize = 16;
 
 /// An instance to call.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub enum Strategy {
 
 /// The parameters of a pick.
 #[derive(Debug, Clone)]
-pub struct Wish {
+pub struct PickRequest {
     pub strategy: Strategy,
     /// The key for [`Strategy::Sticky`].
     pub key: Box<str>,
@@ -58,7 +58,7 @@ pub struct Wish {
 
 /// The inputs that vary from one pick to the next.
 #[derive(Debug, Clone, Copy)]
-pub struct Draw {
+pub struct PickContext {
     /// The [`PickResult::cursor`] of the previous pick.
     pub cursor: u64,
     pub random: u64,
@@ -66,7 +66,7 @@ pub struct Draw {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Picked {
+pub struct PickResult {
     /// At most `count` instances. Empty if none is available.
     pub candidates: Vec<Arc<Candidate>>,
     /// Whether too few instances are healthy, so that unhealthy ones were eligible too.
@@ -77,12 +77,12 @@ pub struct Picked {
 
 /// Which instances are eligible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Reach {
+enum PickScope {
     Healthy,
     /// Includes ejected instances, which are better than none.
     Up,
     /// All instances that are neither draining nor in maintenance.
-    Wanted,
+    ExpectedUp,
 }
 
 #[derive(Debug)]
@@ -92,45 +92,45 @@ pub struct Pool {
     instances: BTreeMap<Box<str>, Arc<Candidate>>,
     healthy: Tier,
     /// The candidates of a wider scope, kept only while they are needed.
-    fallback: Option<(Reach, Tier)>,
-    counts: Counts,
+    fallback: Option<(PickScope, Tier)>,
+    counts: PoolCounts,
 }
 
 /// The numbers of instances in a pool, regardless of their weights.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct Counts {
+struct PoolCounts {
     healthy: usize,
     up: usize,
-    wanted: usize,
+    expected_up: usize,
 }
 
-impl Counts {
+impl PoolCounts {
     fn of(instance: &Instance) -> Self {
         Self {
             healthy: instance.is_healthy().into(),
             up: instance.is_up().into(),
-            wanted: instance.is_wanted().into(),
+            expected_up: instance.is_expected_up().into(),
         }
     }
 
     fn add(&mut self, other: Self) {
         self.healthy += other.healthy;
         self.up += other.up;
-        self.wanted += other.wanted;
+        self.expected_up += other.expected_up;
     }
 
     fn subtract(&mut self, other: Self) {
         self.healthy -= other.healthy;
         self.up -= other.up;
-        self.wanted -= other.wanted;
+        self.expected_up -= other.expected_up;
     }
 }
 
 /// The candidates of one scope, both as a whole and by zone.
 #[derive(Debug, Default)]
 struct Tier {
-    all: Group,
-    zones: BTreeMap<Box<str>, Group>,
+    all: CandidateSet,
+    zones: BTreeMap<Box<str>, CandidateSet>,
 }
 
 impl Tier {
@@ -162,14 +162,14 @@ impl Pool {
     }
 
     /// Like [`Self::of`], from instances that were read earlier, so that building the pool does not block the store.
-    pub fn new(settings: Settings, rows: impl IntoIterator<Item = Row>, filter: Filter) -> Self {
+    pub fn new(settings: Settings, rows: impl IntoIterator<Item = StoredInstance>, filter: Filter) -> Self {
         let mut pool = Self {
             filter: Filter { healthy: false, ..filter },
             settings,
             instances: BTreeMap::new(),
             healthy: Tier::default(),
             fallback: None,
-            counts: Counts::default(),
+            counts: PoolCounts::default(),
         };
         for row in rows {
             let (id, instance) = row.read();
@@ -198,16 +198,17 @@ impl Pool {
     /// Returns whether this pick needs no expensive indexing. Otherwise it first builds a fallback tier or a hash ring,
     /// which is slow for ten thousand instances.
     #[must_use]
-    pub fn is_laid_out(&self, wish: &Wish) -> bool {
-        let reach = self.reach();
+    pub fn is_indexed(&self, request: &PickRequest) -> bool {
+        let scope = self.scope();
         let tier = match &self.fallback {
-            Some((kind, tier)) if *kind == reach => tier,
-            _ if reach == Reach::Healthy => &self.healthy,
-            _ => return self.instances.len() <= FEW,
+            Some((kind, tier)) if *kind == scope => tier,
+            _ if scope == PickScope::Healthy => &self.healthy,
+            _ => return self.instances.len() <= SMALL_POOL,
         };
-        let zone = wish.zone.as_ref().and_then(|zone| tier.zones.get(zone));
+        let zone = request.zone.as_ref().and_then(|zone| tier.zones.get(zone));
         let mut groups = [Some(&tier.all), zone].into_iter().flatten();
-        wish.strategy != Strategy::Sticky || groups.all(|group| group.has_ring() || group.len() <= FEW)
+        request.strategy != Strategy::Sticky
+            || groups.all(|group| group.has_ring() || group.len() <= SMALL_POOL)
     }
 
     /// Applies new service settings.
@@ -225,21 +226,21 @@ impl Pool {
         let candidate = Arc::new(Candidate { id: id.into(), instance });
         let was = self.instances.insert(candidate.id.clone(), candidate.clone());
         if let Some(was) = &was {
-            self.counts.subtract(Counts::of(&was.instance));
+            self.counts.subtract(PoolCounts::of(&was.instance));
             let same_zone = was.instance.description.zone == candidate.instance.description.zone;
             if !candidate.instance.is_healthy() || !same_zone {
                 self.healthy.remove(was);
             }
         }
-        self.counts.add(Counts::of(&candidate.instance));
+        self.counts.add(PoolCounts::of(&candidate.instance));
         if candidate.instance.is_healthy() {
             self.healthy.insert(&candidate);
         }
-        if let Some((reach, tier)) = &mut self.fallback {
+        if let Some((scope, tier)) = &mut self.fallback {
             if let Some(was) = &was {
                 tier.remove(was);
             }
-            if reach.includes(&candidate.instance) {
+            if scope.includes(&candidate.instance) {
                 tier.insert(&candidate);
             }
         }
@@ -248,7 +249,7 @@ impl Pool {
     /// Removes an instance.
     pub fn remove(&mut self, id: &str) {
         let Some(was) = self.instances.remove(id) else { return };
-        self.counts.subtract(Counts::of(&was.instance));
+        self.counts.subtract(PoolCounts::of(&was.instance));
         self.healthy.remove(&was);
         if let Some((_, tier)) = &mut self.fallback {
             tier.remove(&was);
@@ -256,71 +257,71 @@ impl Pool {
     }
 
     /// Picks instances, from the preferred zone first.
-    pub fn pick(&mut self, wish: &Wish, draw: Draw) -> Picked {
-        let reach = self.reach();
-        if reach != Reach::Healthy && self.fallback.as_ref().is_none_or(|(kind, _)| *kind != reach) {
+    pub fn pick(&mut self, request: &PickRequest, context: PickContext) -> PickResult {
+        let scope = self.scope();
+        if scope != PickScope::Healthy && self.fallback.as_ref().is_none_or(|(kind, _)| *kind != scope) {
             let mut tier = Tier::default();
-            self.instances.values().filter(|c| reach.includes(&c.instance)).for_each(|c| tier.insert(c));
-            self.fallback = Some((reach, tier));
+            self.instances.values().filter(|c| scope.includes(&c.instance)).for_each(|c| tier.insert(c));
+            self.fallback = Some((scope, tier));
         }
         let tier = match &mut self.fallback {
-            Some((kind, tier)) if *kind == reach => tier,
+            Some((kind, tier)) if *kind == scope => tier,
             _ => {
                 self.fallback = None;
                 &mut self.healthy
             }
         };
-        let mut choosing = Choosing {
-            wish,
-            draw,
+        let mut picker = Picker {
+            request,
+            context,
             slow_start: self.settings.slow_start.0,
             used: 0,
             taken: BTreeSet::new(),
             candidates: Vec::new(),
         };
-        if let Some(group) = wish.zone.as_ref().and_then(|zone| tier.zones.get_mut(zone)) {
-            choosing.from(group);
+        if let Some(group) = request.zone.as_ref().and_then(|zone| tier.zones.get_mut(zone)) {
+            picker.pick_from(group);
         }
-        choosing.from(&mut tier.all);
-        Picked {
-            candidates: choosing.candidates,
-            degraded: reach != Reach::Healthy,
-            cursor: draw.cursor.wrapping_add(choosing.used.max(1)),
+        picker.pick_from(&mut tier.all);
+        PickResult {
+            candidates: picker.candidates,
+            degraded: scope != PickScope::Healthy,
+            cursor: context.cursor.wrapping_add(picker.used.max(1)),
         }
     }
 
-    fn reach(&self) -> Reach {
-        let Counts { healthy, up, wanted } = self.counts;
-        if protects(&self.settings, healthy, wanted) {
-            Reach::Wanted
+    fn scope(&self) -> PickScope {
+        let PoolCounts { healthy, up, expected_up: wanted } = self.counts;
+        if is_protection_active(&self.settings, healthy, wanted) {
+            PickScope::ExpectedUp
         } else if healthy == 0 && up > 0 {
-            Reach::Up
+            PickScope::Up
         } else {
-            Reach::Healthy
+            PickScope::Healthy
         }
     }
 }
 
 /// Returns whether the healthy fraction is below the protection threshold, so that all instances are returned.
 #[must_use]
-pub fn protects(settings: &Settings, healthy: usize, wanted: usize) -> bool {
+pub fn is_protection_active(settings: &Settings, healthy: usize, wanted: usize) -> bool {
     healthy.saturating_mul(SCALE.into()) < wanted.saturating_mul(settings.protect.into())
 }
 
-impl Reach {
+impl PickScope {
     fn includes(self, instance: &Instance) -> bool {
         match self {
             Self::Healthy => instance.is_healthy(),
             Self::Up => instance.is_up(),
-            Self::Wanted => instance.is_wanted(),
+            Self::ExpectedUp => instance.is_expected_up(),
         }
     }
 }
 
 /// The state of one pick in progress.
-struct Choosing<'a> {
-    wish: &'a Wish,
-    draw: Draw,
+struct Picker<'a> {
+    request: &'a PickRequest,
+    context: PickContext,
     slow_start: u64,
     /// How far the cursor advances: past the last instance taken, so that skipped instances do not count as a turn.
     used: u64,
@@ -328,28 +329,28 @@ struct Choosing<'a> {
     candidates: Vec<Arc<Candidate>>,
 }
 
-impl Choosing<'_> {
+impl Picker<'_> {
     /// Picks from `group` until the request is satisfied or the group is exhausted.
-    fn from(&mut self, group: &mut Group) {
+    fn pick_from(&mut self, group: &mut CandidateSet) {
         let missing = self.missing();
         if missing == 0 || group.is_empty() {
             return;
         }
-        if self.wish.strategy == Strategy::Sticky {
-            let without = self.taken.union(&self.wish.exclude).cloned().collect();
-            for candidate in group.ring().order(&self.wish.key, missing, &without) {
+        if self.request.strategy == Strategy::Sticky {
+            let without = self.taken.union(&self.request.exclude).cloned().collect();
+            for candidate in group.ring().order(&self.request.key, missing, &without) {
                 self.take(&candidate);
             }
             return;
         }
         let mut held_back = Vec::new();
         // If the group is no larger than the number still needed, skip sampling and take all of it below.
-        let tries = if group.len() > missing { (TRIES * missing) as u64 } else { 0 };
+        let tries = if group.len() > missing { (TRIES_PER_PICK * missing) as u64 } else { 0 };
         for number in 0..tries {
             if self.missing() == 0 {
                 return;
             }
-            let candidate = group.member(self.place(group, number));
+            let candidate = group.member(self.nth_index(group, number));
             if self.unusable(candidate) {
                 continue;
             }
@@ -366,15 +367,15 @@ impl Choosing<'_> {
                 self.take(&candidate);
             }
         }
-        let start = match self.wish.strategy {
-            Strategy::RoundRobin => self.place(group, 0),
-            _ => self.scaled(mix(self.draw.random), group.len()),
+        let start = match self.request.strategy {
+            Strategy::RoundRobin => self.nth_index(group, 0),
+            _ => self.scaled(mix(self.context.random), group.len()),
         };
-        for place in (start..group.len()).chain(0..start) {
+        for index in (start..group.len()).chain(0..start) {
             if self.missing() == 0 {
                 return;
             }
-            let candidate = group.member(place).clone();
+            let candidate = group.member(index).clone();
             if !self.unusable(&candidate) {
                 self.take(&candidate);
             }
@@ -382,24 +383,24 @@ impl Choosing<'_> {
     }
 
     /// Returns the index of the nth candidate to try.
-    fn place(&self, group: &Group, n: u64) -> usize {
-        let turn = self.draw.cursor.wrapping_add(n);
-        let random = |part: u64| mix(self.draw.random.wrapping_add((2 * n + part).wrapping_mul(GOLDEN)));
-        match self.wish.strategy {
+    fn nth_index(&self, group: &CandidateSet, n: u64) -> usize {
+        let turn = self.context.cursor.wrapping_add(n);
+        let random = |part: u64| mix(self.context.random.wrapping_add((2 * n + part).wrapping_mul(GOLDEN)));
+        match self.request.strategy {
             Strategy::RoundRobin => usize::try_from(turn % group.len() as u64).unwrap_or(0),
             Strategy::Random | Strategy::Sticky => self.scaled(random(0), group.len()),
             // Multiples of the golden ratio are spread evenly over the range, even if there are only a few.
             Strategy::Weighted => {
-                let point = u128::from(turn.wrapping_mul(GOLDEN)) * u128::from(group.shares().total());
-                group.shares().at(u64::try_from(point >> 64).unwrap_or(0))
+                let point = u128::from(turn.wrapping_mul(GOLDEN)) * u128::from(group.weights().total());
+                group.weights().index_at(u64::try_from(point >> 64).unwrap_or(0))
             }
             Strategy::Least => {
                 let one = self.scaled(random(0), group.len());
                 // Choose a different second candidate, if there is one.
                 let step = 1 + self.scaled(random(1), (group.len() - 1).max(1));
                 let two = (one + step) % group.len();
-                let load = |place: usize| {
-                    let candidate = group.member(place);
+                let load = |index: usize| {
+                    let candidate = group.member(index);
                     (self.unusable(candidate), candidate.instance.load.unwrap_or(UNKNOWN_LOAD))
                 };
                 if load(two) < load(one) { two } else { one }
@@ -413,18 +414,18 @@ impl Choosing<'_> {
     }
 
     fn missing(&self) -> usize {
-        self.wish.count.saturating_sub(self.candidates.len())
+        self.request.count.saturating_sub(self.candidates.len())
     }
 
     fn unusable(&self, candidate: &Candidate) -> bool {
-        self.wish.exclude.contains(&candidate.id) || self.taken.contains(&candidate.id)
+        self.request.exclude.contains(&candidate.id) || self.taken.contains(&candidate.id)
     }
 
     /// Returns whether slow start skips this candidate. Its share grows from a tenth to all over the slow start period.
     fn holds_back(&self, candidate: &Candidate, n: u64) -> bool {
         let Some(since) = candidate.instance.up_since.filter(|_| self.slow_start > 0) else { return false };
-        let age = self.draw.now.since(since).0.max(self.slow_start / 10);
-        age < self.slow_start && mix(self.draw.random ^ n.wrapping_mul(GOLDEN)) % self.slow_start >= age
+        let age = self.context.now.since(since).0.max(self.slow_start / 10);
+        age < self.slow_start && mix(self.context.random ^ n.wrapping_mul(GOLDEN)) % self.slow_start >= age
     }
 
     fn take(&mut self, candidate: &Arc<Candidate>) {

@@ -5,28 +5,29 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, ContentType, Key, Level, Millis, Record, Refusal as StoreRefusal, Revision, SessionId, Timestamp,
-    Txn, View,
+    Cause, ContentType, FeatureLevel, Key, Millis, Record, Rejection as StoreRejection, Revision, SessionId,
+    Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
-use super::burial::{Burials, bury};
-use super::log::{Position, decoded, put};
-use super::subscriber::{InFlight, Part, Returned, Subscriber};
-use super::subscription::{Name, Subscription, VISIBILITY_MS};
-use super::{FAMILY, Message, Outcome, Refusal};
-use crate::{bounded, encoded, row, timer};
+use super::dead_letters::{DeadLetters, move_to_dead_letters};
+use super::log::{MessagePosition, decoded, put};
+use super::subscription::{Subscription, SubscriptionName, VISIBILITY_MS};
+use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
+use super::{Message, Outcome, RESOURCE_TYPE, Rejection};
+use crate::common::timer;
+use crate::{check_bounds, encode_value, encoded};
 
 /// Maximum number of messages in one receive.
-pub const RECEIVE: usize = 100;
+pub const MAX_RECEIVE_BATCH: usize = 100;
 /// Maximum number of receipts in one operation.
-pub const RECEIPTS: usize = 1_000;
+pub const MAX_RECEIPTS: usize = 1_000;
 
 /// Identifies one delivery: the message's position, and the revision that delivered it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub struct Receipt {
     #[n(0)]
-    pub place: Position,
+    pub position: MessagePosition,
     #[n(1)]
     pub delivered: Revision,
 }
@@ -47,7 +48,7 @@ impl Receipt {
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Receive {
     #[n(0)]
-    pub from: Name,
+    pub from: SubscriptionName,
     /// `None`, `Session` or `Private`. With a session, unsettled deliveries are requeued as soon as it ends.
     #[n(1)]
     pub attach: Attach,
@@ -132,9 +133,9 @@ pub struct Nack {
 
 /// Where a dead letter came from, and why it was dead-lettered. It is stored with the message.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Dead {
+pub struct DeadLetterInfo {
     #[n(0)]
-    pub of: Name,
+    pub subscription: SubscriptionName,
     #[n(1)]
     pub topic: Box<str>,
     #[n(2)]
@@ -145,89 +146,87 @@ pub struct Dead {
     pub reason: Box<str>,
     /// The subscriptions that dead-lettered the message earlier, if it was already a dead letter.
     #[n(5)]
-    pub before: Option<Vec<Name>>,
+    pub earlier_subscriptions: Option<Vec<SubscriptionName>>,
 }
 
 /// Settles deliveries, and returns which receipts were current. Stale receipts change nothing.
 pub(super) fn settle(
     txn: &mut Txn<'_>,
-    name: &Name,
+    name: &SubscriptionName,
     receipts: &[Receipt],
     how: &Settle,
-) -> Result<Outcome, StoreRefusal> {
-    bounded("receipts", receipts.len(), 1, RECEIPTS)?;
+) -> Result<Outcome, StoreRejection> {
+    check_bounds("receipts", receipts.len(), 1, MAX_RECEIPTS)?;
     match how {
         Settle::Ack => {}
         Settle::Nack(nack) => {
-            bounded("reason", nack.reason.len(), 0, NAME_BYTES)?;
+            check_bounds("reason", nack.reason.len(), 0, NAME_BYTES)?;
             let longest = usize::try_from(*VISIBILITY_MS.end()).unwrap_or(usize::MAX);
-            bounded("delay", usize::try_from(nack.delay.0).unwrap_or(usize::MAX), 0, longest)?;
+            check_bounds("delay", usize::try_from(nack.delay.0).unwrap_or(usize::MAX), 0, longest)?;
         }
         Settle::Renew(visibility) => visibility.map_or(Ok(()), check_visibility)?,
     }
-    let mut subscriber = name.subscriber();
-    let Some(mut subscription) = subscriber.load(txn.view()) else {
-        return Err(Refusal::NoSubscription.into());
+    let mut keys = name.keys();
+    let Some(mut subscription) = keys.load(txn.view()) else {
+        return Err(Rejection::NoSubscription.into());
     };
     let visibility = match how {
         Settle::Renew(asked) => Some(asked.unwrap_or(subscription.settings.visibility)),
         Settle::Ack | Settle::Nack(_) => None,
     };
-    let mut burials = Burials::of_entry();
+    let mut dead_letters = DeadLetters::for_entry();
     let one = |receipt: &Receipt| match how {
-        Settle::Ack => acknowledge(txn, &subscriber, &mut subscription, *receipt),
-        Settle::Nack(nack) => give_back(txn, &mut burials, &subscriber, &mut subscription, (*receipt, nack)),
-        Settle::Renew(_) => {
-            visibility.is_some_and(|visibility| renew(txn, &subscriber, *receipt, visibility))
-        }
+        Settle::Ack => acknowledge(txn, &keys, &mut subscription, *receipt),
+        Settle::Nack(nack) => apply_nack(txn, &mut dead_letters, &keys, &mut subscription, (*receipt, nack)),
+        Settle::Renew(_) => visibility.is_some_and(|visibility| renew(txn, &keys, *receipt, visibility)),
     };
     let settled: Vec<bool> = receipts.iter().map(one).collect();
     if settled.contains(&true) {
-        subscriber.store(txn, &subscription);
+        keys.store(txn, &subscription);
     }
     Ok(Outcome::Settled(settled, visibility))
 }
 
 /// Returns whether a receipt belongs to a delivery that has been neither settled nor requeued.
 #[must_use]
-pub fn is_current(view: View<'_>, name: &Name, receipt: Receipt) -> bool {
-    let mut subscriber = name.subscriber();
-    subscriber.load(view).is_some() && current(view, &subscriber, receipt).is_some()
+pub fn is_current(view: View<'_>, name: &SubscriptionName, receipt: Receipt) -> bool {
+    let mut keys = name.keys();
+    keys.load(view).is_some() && current_delivery(view, &keys, receipt).is_some()
 }
 
 /// Returns the receipts of a session's in-flight messages from a subscription.
 #[must_use]
-pub fn receipts(view: View<'_>, name: &Name, session: SessionId) -> Vec<Receipt> {
+pub fn receipts(view: View<'_>, name: &SubscriptionName, session: SessionId) -> Vec<Receipt> {
     let receipt = |key: Key| {
         let delivery: InFlight = decoded(&view.get(&key)?.value);
-        Some(Receipt { place: Position::of(&key), delivered: delivery.delivered })
+        Some(Receipt { position: MessagePosition::from_key(&key), delivered: delivery.delivered })
     };
-    super::flights(view, name, session).into_iter().filter_map(receipt).collect()
+    super::in_flight_keys(view, name, session).into_iter().filter_map(receipt).collect()
 }
 
 /// Returns the delivery of a receipt, if it is still current.
-fn current(
+fn current_delivery(
     view: View<'_>,
-    subscriber: &Subscriber<'_>,
+    keys: &SubscriptionKeys<'_>,
     receipt: Receipt,
 ) -> Option<(Key, Arc<Record>, InFlight)> {
-    let key = subscriber.in_flight(receipt.place);
+    let key = keys.in_flight(receipt.position);
     let record = view.get(&key)?.clone();
     let delivery: InFlight = decoded(&record.value);
     (delivery.delivered == receipt.delivered).then_some((key, record, delivery))
 }
 
 /// Deletes a current delivery and its timer, and returns it.
-fn take(
+fn remove_in_flight(
     txn: &mut Txn<'_>,
-    subscriber: &Subscriber<'_>,
+    keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
     receipt: Receipt,
 ) -> Option<InFlight> {
-    let (key, _, delivery) = current(txn.view(), subscriber, receipt)?;
+    let (key, _, delivery) = current_delivery(txn.view(), keys, receipt)?;
     txn.delete(&key, Cause::Command);
     if let Some(at) = delivery.until {
-        timer::clear(txn, at, FAMILY, &subscriber.alarm(receipt.place));
+        timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
     }
     subscription.in_flight -= 1;
     Some(delivery)
@@ -235,114 +234,133 @@ fn take(
 
 pub(super) fn acknowledge(
     txn: &mut Txn<'_>,
-    subscriber: &Subscriber<'_>,
+    keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
     receipt: Receipt,
 ) -> bool {
-    let acked = take(txn, subscriber, subscription, receipt).is_some();
+    let acked = remove_in_flight(txn, keys, subscription, receipt).is_some();
     subscription.acked += u64::from(acked);
     acked
 }
 
-fn give_back(
+fn apply_nack(
     txn: &mut Txn<'_>,
-    burials: &mut Burials,
-    subscriber: &Subscriber<'_>,
+    dead_letters: &mut DeadLetters,
+    keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
     (receipt, nack): (Receipt, &Nack),
 ) -> bool {
-    let Some(mut delivery) = take(txn, subscriber, subscription, receipt) else { return false };
+    let Some(mut delivery) = remove_in_flight(txn, keys, subscription, receipt) else { return false };
     delivery.deliveries -= u64::from(nack.uncounted);
     if nack.fatal {
-        bury(txn, burials, subscriber, subscription, (receipt.place, &delivery, &nack.reason));
-    } else if nack.delay.0 > 0 && !spent(subscription, delivery.deliveries) {
+        move_to_dead_letters(
+            txn,
+            dead_letters,
+            keys,
+            subscription,
+            (receipt.position, &delivery, &nack.reason),
+        );
+    } else if nack.delay.0 > 0 && !is_out_of_attempts(subscription, delivery.deliveries) {
         let at = txn.now().after(nack.delay);
         let delayed = InFlight { delivered: Revision(0), until: Some(at), ..delivery };
-        put(txn, subscriber.in_flight(receipt.place), &delayed);
-        timer::set(txn, at, FAMILY, &subscriber.alarm(receipt.place));
+        put(txn, keys.in_flight(receipt.position), &delayed);
+        timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
         subscription.in_flight += 1;
     } else {
-        come_back(txn, burials, subscriber, subscription, (receipt.place, delivery, &nack.reason));
+        requeue_or_dead_letter(
+            txn,
+            dead_letters,
+            keys,
+            subscription,
+            (receipt.position, delivery, &nack.reason),
+        );
     }
     true
 }
 
-fn renew(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, receipt: Receipt, visibility: Millis) -> bool {
-    let Some((key, record, mut delivery)) = current(txn.view(), subscriber, receipt) else { return false };
+fn renew(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>, receipt: Receipt, visibility: Millis) -> bool {
+    let Some((key, record, mut delivery)) = current_delivery(txn.view(), keys, receipt) else { return false };
     let at = txn.now().after(visibility);
     if let Some(old) = delivery.until.replace(at) {
-        timer::clear(txn, old, FAMILY, &subscriber.alarm(receipt.place));
+        timer::clear(txn, old, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
     }
-    timer::set(txn, at, FAMILY, &subscriber.alarm(receipt.place));
-    txn.put(key, row(&delivery), ContentType::Binary, record.session);
+    timer::set(txn, at, RESOURCE_TYPE, &keys.timer_payload(receipt.position));
+    txn.put(key, encode_value(&delivery), ContentType::Binary, record.session);
     true
 }
 
 /// Handles the end of a visibility timeout or delay, unless the timer is from an earlier incarnation.
-pub(super) fn due(txn: &mut Txn<'_>, subscriber: Subscriber<'_>, place: Position) {
-    let key = subscriber.in_flight(place);
-    let mut subscriber = subscriber;
-    let Some(mut subscription) = subscriber.load(txn.view()) else { return };
+pub(super) fn on_timer(txn: &mut Txn<'_>, keys: SubscriptionKeys<'_>, position: MessagePosition) {
+    let key = keys.in_flight(position);
+    let mut keys = keys;
+    let Some(mut subscription) = keys.load(txn.view()) else { return };
     let Some(delivery) = txn.get(&key).map(|record| decoded::<InFlight>(&record.value)) else { return };
-    if key != subscriber.in_flight(place) || delivery.until.is_none_or(|until| until > txn.now()) {
+    if key != keys.in_flight(position) || delivery.until.is_none_or(|until| until > txn.now()) {
         return;
     }
     txn.delete(&key, Cause::Command);
     subscription.in_flight -= 1;
-    let what = (place, delivery, "not acknowledged in time");
-    come_back(txn, &mut Burials::of_timer(), &subscriber, &mut subscription, what);
-    subscriber.store(txn, &subscription);
+    let what = (position, delivery, "not acknowledged in time");
+    requeue_or_dead_letter(txn, &mut DeadLetters::for_timer(), &keys, &mut subscription, what);
+    keys.store(txn, &subscription);
 }
 
 /// Requeues the unsettled deliveries of ended sessions. A crash counts as a failed attempt, and a clean close does not.
-pub(super) fn released(txn: &mut Txn<'_>, gone: &[(Name, Part, Key, Arc<Record>)], cause: Cause) {
-    let uncounted = cause == Cause::SessionClosed && txn.level() >= Level::TWO;
-    let mut burials = Burials::of_entry();
+pub(super) fn on_sessions_ended(
+    txn: &mut Txn<'_>,
+    gone: &[(SubscriptionName, SubscriptionKeyKind, Key, Arc<Record>)],
+    cause: Cause,
+) {
+    let uncounted = cause == Cause::SessionClosed && txn.level() >= FeatureLevel::UNIQUE_TOKENS;
+    let mut dead_letters = DeadLetters::for_entry();
     for of_one in gone.chunk_by(|one, next| one.0 == next.0) {
-        let mut subscriber = of_one[0].0.subscriber();
-        let Some(mut subscription) = subscriber.load(txn.view()) else { continue };
+        let mut keys = of_one[0].0.keys();
+        let Some(mut subscription) = keys.load(txn.view()) else { continue };
         let before = subscription.clone();
-        for (_, _, key, record) in of_one.iter().filter(|(_, part, ..)| matches!(part, Part::InFlight)) {
-            let (place, mut delivery) = (Position::of(key), decoded::<InFlight>(&record.value));
-            if *key != subscriber.in_flight(place) {
+        for (_, _, key, record) in
+            of_one.iter().filter(|(_, part, ..)| matches!(part, SubscriptionKeyKind::InFlight))
+        {
+            let (position, mut delivery) =
+                (MessagePosition::from_key(key), decoded::<InFlight>(&record.value));
+            if *key != keys.in_flight(position) {
                 continue;
             }
             delivery.deliveries -= u64::from(uncounted);
             if let Some(at) = delivery.until {
-                timer::clear(txn, at, FAMILY, &subscriber.alarm(place));
+                timer::clear(txn, at, RESOURCE_TYPE, &keys.timer_payload(position));
             }
             subscription.in_flight -= 1;
-            let what = (place, delivery, "the session of its receiver ended");
-            come_back(txn, &mut burials, &subscriber, &mut subscription, what);
+            let what = (position, delivery, "the session of its receiver ended");
+            requeue_or_dead_letter(txn, &mut dead_letters, &keys, &mut subscription, what);
         }
         if subscription != before {
-            subscriber.store(txn, &subscription);
+            keys.store(txn, &subscription);
         }
     }
 }
 
 /// Requeues a message at its old position, or dead-letters it if it has reached `max_deliveries`.
-fn come_back(
+fn requeue_or_dead_letter(
     txn: &mut Txn<'_>,
-    burials: &mut Burials,
-    subscriber: &Subscriber<'_>,
+    dead_letters: &mut DeadLetters,
+    keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
-    (place, delivery, reason): (Position, InFlight, &str),
+    (position, delivery, reason): (MessagePosition, InFlight, &str),
 ) {
-    if spent(subscription, delivery.deliveries) {
-        return bury(txn, burials, subscriber, subscription, (place, &delivery, reason));
+    if is_out_of_attempts(subscription, delivery.deliveries) {
+        return move_to_dead_letters(txn, dead_letters, keys, subscription, (position, &delivery, reason));
     }
     let InFlight { topic, deliveries, .. } = delivery;
-    put(txn, subscriber.returned(place), &Returned { topic, deliveries });
+    put(txn, keys.returned(position), &Returned { topic, deliveries });
     subscription.returned += 1;
 }
 
-fn spent(subscription: &Subscription, deliveries: u64) -> bool {
+fn is_out_of_attempts(subscription: &Subscription, deliveries: u64) -> bool {
     let most = subscription.settings.max_deliveries;
     most > 0 && deliveries >= most
 }
 
-pub(super) fn check_visibility(visibility: Millis) -> Result<(), StoreRefusal> {
+pub(super) fn check_visibility(visibility: Millis) -> Result<(), StoreRejection> {
     let ms = |bound: u64| usize::try_from(bound).unwrap_or(usize::MAX);
-    bounded("visibility", ms(visibility.0), ms(*VISIBILITY_MS.start()), ms(*VISIBILITY_MS.end()))
+    check_bounds("visibility", ms(visibility.0), ms(*VISIBILITY_MS.start()), ms(*VISIBILITY_MS.end()))
 }

@@ -6,38 +6,38 @@
 
 use coracle_store::{Revision, Timestamp, View};
 
-use super::delivery::Dead;
-use super::log::Position;
-use super::read::{self, Reach};
+use super::delivery::DeadLetterInfo;
+use super::log::MessagePosition;
+use super::read::{self, ScanLimits};
 use super::subject;
-use super::subscription::{Name, Subscription};
+use super::subscription::{Subscription, SubscriptionName};
 
 /// Maximum number of messages that are counted for one subscription.
-pub const LAG: usize = 10_000;
+pub const MAX_LAG: usize = 10_000;
 /// Maximum number of messages and publishes in one scan.
-const SLICE: usize = 1_024;
+const SCAN_BATCH: usize = 1_024;
 /// The same limit for a scan at a past revision, where each step costs more.
-const SLICE_OF_PAST: usize = 64;
+const HISTORICAL_SCAN_BATCH: usize = 64;
 /// Maximum number of messages and publishes in all scans together. A topic with default retention holds no more.
-const LOOKS: usize = 262_144;
+const MAX_SCANNED: usize = 262_144;
 /// Maximum total number of comparisons between a message and a subscription. One with a filter counts as several.
-const EFFORT: usize = 16_000_000;
-const FILTER: usize = 8;
+const MAX_COMPARISONS: usize = 16_000_000;
+const FILTER_COST: usize = 8;
 
 /// Counts the lag of the subscriptions of one subject.
-pub struct Lags {
+pub struct LagCounter {
     subject: Box<str>,
     revision: Revision,
     /// The subscriptions and their lags, in request order.
-    of: Vec<(Name, Subscription, Lag)>,
+    of: Vec<(SubscriptionName, Subscription, Lag)>,
     /// Indexes into `of`. `next` has those whose cursor is still ahead of `at`, furthest first, and `counting` those
     /// whose messages are being counted.
     next: Vec<usize>,
     counting: Vec<usize>,
     /// Everything up to this position has been scanned.
-    at: Position,
-    looks: usize,
-    effort: usize,
+    at: MessagePosition,
+    scan_budget: usize,
+    comparison_budget: usize,
 }
 
 /// The lag of one subscription.
@@ -52,75 +52,89 @@ pub struct Lag {
 }
 
 /// The message metadata that one scan copied.
-pub struct Slice {
-    heads: Vec<Head>,
-    upto: Position,
-    looked: usize,
+pub struct LagBatch {
+    heads: Vec<LagEntry>,
+    upto: MessagePosition,
+    scanned: usize,
     end: bool,
 }
 
-struct Head {
-    place: Position,
+struct LagEntry {
+    position: MessagePosition,
     time: Timestamp,
     key: Option<Box<str>>,
-    dead: Option<Dead>,
+    dead: Option<DeadLetterInfo>,
 }
 
-impl Lags {
+impl LagCounter {
     /// Starts to count for subscriptions of one subject, as of `revision`.
     #[must_use]
-    pub fn of(subject: &str, revision: Revision, subscriptions: Vec<(Name, Subscription)>) -> Self {
+    pub fn of(
+        subject: &str,
+        revision: Revision,
+        subscriptions: Vec<(SubscriptionName, Subscription)>,
+    ) -> Self {
         let of: Vec<_> = subscriptions.into_iter().map(|(name, it)| (name, it, Lag::default())).collect();
         let mut next: Vec<usize> = (0..of.len()).collect();
         next.sort_by_key(|number| std::cmp::Reverse(position(subject, of[*number].1.cursor)));
-        let (subject, counting, at) = (subject.into(), Vec::new(), Position::default());
-        Self { subject, revision, of, next, counting, at, looks: LOOKS, effort: EFFORT }
+        let (subject, counting, at) = (subject.into(), Vec::new(), MessagePosition::default());
+        Self {
+            subject,
+            revision,
+            of,
+            next,
+            counting,
+            at,
+            scan_budget: MAX_SCANNED,
+            comparison_budget: MAX_COMPARISONS,
+        }
     }
 
     /// Copies the metadata of the next batch of messages. `past` is true if `view` is at a past revision.
     #[must_use]
-    pub fn look(&self, view: View<'_>, past: bool) -> Slice {
+    pub fn scan(&self, view: View<'_>, past: bool) -> LagBatch {
         let next = self.next.last().filter(|_| self.counting.is_empty());
         let from = next.map_or(self.at, |next| self.at.max(position(&self.subject, self.of[*next].1.cursor)));
-        let looks = if past { SLICE_OF_PAST } else { SLICE };
-        let reach = Reach { messages: usize::MAX, bytes: usize::MAX, looks, whole: false };
+        let looks = if past { HISTORICAL_SCAN_BATCH } else { SCAN_BATCH };
+        let limits =
+            ScanLimits { messages: usize::MAX, bytes: usize::MAX, scanned: looks, whole_revisions: false };
         let mut heads = Vec::new();
-        let walked = read::walk(view, &self.subject, from, reach, |_, place, _, head| {
+        let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
             // Messages published after the starting revision are not counted.
             if place.revision <= self.revision {
                 let (key, dead) = (head.key.map(Into::into), head.dead.clone());
-                heads.push(Head { place: position(&self.subject, place), time: head.time, key, dead });
+                heads.push(LagEntry { position: position(&self.subject, place), time: head.time, key, dead });
             }
             Some(0)
         });
         let upto = position(&self.subject, walked.upto);
-        Slice { heads, upto, looked: walked.looked, end: walked.end }
+        LagBatch { heads, upto, scanned: walked.scanned, end: walked.end }
     }
 
     /// Counts one batch. Returns whether another scan is needed.
-    pub fn count(&mut self, slice: Slice) -> bool {
-        let Self { subject, of, next, counting, effort, .. } = self;
-        for Head { place, time, key, dead } in slice.heads {
+    pub fn count(&mut self, slice: LagBatch) -> bool {
+        let Self { subject, of, next, counting, comparison_budget: effort, .. } = self;
+        for LagEntry { position: place, time, key, dead } in slice.heads {
             while let Some(number) = next.pop_if(|next| position(subject, of[*next].1.cursor) < place) {
                 counting.push(number);
             }
             counting.retain(|number| {
                 let (name, it, lag) = &mut of[*number];
-                *effort = effort.saturating_sub(if it.settings.filter.is_some() { FILTER } else { 1 });
-                if it.takes(name, key.as_deref(), dead.as_ref()) {
+                *effort = effort.saturating_sub(if it.settings.filter.is_some() { FILTER_COST } else { 1 });
+                if it.accepts(name, key.as_deref(), dead.as_ref()) {
                     lag.messages += 1;
                     lag.oldest.get_or_insert(time);
-                    lag.more = lag.messages == LAG;
+                    lag.more = lag.messages == MAX_LAG;
                 }
                 !lag.more
             });
         }
         self.at = slice.upto;
-        self.looks = self.looks.saturating_sub(slice.looked);
+        self.scan_budget = self.scan_budget.saturating_sub(slice.scanned);
         if slice.end || (self.next.is_empty() && self.counting.is_empty()) {
             return false;
         }
-        if self.looks > 0 && self.effort > 0 {
+        if self.scan_budget > 0 && self.comparison_budget > 0 {
             return true;
         }
         for number in self.counting.drain(..).chain(self.next.drain(..)) {
@@ -130,12 +144,12 @@ impl Lags {
     }
 
     /// Returns the results in request order.
-    pub fn done(self) -> impl Iterator<Item = (Name, Subscription, Lag)> {
+    pub fn finish(self) -> impl Iterator<Item = (SubscriptionName, Subscription, Lag)> {
         self.of.into_iter()
     }
 }
 
 /// Normalizes a position for comparison. Within a single topic, only the seq matters.
-fn position(subject: &str, place: Position) -> Position {
-    if subject::is_pattern(subject) { place } else { Position::after_seq(place.seq) }
+fn position(subject: &str, place: MessagePosition) -> MessagePosition {
+    if subject::is_pattern(subject) { place } else { MessagePosition::after_seq(place.seq) }
 }

@@ -1,13 +1,16 @@
 //! The storage of one topic's message log: its keys, and how messages are appended and removed.
 
-use coracle_store::{Cause, ContentType, Epoch, Key, Level, Record, Revision, Timestamp, Txn, Value, View};
+use coracle_store::{
+    Cause, ContentType, Epoch, FeatureLevel, Key, Record, Revision, Timestamp, Txn, Value, View,
+};
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
-use super::lost_keys::Nameless;
-use super::retention::{self, Alarm};
-use super::{Draft, FAMILY, Message, Retention, former, losses, lost_keys};
-use crate::{names, row, timer};
+use super::lost_keys::UnknownKeyLoss;
+use super::retention::{self, TopicTimer};
+use super::{Message, NewTopicMessage, RESOURCE_TYPE, Retention, legacy, losses, lost_keys};
+use crate::common::{names, timer};
+use crate::encode_value;
 
 pub(super) const MESSAGE: u8 = b'm';
 const BY_KEY: u8 = b'k';
@@ -16,25 +19,25 @@ pub(super) const CONFIG: u8 = b'c';
 /// This and the following tags are for keys that span all topics, under the empty name.
 const ORDER: u8 = b'r';
 pub(super) const FLOOR: u8 = b'f';
-const MARK: u8 = b'h';
+const WATERMARK: u8 = b'h';
 pub(super) const LOSSES: u8 = b'l';
-pub(super) const GONE: u8 = b'g';
+pub(super) const TOMBSTONES: u8 = b'g';
 
 /// The number of seq ranges below the floor that are remembered as not lost.
-const SPARED: usize = 16;
+const MAX_SPARED_RANGES: usize = 16;
 
 /// The bytes accounted for each message in addition to its body, key and headers.
 pub const MESSAGE_OVERHEAD: usize = 256;
 
 /// A handle to one topic, identified by its key prefix (resource type byte and name).
-pub(super) struct Topic<'n> {
+pub(super) struct TopicHandle<'n> {
     pub name: &'n str,
     prefix: Vec<u8>,
 }
 
 /// The counters of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Log {
+pub struct TopicState {
     /// The seq of the newest message ever published. The next message gets the following number.
     #[n(0)]
     pub last_seq: u64,
@@ -52,7 +55,7 @@ pub struct Log {
     pub floor_revision: Revision,
     /// When the timer that enforces `max_age` fires.
     #[n(5)]
-    pub(super) alarm: Option<Timestamp>,
+    pub(super) age_timer: Option<Timestamp>,
     /// The number of running sweeps for superseded messages. Meanwhile, nothing is dropped for the count or size limit.
     #[n(6)]
     pub(super) sweeps: Option<u64>,
@@ -64,17 +67,17 @@ pub struct Log {
     pub(super) lost: Option<u64>,
     /// The value of `last_seq` when this incarnation of the topic was created.
     #[n(9)]
-    pub(super) born: Option<u64>,
+    pub(super) initial_seq: Option<u64>,
     /// The newest lost messages whose keys are unknown. See [`super::lost_keys`].
     #[n(10)]
-    pub(super) nameless: Option<Nameless>,
+    pub(super) unknown_key_loss: Option<UnknownKeyLoss>,
     /// The first and last seq of ranges that were already superseded or expired when retention reached them. Only the
     /// latest [`MAX_SPARED_RANGES`] are kept.
     #[n(11)]
     pub(super) spared: Option<Vec<(u64, u64)>>,
     /// For each epoch with a publish, the last seq before it. The seqs that were skipped were never assigned here.
     #[n(12)]
-    pub(super) leaps: Option<Vec<(u64, Epoch)>>,
+    pub(super) epoch_jumps: Option<Vec<(u64, Epoch)>>,
 }
 
 /// One publish in the order over all topics: the messages `first..first + count` of a topic. The record exists as long
@@ -93,7 +96,7 @@ pub(super) struct Publication {
 
 /// The fields of a message that are needed to remove it, decoded without copying.
 #[derive(Debug, Decode)]
-struct Weighed<'b> {
+struct MessageFootprint<'b> {
     #[n(1)]
     number: u64,
     #[b(2)]
@@ -106,7 +109,7 @@ struct Weighed<'b> {
     body: &'b ByteSlice,
 }
 
-impl Weighed<'_> {
+impl MessageFootprint<'_> {
     fn size(&self) -> u64 {
         super::size(self.body, self.key, &self.headers)
     }
@@ -114,7 +117,7 @@ impl Weighed<'_> {
 
 /// The position of a publish in the order over all topics.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Turn {
+pub(super) struct PublishId {
     pub revision: Revision,
     /// The number of the publish within its revision.
     pub number: u64,
@@ -122,7 +125,7 @@ pub(super) struct Turn {
 
 /// The position of a message in the order over all topics. Within one topic, `seq` alone determines the order.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct Position {
+pub struct MessagePosition {
     #[n(0)]
     pub revision: Revision,
     /// The number of the publish within its revision.
@@ -132,16 +135,16 @@ pub struct Position {
     pub seq: u64,
 }
 
-impl Log {
+impl TopicState {
     /// Returns the position of the newest message that retention removed.
-    pub(super) fn floor_place(&self) -> Position {
+    pub(super) fn floor_position(&self) -> MessagePosition {
         // Before losses were numbered, only the revision was stored.
         let unknown = if self.floor_revision > Revision(0) { u64::MAX } else { 0 };
         let (revision, number) = (self.floor_revision, self.floor_number.unwrap_or(unknown));
         if revision > Revision(0) {
-            Position { revision, number, seq: self.floor }
+            MessagePosition { revision, number, seq: self.floor }
         } else {
-            Position::default()
+            MessagePosition::default()
         }
     }
 
@@ -157,51 +160,51 @@ impl Log {
             return;
         }
         let spared = self.spared.get_or_insert_default();
-        if spared.len() == SPARED {
+        if spared.len() == MAX_SPARED_RANGES {
             spared.remove(0);
         }
         spared.push((self.floor + 1, oldest - 1));
     }
 
     /// Returns the number of the topic's newest loss.
-    pub(super) fn number_lost(&self) -> u64 {
+    pub(super) fn loss_number(&self) -> u64 {
         self.lost.unwrap_or(losses::UNNUMBERED)
     }
 
     /// Returns whether nothing has been published since the topic was created.
-    pub(super) fn is_untouched(&self) -> bool {
+    pub(super) fn is_unpublished(&self) -> bool {
         let unknown = self.floor_revision == Revision(0) && self.floor == self.last_seq;
-        self.born.map_or(unknown, |born| born == self.last_seq)
+        self.initial_seq.map_or(unknown, |born| born == self.last_seq)
     }
 }
 
-impl<'n> Topic<'n> {
+impl<'n> TopicHandle<'n> {
     pub fn new(name: &'n str) -> Self {
-        Self { name, prefix: [&[FAMILY.0][..], &names::closed(name)].concat() }
+        Self { name, prefix: [&[RESOURCE_TYPE.0][..], &names::encode(name)].concat() }
     }
 
     pub fn prefix(&self) -> &[u8] {
         &self.prefix
     }
 
-    pub fn log(&self, view: View<'_>) -> Option<Log> {
+    pub fn log(&self, view: View<'_>) -> Option<TopicState> {
         view.get(&self.key(STATE, &[])).map(|record| decoded(&record.value))
     }
 
     /// Returns the counters of a topic that does not currently exist, from its tombstone or else from the watermark.
-    pub fn born(&self, view: View<'_>) -> Log {
-        losses::remembered(view, self.name).unwrap_or_else(|| {
-            let Mark { seq, .. } = mark(view);
-            Log { last_seq: seq, floor: seq, ..Log::default() }
+    pub fn initial_state(&self, view: View<'_>) -> TopicState {
+        losses::read_tombstone(view, self.name).unwrap_or_else(|| {
+            let TopicWatermark { seq, .. } = watermark(view);
+            TopicState { last_seq: seq, floor: seq, ..TopicState::default() }
         })
     }
 
     /// Returns the topic's counters for a write, whether or not the topic exists.
-    pub fn open(&self, txn: &Txn<'_>) -> Log {
+    pub fn open(&self, txn: &Txn<'_>) -> TopicState {
         self.log(txn.view()).unwrap_or_else(|| {
-            let log = self.born(txn.view());
-            let born = (txn.level() >= Level::TWO).then_some(log.last_seq);
-            Log { born, ..log }
+            let log = self.initial_state(txn.view());
+            let born = (txn.level() >= FeatureLevel::UNIQUE_TOKENS).then_some(log.last_seq);
+            TopicState { initial_seq: born, ..log }
         })
     }
 
@@ -218,7 +221,11 @@ impl<'n> Topic<'n> {
     }
 
     /// Returns the retained messages from `seq` on, in order.
-    pub fn from<'a>(&self, view: View<'a>, seq: u64) -> impl Iterator<Item = (u64, &'a Record)> + use<'a> {
+    pub fn messages_from<'a>(
+        &self,
+        view: View<'a>,
+        seq: u64,
+    ) -> impl Iterator<Item = (u64, &'a Record)> + use<'a> {
         let prefix = self.part(MESSAGE);
         view.seek(&self.key(MESSAGE, &seq.to_be_bytes()))
             .take_while(move |(key, _)| key.as_bytes().starts_with(&prefix))
@@ -230,14 +237,14 @@ impl<'n> Topic<'n> {
     }
 
     pub fn newest<'a>(&self, view: View<'a>) -> Option<(u64, &'a Record)> {
-        let newest = view.scan(FAMILY, &self.part(MESSAGE)[1..]).next_back();
+        let newest = view.scan(RESOURCE_TYPE, &self.part(MESSAGE)[1..]).next_back();
         newest.map(|(key, record)| (last_number(key), &**record))
     }
 
     /// Returns the seqs of the messages with this key, oldest first.
     pub fn with_key<'a>(&self, view: View<'a>, key: &str) -> impl DoubleEndedIterator<Item = u64> + use<'a> {
-        let prefix = self.key(BY_KEY, &names::closed(key));
-        view.scan(FAMILY, prefix.name()).map(|(key, _)| last_number(key))
+        let prefix = self.key(BY_KEY, &names::encode(key));
+        view.scan(RESOURCE_TYPE, prefix.name()).map(|(key, _)| last_number(key))
     }
 
     /// Returns the entry of the key index that follows the cursor `place`, as its cursor, key and seq. The index is
@@ -252,68 +259,82 @@ impl<'n> Topic<'n> {
     }
 
     /// Appends messages as one publish.
-    pub fn append(&self, txn: &mut Txn<'_>, log: &mut Log, drafts: Vec<Draft>) {
+    pub fn append(&self, txn: &mut Txn<'_>, log: &mut TopicState, drafts: Vec<NewTopicMessage>) {
         let (revision, epoch) = (txn.revision(), txn.view().epoch());
         // After a restore, skip ahead: the old cluster may already have assigned the next seqs.
         if log.last_seq < epoch.start().0 {
-            log.leaps.get_or_insert_default().push((log.last_seq, epoch));
+            log.epoch_jumps.get_or_insert_default().push((log.last_seq, epoch));
             log.last_seq = epoch.start().0;
         }
-        let newest = txn.view().scan(FAMILY, whole(ORDER, &revision.0.to_be_bytes()).name()).next_back();
+        let newest =
+            txn.view().scan(RESOURCE_TYPE, global_key(ORDER, &revision.0.to_be_bytes()).name()).next_back();
         let number = newest.map_or(0, |(key, _)| last_number(key) + 1);
-        let turn = Turn { revision, number };
+        let publish_id = PublishId { revision, number };
         let (topic, first, count) = (self.name.into(), log.last_seq + 1, drafts.len() as u64);
-        put(txn, turn.key(), &Publication { topic, first, count, time: txn.now() });
+        put(txn, publish_id.key(), &Publication { topic, first, count, time: txn.now() });
         for draft in drafts {
             log.last_seq += 1;
-            let Draft { key, ttl, headers, content_type, body, dead } = draft;
+            let NewTopicMessage { key, ttl, headers, content_type, body, dead } = draft;
             let expires = ttl.map(|ttl| txn.now().after(ttl));
             let message = Message { time: txn.now(), number, key, expires, headers, body, dead };
             log.count += 1;
             log.bytes += message.size();
             if let Some(at) = expires {
-                timer::set(txn, at, FAMILY, &Alarm::Message(self.name.into(), log.last_seq).encode());
+                timer::set(
+                    txn,
+                    at,
+                    RESOURCE_TYPE,
+                    &TopicTimer::Message(self.name.into(), log.last_seq).encode(),
+                );
             }
             if let Some(key) = &message.key {
                 let place = self.by_key(key, log.last_seq);
                 txn.put(place, Value::from(&[][..]), ContentType::Binary, None);
             }
             let key = self.key(MESSAGE, &log.last_seq.to_be_bytes());
-            txn.put(key, row(&message), content_type, None);
+            txn.put(key, encode_value(&message), content_type, None);
         }
     }
 
     /// Removes a message. Returns its position and key, or `None` if it does not exist.
-    pub fn remove(&self, txn: &mut Txn<'_>, log: &mut Log, seq: u64) -> Option<(Position, Option<Box<str>>)> {
+    pub fn remove(
+        &self,
+        txn: &mut Txn<'_>,
+        log: &mut TopicState,
+        seq: u64,
+    ) -> Option<(MessagePosition, Option<Box<str>>)> {
         let key = self.key(MESSAGE, &seq.to_be_bytes());
         let record = txn.get(&key)?.clone();
-        let message: Weighed<'_> = decoded(&record.value);
+        let message: MessageFootprint<'_> = decoded(&record.value);
         txn.delete(&key, Cause::Command);
         if let Some(key) = message.key {
             txn.delete(&self.by_key(key, seq), Cause::Command);
         }
         if let Some(at) = message.expires {
-            timer::clear(txn, at, FAMILY, &Alarm::Message(self.name.into(), seq).encode());
+            timer::clear(txn, at, RESOURCE_TYPE, &TopicTimer::Message(self.name.into(), seq).encode());
         }
         log.count -= 1;
         log.bytes -= message.size();
-        let turn = Turn { revision: record.mod_revision, number: message.number };
+        let publish_id = PublishId { revision: record.mod_revision, number: message.number };
         let publication: Publication =
-            decoded(&txn.get(&turn.key()).expect("a message has a publication").value);
-        let left = self.from(txn.view(), publication.first).next();
+            decoded(&txn.get(&publish_id.key()).expect("a message has a publication").value);
+        let left = self.messages_from(txn.view(), publication.first).next();
         if left.is_none_or(|(seq, _)| seq >= publication.first + publication.count) {
-            txn.delete(&turn.key(), Cause::Command);
+            txn.delete(&publish_id.key(), Cause::Command);
         }
-        Some((Position { revision: turn.revision, number: turn.number, seq }, message.key.map(Into::into)))
+        Some((
+            MessagePosition { revision: publish_id.revision, number: publish_id.number, seq },
+            message.key.map(Into::into),
+        ))
     }
 
     /// Removes the oldest message for retention and records the loss. Returns false if there is no message.
-    pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut Log) -> bool {
-        let oldest = self.from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
+    pub fn drop_oldest(&self, txn: &mut Txn<'_>, log: &mut TopicState) -> bool {
+        let oldest = self.messages_from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
         let Some(seq) = oldest else { return false };
         let Some((place, key)) = self.remove(txn, log, seq) else { return false };
-        if txn.level() >= Level::TWO {
-            lost_keys::lose(txn, self, log, key.as_deref(), place);
+        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+            lost_keys::record_loss(txn, self, log, key.as_deref(), place);
             log.spare(seq);
             (log.floor_number, log.lost) = (Some(place.number), Some(0));
         }
@@ -323,13 +344,13 @@ impl<'n> Topic<'n> {
 
     /// Writes the counters. A topic without messages and settings is deleted instead. Its tombstone ensures that no seq
     /// is reused and no loss goes unreported.
-    pub fn settle(&self, txn: &mut Txn<'_>, mut log: Log) {
+    pub fn save(&self, txn: &mut Txn<'_>, mut log: TopicState) {
         let key = self.key(STATE, &[]);
-        let as_before = txn.level() < Level::TWO;
+        let as_before = txn.level() < FeatureLevel::UNIQUE_TOKENS;
         if as_before {
-            former::lose(txn, &log);
+            legacy::record_loss(txn, &log);
         } else {
-            losses::number(txn, &mut log);
+            losses::assign_loss_number(txn, &mut log);
         }
         let retention = self.retention(txn.view());
         let bounds = retention.clone().unwrap_or_default();
@@ -339,14 +360,14 @@ impl<'n> Topic<'n> {
         }
         txn.delete(&key, Cause::Command);
         if as_before {
-            return former::forget(txn, &log);
+            return legacy::record_deleted_topic(txn, &log);
         }
-        lost_keys::fold(txn, self, &mut log);
-        losses::remember(txn, self, &log);
+        lost_keys::compact_for_tombstone(txn, self, &mut log);
+        losses::write_tombstone(txn, self, &log);
     }
 
     pub fn key(&self, part: u8, rest: &[u8]) -> Key {
-        Key::new(FAMILY, &[&self.prefix[1..], &[part], rest].concat())
+        Key::new(RESOURCE_TYPE, &[&self.prefix[1..], &[part], rest].concat())
     }
 
     pub fn part(&self, part: u8) -> Vec<u8> {
@@ -354,11 +375,11 @@ impl<'n> Topic<'n> {
     }
 
     fn by_key(&self, key: &str, seq: u64) -> Key {
-        self.key(BY_KEY, &[&names::closed(key)[..], &seq.to_be_bytes()].concat())
+        self.key(BY_KEY, &[&names::encode(key)[..], &seq.to_be_bytes()].concat())
     }
 }
 
-impl Position {
+impl MessagePosition {
     /// Returns the position after all messages that were published at `revision`.
     #[must_use]
     pub fn after(revision: Revision) -> Self {
@@ -371,8 +392,8 @@ impl Position {
         Self { seq, ..Self::default() }
     }
 
-    pub(super) fn turn(self) -> Turn {
-        Turn { revision: self.revision, number: self.number }
+    pub(super) fn publish_id(self) -> PublishId {
+        PublishId { revision: self.revision, number: self.number }
     }
 
     pub(super) fn bytes(self) -> Vec<u8> {
@@ -380,7 +401,7 @@ impl Position {
     }
 
     /// Decodes the position at the end of a key.
-    pub(super) fn of(key: &Key) -> Self {
+    pub(super) fn from_key(key: &Key) -> Self {
         let bytes: &[u8; 24] = key.as_bytes().last_chunk().expect("the key must end with a position");
         let (numbers, _) = bytes.as_chunks::<8>();
         let number = |i: usize| u64::from_be_bytes(numbers[i]);
@@ -388,33 +409,36 @@ impl Position {
     }
 }
 
-impl Turn {
+impl PublishId {
     fn key(self) -> Key {
-        whole(ORDER, &[self.revision.0.to_be_bytes(), self.number.to_be_bytes()].concat())
+        global_key(ORDER, &[self.revision.0.to_be_bytes(), self.number.to_be_bytes()].concat())
     }
 }
 
 /// Returns the publishes starting at `from`, in the order over all topics.
-pub(super) fn publications(view: View<'_>, from: Turn) -> impl Iterator<Item = (Turn, Publication)> {
-    let prefix = whole(ORDER, &[]);
+pub(super) fn publications(
+    view: View<'_>,
+    from: PublishId,
+) -> impl Iterator<Item = (PublishId, Publication)> {
+    let prefix = global_key(ORDER, &[]);
     view.seek(&from.key())
         .take_while(move |(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
-        .map(|(key, record)| (turn(key), decoded(&record.value)))
+        .map(|(key, record)| (publish_id_of(key), decoded(&record.value)))
 }
 
 /// Returns the publishes before `before` (all, if `None`), newest first.
 pub(super) fn publications_back(
     view: View<'_>,
-    before: Option<Turn>,
-) -> impl Iterator<Item = (Turn, Publication)> {
-    let end = before.map_or_else(|| whole(ORDER + 1, &[]), Turn::key);
-    let all = view.span(&whole(ORDER, &[]), Some(&end)).rev();
-    all.map(|(key, record)| (turn(key), decoded(&record.value)))
+    before: Option<PublishId>,
+) -> impl Iterator<Item = (PublishId, Publication)> {
+    let end = before.map_or_else(|| global_key(ORDER + 1, &[]), PublishId::key);
+    let all = view.span(&global_key(ORDER, &[]), Some(&end)).rev();
+    all.map(|(key, record)| (publish_id_of(key), decoded(&record.value)))
 }
 
 /// A summary of all deleted topics that have no tombstone.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub(super) struct Mark {
+pub(super) struct TopicWatermark {
     /// The highest of their last seqs. A new topic without a tombstone starts after it.
     #[n(0)]
     pub seq: u64,
@@ -426,27 +450,27 @@ pub(super) struct Mark {
     pub lost: Option<u64>,
 }
 
-pub(super) fn put_mark(txn: &mut Txn<'_>, mark: &Mark) {
-    put(txn, whole(MARK, &[]), mark);
+pub(super) fn put_watermark(txn: &mut Txn<'_>, mark: &TopicWatermark) {
+    put(txn, global_key(WATERMARK, &[]), mark);
 }
 
-pub(super) fn mark(view: View<'_>) -> Mark {
-    view.get(&whole(MARK, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
+pub(super) fn watermark(view: View<'_>) -> TopicWatermark {
+    view.get(&global_key(WATERMARK, &[])).map(|record| decoded(&record.value)).unwrap_or_default()
 }
 
 /// Returns the revision of the newest message of any topic that retention removed before losses were numbered.
 pub(super) fn floor(view: View<'_>) -> Revision {
-    Revision(number(view, &whole(FLOOR, &[])))
+    Revision(number(view, &global_key(FLOOR, &[])))
 }
 
-fn turn(key: &Key) -> Turn {
+fn publish_id_of(key: &Key) -> PublishId {
     let revision = key.as_bytes()[key.as_bytes().len() - 16..].first_chunk().expect("16 bytes remain");
-    Turn { revision: Revision(u64::from_be_bytes(*revision)), number: last_number(key) }
+    PublishId { revision: Revision(u64::from_be_bytes(*revision)), number: last_number(key) }
 }
 
 /// Builds a key that spans all topics. It uses the empty name, which no topic can have.
-pub(super) fn whole(part: u8, rest: &[u8]) -> Key {
-    Topic::new("").key(part, rest)
+pub(super) fn global_key(part: u8, rest: &[u8]) -> Key {
+    TopicHandle::new("").key(part, rest)
 }
 
 pub(super) fn number(view: View<'_>, key: &Key) -> u64 {
@@ -460,7 +484,7 @@ pub(super) fn put_number(txn: &mut Txn<'_>, key: Key, number: u64) {
 }
 
 pub(super) fn put(txn: &mut Txn<'_>, key: Key, value: &impl Encode<()>) {
-    txn.put(key, row(&value), ContentType::Binary, None);
+    txn.put(key, encode_value(&value), ContentType::Binary, None);
 }
 
 pub(super) fn last_number(key: &Key) -> u64 {

@@ -11,120 +11,124 @@
 //! [`BUCKETS`] × [`TOPICS_PER_BUCKET`] most recently deleted topics. For all others, only the highest seq is known. A
 //! topic without a tombstone starts after that seq, and a reader of its earlier incarnation is told of a possible gap.
 
-use coracle_store::{Cause, Flaw, Revision, Txn, View};
+use coracle_store::{Cause, InjectedBug, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::log::{
-    FLOOR, GONE, LOSSES, Log, Mark, Position, Topic, decoded, floor, mark, put, put_mark, whole,
+    FLOOR, LOSSES, MessagePosition, TOMBSTONES, TopicHandle, TopicState, TopicWatermark, decoded, floor,
+    global_key, put, put_watermark, watermark,
 };
-use super::{FAMILY, lost_keys, read, subject};
+use super::{RESOURCE_TYPE, lost_keys, read, subject};
 
 /// Tombstones are bucketed by a hash of the topic's name, so that deleting a topic rewrites only one small key.
 const BUCKETS: usize = 256;
-const OF_BUCKET: usize = 16;
+const TOPICS_PER_BUCKET: usize = 16;
 /// Maximum number of topics scanned for one pattern. If it has more, any loss is reported as a gap.
-const TOPICS: usize = 1_024;
+const MAX_SCANNED_TOPICS: usize = 1_024;
 
 /// The loss number that stands for all losses from before they were numbered.
 pub(super) const UNNUMBERED: u64 = 1;
 
 /// The loss counters that span all topics.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-struct Losses {
+struct LossCounters {
     /// The number of the newest loss.
     #[n(0)]
     count: u64,
     /// The newest message that retention has ever removed. A reader that is past it has lost nothing.
     #[n(1)]
-    newest: Position,
+    newest: MessagePosition,
     /// This and `newest_gone` are the same two values for deleted topics only.
     #[n(2)]
     gone: u64,
     #[n(3)]
-    newest_gone: Position,
+    newest_gone: MessagePosition,
 }
 
 /// The counters of a deleted topic.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-struct Gone {
+struct TopicTombstone {
     #[n(0)]
     name: Box<str>,
     #[n(1)]
-    log: Log,
+    log: TopicState,
 }
 
-fn losses(view: View<'_>) -> Losses {
-    let known = view.get(&whole(LOSSES, &[])).map(|record| decoded(&record.value));
+fn losses(view: View<'_>) -> LossCounters {
+    let known = view.get(&global_key(LOSSES, &[])).map(|record| decoded(&record.value));
     known.unwrap_or_else(|| {
-        let (newest, newest_gone) = (Position::after(floor(view)), Position::after(mark(view).revision));
-        Losses { count: UNNUMBERED, newest, gone: UNNUMBERED, newest_gone }
+        let (newest, newest_gone) =
+            (MessagePosition::after(floor(view)), MessagePosition::after(watermark(view).revision));
+        LossCounters { count: UNNUMBERED, newest, gone: UNNUMBERED, newest_gone }
     })
 }
 
 /// Returns the number of the newest loss. A reader that has seen this number has seen all losses.
 #[must_use]
-pub fn heard(view: View<'_>) -> u64 {
+pub fn latest_loss_number(view: View<'_>) -> u64 {
     losses(view).count
 }
 
 /// Assigns the next loss number to a topic, if retention has just removed some of its messages.
-pub(super) fn number(txn: &mut Txn<'_>, log: &mut Log) {
+pub(super) fn assign_loss_number(txn: &mut Txn<'_>, log: &mut TopicState) {
     if log.lost != Some(0) {
         return;
     }
     let mut losses = losses(txn.view());
-    if !Flaw::TrimWithoutGap.is_on() || losses.count == UNNUMBERED {
+    if !InjectedBug::TrimWithoutGap.is_on() || losses.count == UNNUMBERED {
         losses.count += 1;
     }
-    losses.newest = losses.newest.max(log.floor_place());
+    losses.newest = losses.newest.max(log.floor_position());
     log.lost = Some(losses.count);
-    put(txn, whole(LOSSES, &[]), &losses);
-    txn.delete(&whole(FLOOR, &[]), Cause::Command);
+    put(txn, global_key(LOSSES, &[]), &losses);
+    txn.delete(&global_key(FLOOR, &[]), Cause::Command);
 }
 
 /// Writes the tombstone of a deleted topic. If its bucket is full, the oldest one is merged into the watermark.
-pub(super) fn remember(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &Log) {
-    let log = Log { born: None, sweeps: None, ..log.clone() };
+pub(super) fn write_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &TopicState) {
+    let log = TopicState { initial_seq: None, sweeps: None, ..log.clone() };
     let mut bucket = bucket(txn.view(), topic.name);
     let known = bucket.iter().position(|gone| *gone.name == *topic.name);
     // A topic without publishes needs no tombstone if a topic without one would start at or after its last seq.
-    let is_new = log.last_seq > mark(txn.view()).seq || log.floor_revision > Revision(0);
+    let is_new = log.last_seq > watermark(txn.view()).seq || log.floor_revision > Revision(0);
     if known.map_or(!is_new, |known| bucket[known].log == log) {
         return;
     }
     let mut losses = losses(txn.view());
-    let (number, place) = (log.number_lost(), log.floor_place());
-    if place > Position::default() && (number > losses.gone || place > losses.newest_gone) {
+    let (number, place) = (log.loss_number(), log.floor_position());
+    if place > MessagePosition::default() && (number > losses.gone || place > losses.newest_gone) {
         (losses.gone, losses.newest_gone) = (losses.gone.max(number), losses.newest_gone.max(place));
-        put(txn, whole(LOSSES, &[]), &losses);
+        put(txn, global_key(LOSSES, &[]), &losses);
     }
     if let Some(known) = known {
         bucket.remove(known);
-    } else if bucket.len() == OF_BUCKET {
-        let Gone { name, log } = bucket.remove(0);
+    } else if bucket.len() == TOPICS_PER_BUCKET {
+        let TopicTombstone { name, log } = bucket.remove(0);
         // If the topic exists again, its own counters are newer than this tombstone.
-        if Topic::new(&name).log(txn.view()).is_none() {
-            let Mark { seq, revision, lost } = mark(txn.view());
+        if TopicHandle::new(&name).log(txn.view()).is_none() {
+            let TopicWatermark { seq, revision, lost } = watermark(txn.view());
             let (seq, revision) = (seq.max(log.last_seq), revision.max(log.floor_revision));
-            put_mark(txn, &Mark { seq, revision, lost: lost.max(Some(log.number_lost())) });
+            put_watermark(txn, &TopicWatermark { seq, revision, lost: lost.max(Some(log.loss_number())) });
             lost_keys::forget(txn, &name);
         }
     }
-    bucket.push(Gone { name: topic.name.into(), log });
-    put(txn, whole(GONE, &[folded(topic.name)]), &bucket);
+    bucket.push(TopicTombstone { name: topic.name.into(), log });
+    put(txn, global_key(TOMBSTONES, &[hash_to_byte(topic.name)]), &bucket);
 }
 
 /// Returns the counters that a topic had when it was deleted.
-pub(super) fn remembered(view: View<'_>, name: &str) -> Option<Log> {
+pub(super) fn read_tombstone(view: View<'_>, name: &str) -> Option<TopicState> {
     bucket(view, name).into_iter().find(|gone| *gone.name == *name).map(|gone| gone.log)
 }
 
-fn bucket(view: View<'_>, name: &str) -> Vec<Gone> {
-    view.get(&whole(GONE, &[folded(name)])).map(|record| decoded(&record.value)).unwrap_or_default()
+fn bucket(view: View<'_>, name: &str) -> Vec<TopicTombstone> {
+    view.get(&global_key(TOMBSTONES, &[hash_to_byte(name)]))
+        .map(|record| decoded(&record.value))
+        .unwrap_or_default()
 }
 
 /// Hashes a name to one byte by XOR-folding FNV-1a.
-pub(super) fn folded(name: &str) -> u8 {
+pub(super) fn hash_to_byte(name: &str) -> u8 {
     let hash =
         name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
     const { assert!(BUCKETS == 1 << u8::BITS) };
@@ -135,46 +139,46 @@ pub(super) fn folded(name: &str) -> u8 {
 /// first and a last position: seqs for a topic, and revisions for a pattern. With a filter, only messages whose keys
 /// match it count.
 #[must_use]
-pub fn lost(
+pub fn find_gap(
     view: View<'_>,
     subject: &str,
     filter: Option<&str>,
-    after: Position,
+    after: MessagePosition,
     heard: u64,
 ) -> Option<(u64, u64)> {
     if subject::is_pattern(subject) {
-        let newest = of_pattern(view, subject, filter, after, heard)?.0;
+        let newest = newest_loss_of_pattern(view, subject, filter, after, heard)?.0;
         // If the reader is in the middle of a revision, the gap covers the rest of that revision.
         return Some((after.revision.0.min(newest - 1), newest));
     }
-    let topic = Topic::new(subject);
-    let log = topic.log(view).unwrap_or_else(|| topic.born(view));
+    let topic = TopicHandle::new(subject);
+    let log = topic.log(view).unwrap_or_else(|| topic.initial_state(view));
     if log.floor_revision == Revision(0) {
         // There is no tombstone. A reader of an earlier incarnation may have missed messages, but a new reader has not.
         let known = heard == 0 && after.seq > 0 && after.seq < log.floor;
         return known.then_some((after.seq, log.floor));
     }
-    let newest = of_topic(view, &topic, &log, filter, |place| place.seq > after.seq, heard)?;
+    let newest = newest_loss_of_topic(view, &topic, &log, filter, |place| place.seq > after.seq, heard)?;
     Some((after.seq, newest.seq))
 }
 
 /// Merges two gaps into one that covers both.
-pub(super) fn together(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
+pub(super) fn merge_gaps(one: Option<(u64, u64)>, other: Option<(u64, u64)>) -> Option<(u64, u64)> {
     let (one, other) = (one.or(other)?, other.or(one)?);
     Some((one.0.min(other.0), one.1.max(other.1)))
 }
 
 /// Returns the newest message ahead of a reader that a topic lost after the loss number `heard`.
-fn of_topic(
+fn newest_loss_of_topic(
     view: View<'_>,
-    topic: &Topic<'_>,
-    log: &Log,
+    topic: &TopicHandle<'_>,
+    log: &TopicState,
     filter: Option<&str>,
-    is_ahead: impl Fn(Position) -> bool,
+    is_ahead: impl Fn(MessagePosition) -> bool,
     heard: u64,
-) -> Option<Position> {
-    let floor = log.floor_place();
-    if !is_ahead(floor) || log.number_lost() <= heard {
+) -> Option<MessagePosition> {
+    let floor = log.floor_position();
+    if !is_ahead(floor) || log.loss_number() <= heard {
         return None;
     }
     match filter {
@@ -184,38 +188,41 @@ fn of_topic(
 }
 
 /// Returns the revision of the newest message ahead of a reader that a pattern's topics lost after the loss `heard`.
-fn of_pattern(
+fn newest_loss_of_pattern(
     view: View<'_>,
     pattern: &str,
     filter: Option<&str>,
-    after: Position,
+    after: MessagePosition,
     heard: u64,
 ) -> Option<Revision> {
     let losses = losses(view);
     if heard >= losses.count || after >= losses.newest {
         return None;
     }
-    let of = |name: &str, log: &Log| {
+    let of = |name: &str, log: &TopicState| {
         let covered = subject::covers(pattern, name);
-        let lost = || of_topic(view, &Topic::new(name), log, filter, |place| place > after, heard);
+        let lost =
+            || newest_loss_of_topic(view, &TopicHandle::new(name), log, filter, |place| place > after, heard);
         covered.then(lost).flatten().map(|place| place.revision)
     };
     let (mut newest, mut last) = (None, None::<String>);
-    for looked in 0.. {
-        let Some(name) = read::names(view, subject::stem(pattern), last.as_deref(), 1).pop() else { break };
-        if looked == TOPICS {
+    for scanned in 0.. {
+        let Some(name) = read::names(view, subject::literal_prefix(pattern), last.as_deref(), 1).pop() else {
+            break;
+        };
+        if scanned == MAX_SCANNED_TOPICS {
             return Some(losses.newest.revision);
         }
-        newest = newest.max(Topic::new(&name).log(view).and_then(|log| of(&name, &log)));
+        newest = newest.max(TopicHandle::new(&name).log(view).and_then(|log| of(&name, &log)));
         last = Some(name);
     }
     if losses.gone > heard && losses.newest_gone > after {
-        for (_, record) in view.scan(FAMILY, whole(GONE, &[]).name()) {
-            let bucket: Vec<Gone> = decoded(&record.value);
+        for (_, record) in view.scan(RESOURCE_TYPE, global_key(TOMBSTONES, &[]).name()) {
+            let bucket: Vec<TopicTombstone> = decoded(&record.value);
             newest = newest.max(bucket.iter().filter_map(|gone| of(&gone.name, &gone.log)).max());
         }
         // The watermark does not record which topics it covers, so any of them may match.
-        let Mark { revision, lost, .. } = mark(view);
+        let TopicWatermark { revision, lost, .. } = watermark(view);
         let is_news = revision > after.revision && lost.unwrap_or(UNNUMBERED) > heard;
         newest = newest.max(is_news.then_some(revision));
     }

@@ -10,9 +10,9 @@ use std::collections::BTreeSet;
 use coracle_store::{Cause, Key, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{Log, Position, Topic, decoded, put, put_number, whole};
-use super::{FAMILY, losses, subject};
-use crate::names;
+use super::log::{MessagePosition, TopicHandle, TopicState, decoded, global_key, put, put_number};
+use super::{RESOURCE_TYPE, losses, subject};
+use crate::common::names;
 
 /// The tag of the global key that exists once any subscription has had a filter.
 const FILTERS: u8 = b'i';
@@ -20,11 +20,11 @@ const FILTERS: u8 = b'i';
 /// keys.
 const LOST_KEYS: u8 = b'd';
 const BUCKETS: u8 = 64;
-const OF_BUCKET: usize = 16;
+const KEYS_PER_BUCKET: usize = 16;
 /// The extra bucket that holds the lost keys of a topic's earlier incarnations.
-const FORMER: u8 = BUCKETS;
+const TOMBSTONE_BUCKET: u8 = BUCKETS;
 /// Maximum size of that bucket, in bytes.
-const FORMER_BYTES: usize = 4_096;
+const MAX_TOMBSTONE_BYTES: usize = 4_096;
 
 /// The newest lost message with a given key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -32,7 +32,7 @@ struct LostKey {
     #[n(0)]
     key: Box<str>,
     #[n(1)]
-    place: Position,
+    position: MessagePosition,
     #[n(2)]
     number: u64,
 }
@@ -46,101 +46,112 @@ impl LostKey {
 
 /// The newest position and loss number among the lost messages whose keys are not recorded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
-pub struct Nameless {
+pub struct UnknownKeyLoss {
     #[n(0)]
-    place: Position,
+    position: MessagePosition,
     #[n(1)]
     number: u64,
 }
 
-impl Nameless {
+impl UnknownKeyLoss {
     fn add(&mut self, lost: &LostKey) {
-        (self.place, self.number) = (self.place.max(lost.place), self.number.max(lost.number));
+        (self.position, self.number) = (self.position.max(lost.position), self.number.max(lost.number));
     }
 }
 
 /// Starts to record lost keys, because a subscription has a filter.
-pub(super) fn begin(txn: &mut Txn<'_>) {
-    let key = whole(FILTERS, &[]);
+pub(super) fn enable(txn: &mut Txn<'_>) {
+    let key = global_key(FILTERS, &[]);
     if txn.get(&key).is_none() {
         put_number(txn, key, 1);
     }
 }
 
 /// Records the key of a message that retention removed.
-pub(super) fn lose(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, key: Option<&str>, place: Position) {
-    if txn.get(&whole(FILTERS, &[])).is_none() {
+pub(super) fn record_loss(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
+    key: Option<&str>,
+    position: MessagePosition,
+) {
+    if txn.get(&global_key(FILTERS, &[])).is_none() {
         return;
     }
-    let before = Nameless { place: log.floor_place(), number: log.number_lost() };
-    let nameless = log.nameless.get_or_insert(before);
+    let before = UnknownKeyLoss { position: log.floor_position(), number: log.loss_number() };
+    let nameless = log.unknown_key_loss.get_or_insert(before);
     let Some(key) = key else { return };
-    let row = row(topic.name, &[bucket(key)]);
+    let row = bucket_key(topic.name, &[bucket(key)]);
     let mut lost: Vec<LostKey> = txn.get(&row).map(|record| decoded(&record.value)).unwrap_or_default();
     lost.retain(|lost| *lost.key != *key);
-    if lost.len() == OF_BUCKET {
+    if lost.len() == KEYS_PER_BUCKET {
         nameless.add(&lost.remove(0));
     }
-    lost.push(LostKey { key: key.into(), place, number: losses::heard(txn.view()) + 1 });
+    lost.push(LostKey { key: key.into(), position, number: losses::latest_loss_number(txn.view()) + 1 });
     put(txn, row, &lost);
 }
 
 /// Compacts a deleted topic's most recently lost keys into one row.
-pub(super) fn fold(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log) {
-    let Some(nameless) = &mut log.nameless else { return };
-    let rows = txn.view().scan(FAMILY, row(topic.name, &[]).name());
+pub(super) fn compact_for_tombstone(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState) {
+    let Some(nameless) = &mut log.unknown_key_loss else { return };
+    let rows = txn.view().scan(RESOURCE_TYPE, bucket_key(topic.name, &[]).name());
     let rows: Vec<_> = rows.map(|(key, record)| (key.clone(), record.clone())).collect();
-    if rows.iter().all(|(key, _)| *key == row(topic.name, &[FORMER])) {
+    if rows.iter().all(|(key, _)| *key == bucket_key(topic.name, &[TOMBSTONE_BUCKET])) {
         return;
     }
     let mut lost: Vec<LostKey> = rows.iter().flat_map(|(_, row)| decoded::<Vec<_>>(&row.value)).collect();
     for (key, _) in rows {
         txn.delete(&key, Cause::Command);
     }
-    lost.sort_by_key(|lost| Reverse((lost.number, lost.place)));
+    lost.sort_by_key(|lost| Reverse((lost.number, lost.position)));
     let mut keys = BTreeSet::new();
     // Keep only the newest loss of each key.
     lost.retain(|lost| keys.insert(lost.key.clone()));
     let mut bytes = 0;
     lost.retain(|lost| {
         bytes += lost.size();
-        if bytes > FORMER_BYTES {
+        if bytes > MAX_TOMBSTONE_BYTES {
             nameless.add(lost);
         }
-        bytes <= FORMER_BYTES
+        bytes <= MAX_TOMBSTONE_BYTES
     });
-    put(txn, row(topic.name, &[FORMER]), &lost);
+    put(txn, bucket_key(topic.name, &[TOMBSTONE_BUCKET]), &lost);
 }
 
 /// Deletes a topic's lost keys when its tombstone is evicted.
 pub(super) fn forget(txn: &mut Txn<'_>, topic: &str) {
-    txn.delete(&row(topic, &[FORMER]), Cause::Command);
+    txn.delete(&bucket_key(topic, &[TOMBSTONE_BUCKET]), Cause::Command);
 }
 
 /// Returns the newest lost message of a topic that is ahead of a reader, was lost after the loss number `heard`, and
 /// may have had a key that matches the filter.
 pub(super) fn newest(
     view: View<'_>,
-    topic: &Topic<'_>,
-    log: &Log,
+    topic: &TopicHandle<'_>,
+    log: &TopicState,
     filter: &str,
-    is_ahead: impl Fn(Position) -> bool,
+    is_ahead: impl Fn(MessagePosition) -> bool,
     heard: u64,
-) -> Option<Position> {
-    let Some(Nameless { place, number }) = log.nameless else { return Some(log.floor_place()) };
+) -> Option<MessagePosition> {
+    let Some(UnknownKeyLoss { position, number }) = log.unknown_key_loss else {
+        return Some(log.floor_position());
+    };
     let one = (!subject::is_pattern(filter)).then(|| bucket(filter));
-    let rows = view.scan(FAMILY, row(topic.name, one.as_slice()).name()).map(|(_, record)| record);
-    let former = one.and_then(|_| view.get(&row(topic.name, &[FORMER])));
+    let rows =
+        view.scan(RESOURCE_TYPE, bucket_key(topic.name, one.as_slice()).name()).map(|(_, record)| record);
+    let former = one.and_then(|_| view.get(&bucket_key(topic.name, &[TOMBSTONE_BUCKET])));
     let lost = rows.chain(former).flat_map(|record| decoded::<Vec<LostKey>>(&record.value));
-    let lost = lost.filter(|lost| subject::covers(filter, &lost.key)).map(|lost| (lost.place, lost.number));
-    let lost = lost.chain([(place, number)]).filter(|(place, number)| is_ahead(*place) && *number > heard);
-    lost.map(|(place, _)| place).max()
+    let lost =
+        lost.filter(|lost| subject::covers(filter, &lost.key)).map(|lost| (lost.position, lost.number));
+    let lost =
+        lost.chain([(position, number)]).filter(|(position, number)| is_ahead(*position) && *number > heard);
+    lost.map(|(position, _)| position).max()
 }
 
-fn row(topic: &str, bucket: &[u8]) -> Key {
-    whole(LOST_KEYS, &[&names::closed(topic)[..], bucket].concat())
+fn bucket_key(topic: &str, bucket: &[u8]) -> Key {
+    global_key(LOST_KEYS, &[&names::encode(topic)[..], bucket].concat())
 }
 
 fn bucket(key: &str) -> u8 {
-    losses::folded(key) % BUCKETS
+    losses::hash_to_byte(key) % BUCKETS
 }

@@ -3,7 +3,10 @@
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 use minicbor::{Decode, Encode};
 
-use super::{Dead, Name, Receipt, Receive, Received, Retention, Settings, Settle, Start, Subscription};
+use super::{
+    DeadLetterInfo, Receipt, Receive, Received, Retention, Settings, Settle, Start, Subscription,
+    SubscriptionName,
+};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Operation {
@@ -17,18 +20,18 @@ pub enum Operation {
     Delete(#[n(0)] Box<str>),
     /// Creates a durable subscription, or changes the settings of an existing one.
     #[n(3)]
-    Subscribe(#[n(0)] Name, #[n(1)] Settings, #[n(2)] Start),
+    Subscribe(#[n(0)] SubscriptionName, #[n(1)] Settings, #[n(2)] Start),
     #[n(4)]
-    Unsubscribe(#[n(0)] Name),
+    Unsubscribe(#[n(0)] SubscriptionName),
     #[n(5)]
     Receive(#[n(0)] Receive),
     #[n(6)]
-    Settle(#[n(0)] Name, #[n(1)] Vec<Receipt>, #[n(2)] Settle),
+    Settle(#[n(0)] SubscriptionName, #[n(1)] Vec<Receipt>, #[n(2)] Settle),
     #[n(7)]
-    Seek(#[n(0)] Name, #[n(1)] Start),
+    Seek(#[n(0)] SubscriptionName, #[n(1)] Start),
     /// Acknowledges one delivery, and rejects a stale receipt. For transactions. Requires feature level 4.
     #[n(8)]
-    Ack(#[n(0)] Name, #[n(1)] Receipt),
+    Ack(#[n(0)] SubscriptionName, #[n(1)] Receipt),
 }
 
 /// Messages for one topic, which are appended atomically and consecutively.
@@ -38,7 +41,7 @@ pub struct Publish {
     pub topic: Box<str>,
     /// 1..=[`MAX_PUBLISH_BATCH`] messages, with a total size of at most [`MAX_PUBLISH_BYTES`].
     #[n(1)]
-    pub messages: Vec<Draft>,
+    pub messages: Vec<NewTopicMessage>,
     /// If set, this must be the seq of the newest message, retained or not. 0 also matches a topic that has had no
     /// publish since it was created.
     #[n(2)]
@@ -47,7 +50,7 @@ pub struct Publish {
 
 /// A message to publish.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Draft {
+pub struct NewTopicMessage {
     /// The message key, used by `max_per_key` and by filters: 1..=512 bytes.
     #[n(0)]
     pub key: Option<Box<str>>,
@@ -62,7 +65,7 @@ pub struct Draft {
     pub body: Value,
     /// Set if a subscription dead-lettered the message. Clients cannot set it.
     #[n(5)]
-    pub dead: Option<Dead>,
+    pub dead: Option<DeadLetterInfo>,
 }
 
 /// A stored message. Its revision and content type are on the key's record.
@@ -82,7 +85,7 @@ pub struct Message {
     #[n(5)]
     pub body: Value,
     #[n(6)]
-    pub dead: Option<Dead>,
+    pub dead: Option<DeadLetterInfo>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -109,7 +112,7 @@ pub enum Outcome {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub enum Refusal {
+pub enum Rejection {
     /// The name is not a valid topic name or pattern.
     #[n(0)]
     NoSubject(#[n(0)] Box<str>),

@@ -5,49 +5,49 @@ use std::sync::Arc;
 use coracle_store::{ContentType, Key, Record, Revision, Selection, Timestamp, View};
 use minicbor::Decode;
 
-use super::delivery::Dead;
-use super::log::{self, Log, MESSAGE, Position, Topic, Turn, decoded};
-use super::{FAMILY, Message, Retention, subject, subscription};
-use crate::names;
+use super::delivery::DeadLetterInfo;
+use super::log::{self, MESSAGE, MessagePosition, PublishId, TopicHandle, TopicState, decoded};
+use super::{Message, RESOURCE_TYPE, Retention, subject, subscription};
+use crate::common::names;
 
 /// A message with its topic and position.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Found {
+pub struct LocatedMessage {
     pub topic: Arc<str>,
-    pub place: Position,
+    pub position: MessagePosition,
     pub content_type: ContentType,
     pub message: Message,
 }
 
 /// The limits of one scan.
 #[derive(Debug, Clone, Copy)]
-pub struct Reach {
+pub struct ScanLimits {
     pub messages: usize,
     /// Maximum total size of the returned messages. The first message is always returned.
     pub bytes: usize,
     /// Maximum number of messages and publishes to examine, whether or not they are returned.
-    pub looks: usize,
+    pub scanned: usize,
     /// If true, the scan does not stop within a revision, even if that exceeds the other limits.
-    pub whole: bool,
+    pub whole_revisions: bool,
 }
 
 /// The result of a scan.
 #[derive(Debug)]
-pub struct Ahead {
-    pub found: Vec<Found>,
+pub struct TopicScan {
+    pub found: Vec<LocatedMessage>,
     /// Everything up to this position has been scanned.
-    pub upto: Position,
+    pub upto: MessagePosition,
     /// The number of messages and publishes that were examined.
-    pub looked: usize,
+    pub scanned: usize,
     /// Whether the scan reached the current end.
     pub end: bool,
 }
 
 /// The result of reading a topic or pattern.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Shown {
+pub struct TopicDetails {
     /// `None` for a pattern, and for a name that has only subscriptions.
-    pub log: Option<Log>,
+    pub log: Option<TopicState>,
     pub retention: Option<Retention>,
     /// The seq and publish time of the oldest retained message.
     pub first: Option<(u64, Timestamp)>,
@@ -56,7 +56,7 @@ pub struct Shown {
 
 /// The fields of a message that can be decoded without copying its body.
 #[derive(Debug, Decode)]
-pub(super) struct Head<'b> {
+pub(super) struct MessageMetadata<'b> {
     #[n(0)]
     pub time: Timestamp,
     #[n(1)]
@@ -66,14 +66,14 @@ pub(super) struct Head<'b> {
     #[n(3)]
     pub expires: Option<Timestamp>,
     #[n(6)]
-    pub dead: Option<Dead>,
+    pub dead: Option<DeadLetterInfo>,
 }
 
 /// Returns a subject's messages after a position: by seq for one topic, and in the order over all topics for a pattern.
 /// Messages whose TTL has ended are skipped.
 #[must_use]
-pub fn ahead(view: View<'_>, subject: &str, after: Position, reach: Reach) -> Ahead {
-    gather(view, subject, after, reach, |_| true, Message::bytes)
+pub fn read_after(view: View<'_>, subject: &str, after: MessagePosition, limits: ScanLimits) -> TopicScan {
+    gather(view, subject, after, limits, |_| true, Message::bytes)
 }
 
 /// Like [`read_after`], but only for messages that `wanted` accepts. Only bodies count towards the byte limit. That
@@ -81,11 +81,11 @@ pub fn ahead(view: View<'_>, subject: &str, after: Position, reach: Reach) -> Ah
 pub(super) fn matching(
     view: View<'_>,
     subject: &str,
-    after: Position,
-    reach: Reach,
-    wanted: impl Fn(&Head<'_>) -> bool,
-) -> Ahead {
-    gather(view, subject, after, reach, wanted, |message| message.body.len())
+    after: MessagePosition,
+    limits: ScanLimits,
+    wanted: impl Fn(&MessageMetadata<'_>) -> bool,
+) -> TopicScan {
+    gather(view, subject, after, limits, wanted, |message| message.body.len())
 }
 
 impl Message {
@@ -100,161 +100,164 @@ impl Message {
 fn gather(
     view: View<'_>,
     subject: &str,
-    after: Position,
-    reach: Reach,
-    wanted: impl Fn(&Head<'_>) -> bool,
+    after: MessagePosition,
+    limits: ScanLimits,
+    wanted: impl Fn(&MessageMetadata<'_>) -> bool,
     size: fn(&Message) -> usize,
-) -> Ahead {
+) -> TopicScan {
     let mut found = Vec::new();
-    let Walked { upto, looked, end } = walk(view, subject, after, reach, |topic, place, record, head| {
-        if !wanted(head) {
-            return None;
-        }
-        let (message, content_type) = (decoded::<Message>(&record.value), record.content_type.clone());
-        let bytes = size(&message);
-        found.push(Found { topic: topic.clone(), place, content_type, message });
-        Some(bytes)
-    });
-    Ahead { found, upto, looked, end }
+    let ScanProgress { upto, scanned, end } =
+        scan(view, subject, after, limits, |topic, position, record, head| {
+            if !wanted(head) {
+                return None;
+            }
+            let (message, content_type) = (decoded::<Message>(&record.value), record.content_type.clone());
+            let bytes = size(&message);
+            found.push(LocatedMessage { topic: topic.clone(), position, content_type, message });
+            Some(bytes)
+        });
+    TopicScan { found, upto, scanned, end }
 }
 
 /// How far a scan got.
-pub(super) struct Walked {
-    pub upto: Position,
-    pub looked: usize,
+pub(super) struct ScanProgress {
+    pub upto: MessagePosition,
+    pub scanned: usize,
     pub end: bool,
 }
 
 /// Visits the messages after a position. `take` returns how many bytes a message counts, or `None` to skip it.
-pub(super) fn walk(
+pub(super) fn scan(
     view: View<'_>,
     subject: &str,
-    after: Position,
-    reach: Reach,
-    take: impl FnMut(&Arc<str>, Position, &Record, &Head<'_>) -> Option<usize>,
-) -> Walked {
-    let walked = Walked { upto: after, looked: 0, end: false };
-    let mut walking = Walking { now: view.now(), reach, walked, taken: 0, bytes: 0, take };
+    after: MessagePosition,
+    limits: ScanLimits,
+    take: impl FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Option<usize>,
+) -> ScanProgress {
+    let walked = ScanProgress { upto: after, scanned: 0, end: false };
+    let mut scanner = TopicScanner { now: view.now(), limits, progress: walked, taken: 0, bytes: 0, take };
     if !subject::is_pattern(subject) {
         let name: Arc<str> = subject.into();
-        for (seq, record) in Topic::new(subject).from(view, after.seq.saturating_add(1)) {
-            if !walking.look(&name, seq, record) {
-                return walking.walked;
+        for (seq, record) in TopicHandle::new(subject).messages_from(view, after.seq.saturating_add(1)) {
+            if !scanner.visit(&name, seq, record) {
+                return scanner.progress;
             }
         }
-        walking.walked.end = true;
-        return walking.walked;
+        scanner.progress.end = true;
+        return scanner.progress;
     }
-    for (turn, publication) in log::publications(view, after.turn()) {
+    for (publish_id, publication) in log::publications(view, after.publish_id()) {
         let last = publication.first + publication.count - 1;
-        let end = Position { revision: turn.revision, number: turn.number, seq: last };
-        if end <= walking.walked.upto {
+        let end = MessagePosition { revision: publish_id.revision, number: publish_id.number, seq: last };
+        if end <= scanner.progress.upto {
             continue;
         }
         if !subject::covers(subject, &publication.topic) {
-            if !walking.pass(end) {
-                return walking.walked;
+            if !scanner.skip_to(end) {
+                return scanner.progress;
             }
             continue;
         }
-        let first = if turn == after.turn() { after.seq + 1 } else { publication.first };
+        let first = if publish_id == after.publish_id() { after.seq + 1 } else { publication.first };
         let name: Arc<str> = publication.topic.as_ref().into();
-        for (seq, record) in Topic::new(&name).from(view, first).take_while(|(seq, _)| *seq <= last) {
-            if !walking.look(&name, seq, record) {
-                return walking.walked;
+        for (seq, record) in
+            TopicHandle::new(&name).messages_from(view, first).take_while(|(seq, _)| *seq <= last)
+        {
+            if !scanner.visit(&name, seq, record) {
+                return scanner.progress;
             }
         }
     }
-    walking.walked.end = true;
-    walking.walked
+    scanner.progress.end = true;
+    scanner.progress
 }
 
-struct Walking<F> {
+struct TopicScanner<F> {
     now: Timestamp,
-    reach: Reach,
-    walked: Walked,
+    limits: ScanLimits,
+    progress: ScanProgress,
     taken: usize,
     bytes: usize,
     take: F,
 }
 
-impl<F: FnMut(&Arc<str>, Position, &Record, &Head<'_>) -> Option<usize>> Walking<F> {
+impl<F: FnMut(&Arc<str>, MessagePosition, &Record, &MessageMetadata<'_>) -> Option<usize>> TopicScanner<F> {
     /// Returns whether the limits allow the scan to continue with something at the revision `next`.
-    fn goes_on(&self, next: Revision) -> bool {
-        if self.reach.whole && next == self.walked.upto.revision {
+    fn is_within_limits(&self, next: Revision) -> bool {
+        if self.limits.whole_revisions && next == self.progress.upto.revision {
             return true;
         }
-        self.walked.looked < self.reach.looks
-            && self.taken < self.reach.messages
-            && self.bytes < self.reach.bytes
+        self.progress.scanned < self.limits.scanned
+            && self.taken < self.limits.messages
+            && self.bytes < self.limits.bytes
     }
 
     /// Visits one message. Returns false if a limit has been reached.
-    fn look(&mut self, topic: &Arc<str>, seq: u64, record: &Record) -> bool {
-        if !self.goes_on(record.mod_revision) {
+    fn visit(&mut self, topic: &Arc<str>, seq: u64, record: &Record) -> bool {
+        if !self.is_within_limits(record.mod_revision) {
             return false;
         }
-        let head: Head<'_> = decoded(&record.value);
-        let place = Position { revision: record.mod_revision, number: head.number, seq };
-        (self.walked.looked, self.walked.upto) = (self.walked.looked + 1, place);
+        let head: MessageMetadata<'_> = decoded(&record.value);
+        let position = MessagePosition { revision: record.mod_revision, number: head.number, seq };
+        (self.progress.scanned, self.progress.upto) = (self.progress.scanned + 1, position);
         if head.expires.is_none_or(|at| at > self.now)
-            && let Some(bytes) = (self.take)(topic, place, record, &head)
+            && let Some(bytes) = (self.take)(topic, position, record, &head)
         {
             (self.taken, self.bytes) = (self.taken + 1, self.bytes + bytes);
         }
         true
     }
 
-    fn pass(&mut self, end: Position) -> bool {
-        if !self.goes_on(end.revision) {
+    fn skip_to(&mut self, end: MessagePosition) -> bool {
+        if !self.is_within_limits(end.revision) {
             return false;
         }
-        (self.walked.looked, self.walked.upto) = (self.walked.looked + 1, end);
+        (self.progress.scanned, self.progress.upto) = (self.progress.scanned + 1, end);
         true
     }
 }
 
 /// Returns one message of a topic, with its position.
 #[must_use]
-pub fn message(view: View<'_>, topic: &str, seq: u64) -> Option<Found> {
-    let record = Topic::new(topic).message(view, seq)?;
+pub fn message(view: View<'_>, topic: &str, seq: u64) -> Option<LocatedMessage> {
+    let record = TopicHandle::new(topic).message(view, seq)?;
     let message: Message = decoded(&record.value);
-    let place = Position { revision: record.mod_revision, number: message.number, seq };
-    Some(Found { topic: topic.into(), place, content_type: record.content_type.clone(), message })
+    let position = MessagePosition { revision: record.mod_revision, number: message.number, seq };
+    Some(LocatedMessage { topic: topic.into(), position, content_type: record.content_type.clone(), message })
 }
 
 /// Returns the position after all current messages of a subject.
 #[must_use]
-pub fn newest(view: View<'_>, subject: &str) -> Position {
+pub fn newest(view: View<'_>, subject: &str) -> MessagePosition {
     if subject::is_pattern(subject) {
-        return Position::after(view.revision());
+        return MessagePosition::after(view.revision());
     }
-    let topic = Topic::new(subject);
-    Position::after_seq(topic.log(view).unwrap_or_else(|| topic.born(view)).last_seq)
+    let topic = TopicHandle::new(subject);
+    MessagePosition::after_seq(topic.log(view).unwrap_or_else(|| topic.initial_state(view)).last_seq)
 }
 
 /// If `seq` was lost in a restore, returns the last seq before it that the restore kept.
 #[must_use]
 pub fn kept_before(view: View<'_>, topic: &str, seq: u64) -> Option<u64> {
-    let topic = Topic::new(topic);
-    let log = topic.log(view).unwrap_or_else(|| topic.born(view));
-    let mut leaps = log.leaps.into_iter().flatten().chain([(log.last_seq, view.epoch())]);
-    leaps.find(|(kept, epoch)| *kept < seq && epoch.follows(Revision(seq))).map(|(kept, _)| kept)
+    let topic = TopicHandle::new(topic);
+    let log = topic.log(view).unwrap_or_else(|| topic.initial_state(view));
+    let mut leaps = log.epoch_jumps.into_iter().flatten().chain([(log.last_seq, view.epoch())]);
+    leaps.find(|(kept, epoch)| *kept < seq && epoch.starts_after(Revision(seq))).map(|(kept, _)| kept)
 }
 
 /// Returns the position before all retained messages of a subject.
 #[must_use]
-pub fn oldest(view: View<'_>, subject: &str) -> Position {
+pub fn oldest(view: View<'_>, subject: &str) -> MessagePosition {
     if subject::is_pattern(subject) {
-        return Position::after(before_first(view));
+        return MessagePosition::after(before_first(view));
     }
-    let topic = Topic::new(subject);
-    Position::after_seq(topic.log(view).unwrap_or_else(|| topic.born(view)).floor)
+    let topic = TopicHandle::new(subject);
+    MessagePosition::after_seq(topic.log(view).unwrap_or_else(|| topic.initial_state(view)).floor)
 }
 
 fn before_first(view: View<'_>) -> Revision {
-    let first = log::publications(view, Position::default().turn()).next();
-    first.map_or(view.revision(), |(turn, _)| Revision(turn.revision.0.saturating_sub(1)))
+    let first = log::publications(view, MessagePosition::default().publish_id()).next();
+    first.map_or(view.revision(), |(publish_id, _)| Revision(publish_id.revision.0.saturating_sub(1)))
 }
 
 /// Returns the position just before a subject's newest message, or the end if it has none. For a pattern, this scans
@@ -265,41 +268,46 @@ fn before_first(view: View<'_>) -> Revision {
 pub fn before_last(
     view: View<'_>,
     subject: &str,
-    before: Option<Position>,
+    before: Option<MessagePosition>,
     looks: usize,
-) -> Result<Position, Position> {
+) -> Result<MessagePosition, MessagePosition> {
     if !subject::is_pattern(subject) {
-        let newest = Topic::new(subject).newest(view);
-        return Ok(
-            newest.map_or_else(|| self::newest(view, subject), |(seq, _)| Position::after_seq(seq - 1))
-        );
+        let newest = TopicHandle::new(subject).newest(view);
+        return Ok(newest
+            .map_or_else(|| self::newest(view, subject), |(seq, _)| MessagePosition::after_seq(seq - 1)));
     }
     let mut last = None;
-    for (turn, publication) in log::publications_back(view, before.map(Position::turn)).take(looks) {
+    for (publish_id, publication) in
+        log::publications_back(view, before.map(MessagePosition::publish_id)).take(looks)
+    {
         if subject::covers(subject, &publication.topic) {
-            return Ok(Position::after(Revision(turn.revision.0 - 1)));
+            return Ok(MessagePosition::after(Revision(publish_id.revision.0 - 1)));
         }
-        last = Some(Position { revision: turn.revision, number: turn.number, seq: 0 });
+        last = Some(MessagePosition { revision: publish_id.revision, number: publish_id.number, seq: 0 });
     }
     last.map_or_else(|| Ok(newest(view, subject)), Err)
 }
 
 /// Returns the position just before the first message that was published at or after `time`.
 #[must_use]
-pub fn before_time(view: View<'_>, subject: &str, time: Timestamp) -> Position {
+pub fn before_time(view: View<'_>, subject: &str, time: Timestamp) -> MessagePosition {
     if subject::is_pattern(subject) {
         let published = |revision: u64| {
-            let turn = Turn { revision: Revision(revision), number: 0 };
-            log::publications(view, turn).next().map(|(_, publication)| publication.time)
+            let publish_id = PublishId { revision: Revision(revision), number: 0 };
+            log::publications(view, publish_id).next().map(|(_, publication)| publication.time)
         };
         let first = first_at(before_first(view).0 + 1, view.revision().0 + 1, time, published);
-        return Position::after(Revision(first - 1));
+        return MessagePosition::after(Revision(first - 1));
     }
-    let topic = Topic::new(subject);
+    let topic = TopicHandle::new(subject);
     let Some(log) = topic.log(view) else { return newest(view, subject) };
-    let published =
-        |seq: u64| topic.from(view, seq).next().map(|(_, record)| decoded::<Head<'_>>(&record.value).time);
-    Position::after_seq(first_at(log.floor + 1, log.last_seq + 1, time, published) - 1)
+    let published = |seq: u64| {
+        topic
+            .messages_from(view, seq)
+            .next()
+            .map(|(_, record)| decoded::<MessageMetadata<'_>>(&record.value).time)
+    };
+    MessagePosition::after_seq(first_at(log.floor + 1, log.last_seq + 1, time, published) - 1)
 }
 
 /// Finds by binary search the first number in `low..=high` whose time is not before `time`. `of` returns the time of a
@@ -315,18 +323,18 @@ fn first_at(mut low: u64, mut high: u64, time: Timestamp, of: impl Fn(u64) -> Op
 /// Returns a topic's retention settings, if any were set.
 #[must_use]
 pub fn bounds(view: View<'_>, topic: &str) -> Option<Retention> {
-    Topic::new(topic).retention(view)
+    TopicHandle::new(topic).retention(view)
 }
 
 /// Reads a topic, or a pattern with subscriptions. Returns `None` if it has no messages, settings or subscriptions.
 #[must_use]
-pub fn read(view: View<'_>, subject: &str) -> Option<Shown> {
-    let topic = Topic::new(subject);
+pub fn read(view: View<'_>, subject: &str) -> Option<TopicDetails> {
+    let topic = TopicHandle::new(subject);
     let log = topic.log(view);
-    let first = topic.from(view, log.as_ref().map_or(0, |log| log.floor + 1)).next();
-    let first = first.map(|(seq, record)| (seq, decoded::<Head<'_>>(&record.value).time));
+    let first = topic.messages_from(view, log.as_ref().map_or(0, |log| log.floor + 1)).next();
+    let first = first.map(|(seq, record)| (seq, decoded::<MessageMetadata<'_>>(&record.value).time));
     let subscriptions = subscription::count(view, subject);
-    (log.is_some() || subscriptions > 0).then(|| Shown {
+    (log.is_some() || subscriptions > 0).then(|| TopicDetails {
         log,
         retention: topic.retention(view),
         first,
@@ -338,7 +346,7 @@ pub fn read(view: View<'_>, subject: &str) -> Option<Shown> {
 #[must_use]
 pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) -> Vec<String> {
     let more = usize::from(prefix.is_empty() && after.is_none());
-    let mut found = names::list(view, FAMILY, prefix, after, limit.saturating_add(more));
+    let mut found = names::list(view, RESOURCE_TYPE, prefix, after, limit.saturating_add(more));
     // The empty name holds the keys that span all topics.
     found.retain(|name| !name.is_empty());
     found.truncate(limit);
@@ -347,10 +355,10 @@ pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) ->
 
 /// Selects the keys to watch for new messages of a subject.
 #[must_use]
-pub fn messages(subject: &str) -> Selection {
+pub fn message_selection(subject: &str) -> Selection {
     Selection::Prefix(if subject::is_pattern(subject) {
-        Key::new(FAMILY, &names::open(subject::stem(subject))).as_bytes().to_vec()
+        Key::new(RESOURCE_TYPE, &names::encode_prefix(subject::literal_prefix(subject))).as_bytes().to_vec()
     } else {
-        Topic::new(subject).part(MESSAGE)
+        TopicHandle::new(subject).part(MESSAGE)
     })
 }

@@ -2,206 +2,226 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::HOLDS;
-use coracle_store::{Cause, ContentType, Level, Millis, Refusal as StoreRefusal, SessionId, Timestamp, Txn};
+use coracle_store::{
+    Cause, ContentType, FeatureLevel, Millis, Rejection as StoreRejection, SessionId, Timestamp, Txn,
+};
 
 use super::delivery::{
-    Delivery, RECEIPTS, RECEIVE, Receipt, Receive, Received, acknowledge, check_visibility,
+    Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Receipt, Receive, Received, acknowledge, check_visibility,
 };
-use super::read::{self, Found, Reach};
-use super::subscriber::{InFlight, Subscriber};
-use super::subscription::{IN_FLIGHT_MAX, Mode, Name, Subscription};
-use super::{FAMILY, Outcome, Refusal, former, losses, subject};
-use crate::{bounded, row, timer};
+use super::read::{self, LocatedMessage, ScanLimits};
+use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName};
+use super::subscription_keys::{InFlight, SubscriptionKeys};
+use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, subject};
+use crate::common::timer;
+use crate::{check_bounds, encode_value};
 
 /// A receive stops after the message that brings the total size of the bodies to this many bytes.
-const BODIES: usize = 1024 * 1024;
+const MAX_BODY_BYTES: usize = 1024 * 1024;
 /// Maximum number of messages and publishes that one receive scans.
-const LOOKS: usize = 1_024;
+const MAX_SCANNED: usize = 1_024;
 /// How often `last_read` is updated for a receiver that finds nothing.
-const READ: Millis = Millis(60_000);
+const LAST_READ_INTERVAL: Millis = Millis(60_000);
 
-pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, StoreRefusal> {
+pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, StoreRejection> {
     let Receive { from, attach, max, visibility, acks, ack } = wanted;
     let max = usize::try_from(*max).unwrap_or(usize::MAX);
-    bounded("max", max, 1, RECEIVE)?;
-    bounded("acks", acks.len(), 0, RECEIPTS)?;
+    check_bounds("max", max, 1, MAX_RECEIVE_BATCH)?;
+    check_bounds("acks", acks.len(), 0, MAX_RECEIPTS)?;
     visibility.map_or(Ok(()), check_visibility)?;
-    let mut subscriber = from.subscriber();
-    let Some(mut subscription) = subscriber.load(txn.view()) else {
-        return Err(Refusal::NoSubscription.into());
+    let mut keys = from.keys();
+    let Some(mut subscription) = keys.load(txn.view()) else {
+        return Err(Rejection::NoSubscription.into());
     };
     let before = subscription.clone();
     let mut acked = Vec::new();
-    if txn.level() >= Level::TWO {
+    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
         // Acknowledge first, because that frees capacity in the session.
-        acked = acknowledged(txn, &subscriber, &mut subscription, acks);
+        acked = acknowledged(txn, &keys, &mut subscription, acks);
     }
-    let mut receiving = Receiving { subscriber, session: txn.attach(attach, None)?, until: None, kept: !ack };
+    let mut receiving =
+        ReceiveContext { subscriber: keys, session: txn.attach(attach, None)?, until: None, needs_ack: !ack };
     receiving.become_consumer(txn, &subscription)?;
     receiving.until = match (visibility, receiving.session) {
-        (Some(visibility), _) if receiving.kept => Some(txn.now().after(*visibility)),
+        (Some(visibility), _) if receiving.needs_ack => Some(txn.now().after(*visibility)),
         (_, Some(_)) => None,
         (_, None) if *ack => None,
         (_, None) => Some(txn.now().after(subscription.settings.visibility)),
     };
-    if txn.level() < Level::TWO {
+    if txn.level() < FeatureLevel::UNIQUE_TOKENS {
         acked = acknowledged(txn, &receiving.subscriber, &mut subscription, acks);
     }
-    let max = max.min(receiving.hands(txn));
-    let mut deliveries = receiving.again(txn, &mut subscription, max)?;
-    let gap = told(txn, from, &mut subscription);
+    let max = max.min(receiving.session_capacity(txn));
+    let mut deliveries = receiving.redeliver(txn, &mut subscription, max)?;
+    let gap = report_gap(txn, from, &mut subscription);
     let left = max - deliveries.len();
     let unsettled = subscription.in_flight + subscription.returned;
-    let room = usize::try_from(IN_FLIGHT_MAX.saturating_sub(unsettled)).unwrap_or(usize::MAX);
+    let room = usize::try_from(MAX_IN_FLIGHT.saturating_sub(unsettled)).unwrap_or(usize::MAX);
     if room == 0 && deliveries.is_empty() {
-        return Err(Refusal::TooManyInFlight(IN_FLIGHT_MAX).into());
+        return Err(Rejection::TooManyInFlight(MAX_IN_FLIGHT).into());
     }
     let mut more = false;
     if left.min(room) > 0 {
-        let reach = Reach { messages: left.min(room), bytes: BODIES, looks: LOOKS, whole: false };
-        let ahead = read::matching(txn.view(), &from.subject, subscription.cursor, reach, |head| {
-            subscription.takes(from, head.key, head.dead.as_ref())
+        let limits = ScanLimits {
+            messages: left.min(room),
+            bytes: MAX_BODY_BYTES,
+            scanned: MAX_SCANNED,
+            whole_revisions: false,
+        };
+        let ahead = read::matching(txn.view(), &from.subject, subscription.cursor, limits, |head| {
+            subscription.accepts(from, head.key, head.dead.as_ref())
         });
         more = !ahead.end && ahead.found.is_empty() && deliveries.is_empty();
         subscription.cursor = ahead.upto;
         for found in ahead.found {
-            deliveries.push(receiving.hand_out(txn, &mut subscription, found, 1)?);
+            deliveries.push(receiving.deliver(txn, &mut subscription, found, 1)?);
         }
     }
-    note(txn, &receiving.subscriber, &before, subscription);
+    save_subscription(txn, &receiving.subscriber, &before, subscription);
     Ok(Outcome::Received(Received { deliveries, acks: acked, more, gap, session: receiving.session }))
 }
 
 /// Writes the subscription if it has changed, or if `last_read` is due for an update.
-fn note(txn: &mut Txn<'_>, subscriber: &Subscriber<'_>, before: &Subscription, mut now: Subscription) {
-    if txn.level() >= Level::TWO {
+fn save_subscription(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    before: &Subscription,
+    mut now: Subscription,
+) {
+    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
         let read = before.last_read.unwrap_or(before.created);
-        if now == *before && read.after(READ) > txn.now() {
+        if now == *before && read.after(LAST_READ_INTERVAL) > txn.now() {
             return;
         }
         // This receive has just checked for losses after the cursor.
-        (now.heard, now.last_read) = (Some(losses::heard(txn.view())), Some(txn.now()));
+        (now.last_loss_seen, now.last_read) = (Some(losses::latest_loss_number(txn.view())), Some(txn.now()));
     }
     if now != *before {
-        subscriber.store(txn, &now);
+        keys.store(txn, &now);
     }
 }
 
 fn acknowledged(
     txn: &mut Txn<'_>,
-    subscriber: &Subscriber<'_>,
+    keys: &SubscriptionKeys<'_>,
     subscription: &mut Subscription,
     acks: &[Receipt],
 ) -> Vec<bool> {
-    acks.iter().map(|receipt| acknowledge(txn, subscriber, subscription, *receipt)).collect()
+    acks.iter().map(|receipt| acknowledge(txn, keys, subscription, *receipt)).collect()
 }
 
-struct Receiving<'n> {
-    subscriber: Subscriber<'n>,
+struct ReceiveContext<'n> {
+    subscriber: SubscriptionKeys<'n>,
     session: Option<SessionId>,
     until: Option<Timestamp>,
     /// Whether the deliveries must be acknowledged. False for at-most-once delivery.
-    kept: bool,
+    needs_ack: bool,
 }
 
-impl Receiving<'_> {
+impl ReceiveContext<'_> {
     /// Makes this session the consumer of an exclusive subscription, or rejects the receive if another is.
-    fn become_consumer(&self, txn: &mut Txn<'_>, subscription: &Subscription) -> Result<(), StoreRefusal> {
+    fn become_consumer(&self, txn: &mut Txn<'_>, subscription: &Subscription) -> Result<(), StoreRejection> {
         if subscription.settings.mode == Mode::Shared {
             return Ok(());
         }
-        let Some(session) = self.session else { return Err(Refusal::NeedsSession.into()) };
+        let Some(session) = self.session else { return Err(Rejection::NeedsSession.into()) };
         let key = self.subscriber.consumer();
         match txn.get(&key).map(|record| (record.session, record.mod_revision)) {
-            Some((Some(other), since)) if other != session => Err(Refusal::Consumed(other, since).into()),
+            Some((Some(other), since)) if other != session => Err(Rejection::Consumed(other, since).into()),
             Some(_) => Ok(()),
             None => {
-                txn.put(key, row(&txn.now()), ContentType::Binary, Some(session));
+                txn.put(key, encode_value(&txn.now()), ContentType::Binary, Some(session));
                 Ok(())
             }
         }
     }
 
     /// Returns how many more keys can be attached to the session.
-    fn hands(&self, txn: &Txn<'_>) -> usize {
-        let Some(session) = self.session.filter(|_| self.kept) else { return usize::MAX };
+    fn session_capacity(&self, txn: &Txn<'_>) -> usize {
+        let Some(session) = self.session.filter(|_| self.needs_ack) else { return usize::MAX };
         HOLDS.saturating_sub(txn.view().attached(session).count())
     }
 
     /// Delivers up to `max` requeued messages again.
-    fn again(
+    fn redeliver(
         &self,
         txn: &mut Txn<'_>,
         subscription: &mut Subscription,
         max: usize,
-    ) -> Result<Vec<Delivery>, StoreRefusal> {
+    ) -> Result<Vec<Delivery>, StoreRejection> {
         let (mut deliveries, mut bytes) = (Vec::new(), 0);
-        for _ in 0..LOOKS {
-            let Some((place, returned)) = self.subscriber.first_returned(txn.view()) else { break };
-            if deliveries.len() == max || bytes >= BODIES {
+        for _ in 0..MAX_SCANNED {
+            let Some((position, returned)) = self.subscriber.first_returned(txn.view()) else { break };
+            if deliveries.len() == max || bytes >= MAX_BODY_BYTES {
                 break;
             }
-            txn.delete(&self.subscriber.returned(place), Cause::Command);
+            txn.delete(&self.subscriber.returned(position), Cause::Command);
             subscription.returned -= 1;
-            let Some(found) = read::message(txn.view(), &returned.topic, place.seq) else {
-                if txn.level() < Level::TWO {
+            let Some(found) = read::message(txn.view(), &returned.topic, position.seq) else {
+                if txn.level() < FeatureLevel::UNIQUE_TOKENS {
                     subscription.gaps += 1;
                 } else {
-                    subscription.miss(txn.view(), self.subscriber.subject, &returned.topic, place);
+                    subscription.record_missed(
+                        txn.view(),
+                        self.subscriber.subject,
+                        &returned.topic,
+                        position,
+                    );
                 }
                 continue;
             };
             bytes += found.message.body.len();
-            deliveries.push(self.hand_out(txn, subscription, found, returned.deliveries + 1)?);
+            deliveries.push(self.deliver(txn, subscription, found, returned.deliveries + 1)?);
         }
         Ok(deliveries)
     }
 
-    fn hand_out(
+    fn deliver(
         &self,
         txn: &mut Txn<'_>,
         subscription: &mut Subscription,
-        found: Found,
+        found: LocatedMessage,
         deliveries: u64,
-    ) -> Result<Delivery, StoreRefusal> {
-        let Found { topic, place, content_type, message } = found;
+    ) -> Result<Delivery, StoreRejection> {
+        let LocatedMessage { topic, position, content_type, message } = found;
         let (topic, delivered) = (Box::from(&*topic), txn.revision());
         subscription.delivered += 1;
-        if self.kept {
+        if self.needs_ack {
             if let Some(session) = self.session {
                 txn.attach(&Attach::Session(session), None)?;
             }
             let delivery = InFlight { topic: Box::clone(&topic), deliveries, delivered, until: self.until };
-            let key = self.subscriber.in_flight(place);
-            txn.put(key, row(&delivery), ContentType::Binary, self.session);
+            let key = self.subscriber.in_flight(position);
+            txn.put(key, encode_value(&delivery), ContentType::Binary, self.session);
             if let Some(at) = self.until {
-                timer::set(txn, at, FAMILY, &self.subscriber.alarm(place));
+                timer::set(txn, at, RESOURCE_TYPE, &self.subscriber.timer_payload(position));
             }
             subscription.in_flight += 1;
         } else {
             subscription.acked += 1;
         }
-        let (receipt, until) = (Receipt { place, delivered }, self.until);
+        let (receipt, until) = (Receipt { position, delivered }, self.until);
         Ok(Delivery { receipt, topic, deliveries, content_type, message, until })
     }
 }
 
 /// Returns the gap to report, if any, and marks it so that it is reported only once.
-fn told(txn: &Txn<'_>, name: &Name, subscription: &mut Subscription) -> Option<(u64, u64)> {
-    if txn.level() < Level::TWO {
-        return former::told(txn, name, subscription);
+fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) -> Option<(u64, u64)> {
+    if txn.level() < FeatureLevel::UNIQUE_TOKENS {
+        return legacy::report_gap(txn, name, subscription);
     }
-    let (heard, filter) = (subscription.heard, subscription.settings.filter.as_deref());
+    let (heard, filter) = (subscription.last_loss_seen, subscription.settings.filter.as_deref());
     let (after, known) = (subscription.cursor, heard.unwrap_or_default());
-    let ahead = losses::lost(txn.view(), &name.subject, filter, after, known);
+    let ahead = losses::find_gap(txn.view(), &name.subject, filter, after, known);
     // A subscription that was notified before losses were numbered has only a position.
-    let ahead = ahead.filter(|(_, to)| heard.is_some() || *to > subscription.gap_told);
-    let told = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_told };
+    let ahead = ahead.filter(|(_, to)| heard.is_some() || *to > subscription.gap_reported_upto);
+    let told = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
     let ahead = ahead.map(|(from, to)| (from.max(told), to));
     if let Some((_, to)) = ahead {
-        (subscription.heard, subscription.gap_told) = (Some(losses::heard(txn.view())), to);
+        (subscription.last_loss_seen, subscription.gap_reported_upto) =
+            (Some(losses::latest_loss_number(txn.view())), to);
     }
-    let gap = losses::together(subscription.missed.take(), ahead);
+    let gap = losses::merge_gaps(subscription.missed.take(), ahead);
     subscription.gaps += u64::from(gap.is_some());
     gap
 }

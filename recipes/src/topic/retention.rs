@@ -2,19 +2,20 @@
 
 use std::collections::BTreeSet;
 
-use coracle_store::{Level, Millis, Refusal as StoreRefusal, Timestamp, Txn};
+use coracle_store::{FeatureLevel, Millis, Rejection as StoreRejection, Timestamp, Txn};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-use super::log::{Log, MESSAGE_OVERHEAD, Position, Topic, decoded};
-use super::subscriber::Subscriber;
-use super::{Draft, FAMILY, Message, Refusal, burial, delivery};
-use crate::{encoded, timer};
+use super::log::{MESSAGE_OVERHEAD, MessagePosition, TopicHandle, TopicState, decoded};
+use super::subscription_keys::SubscriptionKeys;
+use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery};
+use crate::common::timer;
+use crate::encoded;
 
 /// Maximum number of messages that one timer removes.
-const SLICE: usize = 1_024;
+const MAX_REMOVED_PER_TIMER: usize = 1_024;
 /// The maximum value of `max_per_key`. It is small because each publish counts a key's messages.
-pub const PER_KEY: u64 = 100;
+pub const MAX_PER_KEY: u64 = 100;
 
 /// The limits on the messages that a topic retains. `None` means unlimited.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -62,7 +63,7 @@ impl Default for Retention {
 
 /// The payload of a topic timer.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub(super) enum Alarm {
+pub(super) enum TopicTimer {
     /// The oldest message of a topic has reached `max_age`.
     #[n(0)]
     Age(#[n(0)] Box<str>),
@@ -77,19 +78,19 @@ pub(super) enum Alarm {
     Shrink(#[n(0)] Box<str>),
     /// A delivery's visibility timeout or delay has ended. The fields are the subject, subscription and position.
     #[n(4)]
-    Delivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Position),
+    Delivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] MessagePosition),
     /// The same as `Delivery`, for a numbered incarnation of the subscription.
     #[n(5)]
-    DeliveryOf(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Position, #[n(3)] u64),
+    IncarnationDelivery(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] MessagePosition, #[n(3)] u64),
     /// Continues to delete the deliveries of an incarnation of a subscription.
     #[n(6)]
-    Forget(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Option<u64>),
+    DeleteDeliveries(#[n(0)] Box<str>, #[n(1)] Box<str>, #[n(2)] Option<u64>),
     /// Continues to publish a subscription's pending dead letters.
     #[n(7)]
-    Bury(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    DeadLetter(#[n(0)] Box<str>, #[n(1)] Box<str>),
 }
 
-impl Alarm {
+impl TopicTimer {
     pub fn encode(&self) -> Vec<u8> {
         encoded(self)
     }
@@ -102,7 +103,7 @@ impl Retention {
             && self.max_bytes.is_none_or(|most| bytes <= most)
     }
 
-    fn exceeded(&self, log: &Log) -> bool {
+    fn exceeded(&self, log: &TopicState) -> bool {
         self.max_messages.is_some_and(|most| log.count > most)
             || self.max_bytes.is_some_and(|most| log.bytes > most)
     }
@@ -112,12 +113,12 @@ impl Retention {
 /// to the publish. Any excess from a lowered limit is removed by a separate timer.
 pub(super) fn enforce(
     txn: &mut Txn<'_>,
-    topic: &Topic<'_>,
-    log: &mut Log,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
     retention: &Retention,
-    came: &Came,
-) -> Result<(), StoreRefusal> {
-    for key in &came.keys {
+    published: &PublishSummary,
+) -> Result<(), StoreRejection> {
+    for key in &published.keys {
         supersede(txn, topic, log, retention, key);
     }
     if log.sweeps.is_some() && retention.overflow == Overflow::DropOldest {
@@ -125,12 +126,12 @@ pub(super) fn enforce(
         return Ok(());
     }
     // Every message counts at least its overhead, which bounds the number of removals.
-    for _ in 0..=came.bytes / MESSAGE_OVERHEAD as u64 {
+    for _ in 0..=published.bytes / MESSAGE_OVERHEAD as u64 {
         if !retention.exceeded(log) {
             break;
         }
         if retention.overflow == Overflow::Reject {
-            return Err(Refusal::Full(log.count, log.bytes).into());
+            return Err(Rejection::Full(log.count, log.bytes).into());
         }
         topic.drop_oldest(txn, log);
     }
@@ -138,25 +139,30 @@ pub(super) fn enforce(
 }
 
 /// The keys and the total size of a publish.
-pub(super) struct Came {
+pub(super) struct PublishSummary {
     keys: BTreeSet<Box<str>>,
     bytes: u64,
 }
 
-impl Came {
-    pub fn of(drafts: &[Draft]) -> Self {
+impl PublishSummary {
+    pub fn of(drafts: &[NewTopicMessage]) -> Self {
         let keys = drafts.iter().filter_map(|draft| draft.key.clone()).collect();
-        Self { keys, bytes: drafts.iter().map(Draft::size).sum() }
+        Self { keys, bytes: drafts.iter().map(NewTopicMessage::size).sum() }
     }
 }
 
 /// Starts to enforce changed limits. Superseded messages are removed first, because they do not count as lost.
-pub(super) fn changed(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention) {
-    if let Some(at) = log.alarm.take() {
-        timer::clear(txn, at, FAMILY, &Alarm::Age(topic.name.into()).encode());
+pub(super) fn on_config_change(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
+    retention: &Retention,
+) {
+    if let Some(at) = log.age_timer.take() {
+        timer::clear(txn, at, RESOURCE_TYPE, &TopicTimer::Age(topic.name.into()).encode());
     }
     let sweeps = retention.max_per_key.is_some();
-    if sweeps && txn.level() >= Level::TWO {
+    if sweeps && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
         log.sweeps = Some(log.sweeps.unwrap_or_default() + 1);
         return sweep(txn, topic, log, retention, Vec::new());
     }
@@ -168,87 +174,104 @@ pub(super) fn changed(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, reten
 
 /// Sets the age timer for the oldest message, if there is a `max_age`. An existing timer may fire early, but never
 /// late.
-pub(super) fn rearm(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention) {
-    let what = Alarm::Age(topic.name.into()).encode();
+pub(super) fn rearm(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, retention: &Retention) {
+    let what = TopicTimer::Age(topic.name.into()).encode();
     if log.count == 0 {
-        if let Some(at) = log.alarm.take() {
-            timer::clear(txn, at, FAMILY, &what);
+        if let Some(at) = log.age_timer.take() {
+            timer::clear(txn, at, RESOURCE_TYPE, &what);
         }
-    } else if log.alarm.is_none()
-        && let Some(at) = too_old(txn, topic, log, retention)
+    } else if log.age_timer.is_none()
+        && let Some(at) = oldest_expiry(txn, topic, log, retention)
     {
-        let at = at.max(soon(txn));
-        timer::set(txn, at, FAMILY, &what);
-        log.alarm = Some(at);
+        let at = at.max(next_entry_time(txn));
+        timer::set(txn, at, RESOURCE_TYPE, &what);
+        log.age_timer = Some(at);
     }
 }
 
 /// Handles one of the topic timers.
-pub(super) fn due(txn: &mut Txn<'_>, what: &[u8]) {
+pub(super) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
     let alarm = minicbor::decode(what).expect("only topics set their timers");
     let name = match &alarm {
-        Alarm::Age(name) | Alarm::Message(name, _) | Alarm::Sweep(name, _) | Alarm::Shrink(name) => {
-            name.clone()
+        TopicTimer::Age(name)
+        | TopicTimer::Message(name, _)
+        | TopicTimer::Sweep(name, _)
+        | TopicTimer::Shrink(name) => name.clone(),
+        TopicTimer::Delivery(subject, name, place) => {
+            return delivery::on_timer(txn, SubscriptionKeys::new(subject, name, None), *place);
         }
-        Alarm::Delivery(subject, name, place) => {
-            return delivery::due(txn, Subscriber::new(subject, name, None), *place);
+        TopicTimer::IncarnationDelivery(subject, name, place, incarnation) => {
+            return delivery::on_timer(txn, SubscriptionKeys::new(subject, name, Some(*incarnation)), *place);
         }
-        Alarm::DeliveryOf(subject, name, place, life) => {
-            return delivery::due(txn, Subscriber::new(subject, name, Some(*life)), *place);
-        }
-        Alarm::Forget(subject, name, life) => {
-            Subscriber::new(subject, name, *life).forget(txn);
+        TopicTimer::DeleteDeliveries(subject, name, incarnation) => {
+            SubscriptionKeys::new(subject, name, *incarnation).delete_deliveries(txn);
             return;
         }
-        Alarm::Bury(subject, name) => return burial::due(txn, &Subscriber::new(subject, name, None)),
+        TopicTimer::DeadLetter(subject, name) => {
+            return dead_letters::on_timer(txn, &SubscriptionKeys::new(subject, name, None));
+        }
     };
-    let topic = Topic::new(&name);
+    let topic = TopicHandle::new(&name);
     let Some(mut log) = topic.log(txn.view()) else { return };
     let retention = topic.retention(txn.view()).unwrap_or_default();
     match alarm {
-        Alarm::Age(_) => {
-            log.alarm = None;
-            for _ in 0..SLICE {
-                let oldest = too_old(txn, &topic, &log, &retention);
+        TopicTimer::Age(_) => {
+            log.age_timer = None;
+            for _ in 0..MAX_REMOVED_PER_TIMER {
+                let oldest = oldest_expiry(txn, &topic, &log, &retention);
                 if oldest.is_none_or(|at| at > txn.now()) || !topic.drop_oldest(txn, &mut log) {
                     break;
                 }
             }
         }
-        Alarm::Message(_, seq) => drop(topic.remove(txn, &mut log, seq)),
-        Alarm::Sweep(_, place) => sweep(txn, &topic, &mut log, &retention, place.into()),
-        Alarm::Shrink(_) => shrink(txn, &topic, &mut log, &retention),
-        Alarm::Delivery(..) | Alarm::DeliveryOf(..) | Alarm::Forget(..) | Alarm::Bury(..) => {}
+        TopicTimer::Message(_, seq) => drop(topic.remove(txn, &mut log, seq)),
+        TopicTimer::Sweep(_, place) => sweep(txn, &topic, &mut log, &retention, place.into()),
+        TopicTimer::Shrink(_) => shrink(txn, &topic, &mut log, &retention),
+        TopicTimer::Delivery(..)
+        | TopicTimer::IncarnationDelivery(..)
+        | TopicTimer::DeleteDeliveries(..)
+        | TopicTimer::DeadLetter(..) => {}
     }
-    topic.settle(txn, log);
+    topic.save(txn, log);
 }
 
 /// Returns a deadline just after now, so that the remaining work runs in a separate entry.
-pub(super) fn soon(txn: &Txn<'_>) -> Timestamp {
+pub(super) fn next_entry_time(txn: &Txn<'_>) -> Timestamp {
     txn.now().after(Millis(1))
 }
 
 /// Returns when the oldest message reaches `max_age`.
-fn too_old(txn: &Txn<'_>, topic: &Topic<'_>, log: &Log, retention: &Retention) -> Option<Timestamp> {
+fn oldest_expiry(
+    txn: &Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &TopicState,
+    retention: &Retention,
+) -> Option<Timestamp> {
     let max_age = retention.max_age?;
-    let (_, oldest) = topic.from(txn.view(), log.floor + 1).next()?;
+    let (_, oldest) = topic.messages_from(txn.view(), log.floor + 1).next()?;
     Some(decoded::<Message>(&oldest.value).time.after(max_age))
 }
 
-fn shrink(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention) {
-    for _ in 0..SLICE {
+fn shrink(txn: &mut Txn<'_>, topic: &TopicHandle<'_>, log: &mut TopicState, retention: &Retention) {
+    for _ in 0..MAX_REMOVED_PER_TIMER {
         if !retention.exceeded(log) || !topic.drop_oldest(txn, log) {
             return;
         }
     }
-    timer::set(txn, soon(txn), FAMILY, &Alarm::Shrink(topic.name.into()).encode());
+    timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &TopicTimer::Shrink(topic.name.into()).encode());
 }
 
 /// Enforces `max_per_key` for one key. Superseded messages are not lost, and cause no gap.
-fn supersede(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention, key: &str) {
+fn supersede(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
+    retention: &Retention,
+    key: &str,
+) {
     let Some(most) = retention.max_per_key else { return };
     let most = usize::try_from(most).unwrap_or(usize::MAX);
-    for _ in 0..SLICE {
+    for _ in 0..MAX_REMOVED_PER_TIMER {
         let mut kept = topic.with_key(txn.view(), key);
         let Some(oldest) = kept.next().filter(|_| kept.take(most).count() == most) else { return };
         topic.remove(txn, log, oldest);
@@ -256,13 +279,19 @@ fn supersede(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Re
 }
 
 /// Enforces `max_per_key` for all keys after the cursor `place`, and then the count and size limits.
-fn sweep(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retention, mut place: Vec<u8>) {
-    for _ in 0..SLICE {
+fn sweep(
+    txn: &mut Txn<'_>,
+    topic: &TopicHandle<'_>,
+    log: &mut TopicState,
+    retention: &Retention,
+    mut place: Vec<u8>,
+) {
+    for _ in 0..MAX_REMOVED_PER_TIMER {
         let next =
             retention.max_per_key.and_then(|most| Some((most, topic.keyed_after(txn.view(), &place)?)));
         let Some((most, (next, key, seq))) = next else {
             log.sweeps = log.sweeps.and_then(|sweeps| sweeps.checked_sub(1)).filter(|sweeps| *sweeps > 0);
-            if log.sweeps.is_none() && txn.level() >= Level::TWO {
+            if log.sweeps.is_none() && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
                 shrink(txn, topic, log, retention);
             }
             return;
@@ -274,5 +303,10 @@ fn sweep(txn: &mut Txn<'_>, topic: &Topic<'_>, log: &mut Log, retention: &Retent
             topic.remove(txn, log, seq);
         }
     }
-    timer::set(txn, soon(txn), FAMILY, &Alarm::Sweep(topic.name.into(), place.into()).encode());
+    timer::set(
+        txn,
+        next_entry_time(txn),
+        RESOURCE_TYPE,
+        &TopicTimer::Sweep(topic.name.into(), place.into()).encode(),
+    );
 }

@@ -48,7 +48,7 @@ pub fn covers(subject: &str, topic: &str) -> bool {
 
 /// Returns the part of a pattern before its first wildcard. All matching names start with it.
 #[must_use]
-pub fn stem(pattern: &str) -> &str {
+pub fn literal_prefix(pattern: &str) -> &str {
     let first = pattern.find(['*', '>']).unwrap_or(pattern.len());
     &pattern[..first]
 }
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn what_covers_what() {
+    fn patterns_match_the_right_topics() {
         let covered = [
             ("a", "a"),
             ("*", "a"),
@@ -85,7 +85,7 @@ mod tests {
         ];
         for (subject, topic) in covered {
             assert!(covers(subject, topic), "{subject} {topic}");
-            assert!(topic.starts_with(stem(subject)));
+            assert!(topic.starts_with(literal_prefix(subject)));
         }
         for (subject, topic) in [
             ("a", "b"),
@@ -98,6 +98,6 @@ mod tests {
         ] {
             assert!(!covers(subject, topic), "{subject} {topic}");
         }
-        assert_eq!((stem("a.*.c"), stem(">"), stem("a.b")), ("a.", "", "a.b"));
+        assert_eq!((literal_prefix("a.*.c"), literal_prefix(">"), literal_prefix("a.b")), ("a.", "", "a.b"));
     }
 }

@@ -6,31 +6,32 @@
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, Key, Level, Millis, Refusal as StoreRefusal, Revision, Selection, Timestamp, Txn, View,
+    Cause, FeatureLevel, Key, Millis, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
-use super::delivery::Dead;
-use super::log::{self, Position, Topic, decoded};
-use super::read::{self, Ahead, Reach};
-use super::subscriber::{SUBSCRIPTION, Subscriber};
-use super::{Outcome, Refusal, losses, lost_keys, subject};
-use crate::{bounded, names};
+use super::delivery::DeadLetterInfo;
+use super::log::{self, MessagePosition, TopicHandle, decoded};
+use super::read::{self, ScanLimits, TopicScan};
+use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
+use super::{Outcome, Rejection, losses, lost_keys, subject};
+use crate::check_bounds;
+use crate::common::names;
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
 const COUNT: u8 = b'n';
 /// Maximum number of unsettled deliveries of one subscription.
-pub const IN_FLIGHT_MAX: u64 = 10_000;
+pub const MAX_IN_FLIGHT: u64 = 10_000;
 /// Maximum number of subscriptions of one subject.
-pub const SUBSCRIPTIONS: usize = 1_000;
+pub const MAX_SUBSCRIPTIONS: usize = 1_000;
 /// The allowed range of a visibility timeout, in milliseconds.
 pub const VISIBILITY_MS: std::ops::RangeInclusive<u64> = 1_000..=43_200_000;
 /// A message that this many earlier subscriptions have dead-lettered in sequence is no longer delivered.
-const GIVEN_UP: usize = 16;
+const MAX_DEAD_LETTER_HOPS: usize = 16;
 /// Maximum number of publishes that are scanned to find the newest message.
-const LOOKS: usize = 1_024;
+const MAX_SCANNED: usize = 1_024;
 /// The maximum value of `max_deliveries`.
-pub const DELIVERIES: u64 = 1_000;
+pub const MAX_DELIVERIES: u64 = 1_000;
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Subscription {
@@ -38,7 +39,7 @@ pub struct Subscription {
     pub settings: Settings,
     /// Every message up to this position has been delivered once or skipped.
     #[n(1)]
-    pub cursor: Position,
+    pub cursor: MessagePosition,
     /// The number of messages that are delivered or delayed, and not yet acknowledged.
     #[n(2)]
     pub in_flight: u64,
@@ -57,18 +58,18 @@ pub struct Subscription {
     pub gaps: u64,
     /// The end of the last reported gap.
     #[n(8)]
-    pub gap_told: u64,
+    pub gap_reported_upto: u64,
     #[n(9)]
     pub created: Timestamp,
     /// All losses up to this number have been reported, or did not affect this subscription.
     #[n(10)]
-    pub heard: Option<u64>,
+    pub last_loss_seen: Option<u64>,
     /// When a client last received, with a resolution of one minute.
     #[n(11)]
     pub last_read: Option<Timestamp>,
     /// The incarnation under which the deliveries are stored. It separates them from older keys that await cleanup.
     #[n(12)]
-    pub(super) life: Option<u64>,
+    pub(super) incarnation: Option<u64>,
     /// An unreported gap: the range of messages that retention removed after delivery but before they were settled.
     #[n(13)]
     pub(super) missed: Option<(u64, u64)>,
@@ -122,7 +123,7 @@ impl Default for Settings {
 
 /// Identifies a subscription.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct Name {
+pub struct SubscriptionName {
     /// A topic, or a pattern over topics.
     #[n(0)]
     pub subject: Box<str>,
@@ -140,42 +141,49 @@ pub enum Start {
     #[n(1)]
     First,
     #[n(2)]
-    After(#[n(0)] Position),
+    After(#[n(0)] MessagePosition),
     /// With the newest retained message. It follows this position, unless a recent publish contains a newer one.
     #[n(3)]
-    Last(#[n(0)] Position),
+    Last(#[n(0)] MessagePosition),
 }
 
 /// Reads a subscription. Returns `None` if it does not exist.
 #[must_use]
-pub fn read(view: View<'_>, name: &Name) -> Option<Subscription> {
-    name.subscriber().load(view)
+pub fn read(view: View<'_>, name: &SubscriptionName) -> Option<Subscription> {
+    name.keys().load(view)
 }
 
 /// Returns the consumer of an exclusive subscription, with the revision and log time at which it started.
 #[must_use]
-pub fn consumer(view: View<'_>, name: &Name) -> Option<(coracle_store::SessionId, Revision, Timestamp)> {
-    let mut subscriber = name.subscriber();
-    let record = view.get(&subscriber.consumer())?;
+pub fn consumer(
+    view: View<'_>,
+    name: &SubscriptionName,
+) -> Option<(coracle_store::SessionId, Revision, Timestamp)> {
+    let mut keys = name.keys();
+    let record = view.get(&keys.consumer())?;
     // At feature level 1, the key was not deleted when the mode changed.
-    subscriber.load(view).filter(|it| it.settings.mode == Mode::Exclusive)?;
+    keys.load(view).filter(|it| it.settings.mode == Mode::Exclusive)?;
     Some((record.session?, record.mod_revision, decoded(&record.value)))
 }
 
 /// Returns the keys of a session's in-flight messages from a subscription. A key changes when its message is settled.
 #[must_use]
-pub fn flights(view: View<'_>, name: &Name, session: coracle_store::SessionId) -> Vec<Key> {
-    let mut subscriber = name.subscriber();
-    subscriber.load(view);
-    let prefix = subscriber.flights();
+pub fn in_flight_keys(
+    view: View<'_>,
+    name: &SubscriptionName,
+    session: coracle_store::SessionId,
+) -> Vec<Key> {
+    let mut keys = name.keys();
+    keys.load(view);
+    let prefix = keys.all_in_flight();
     view.attached_under(session, prefix.as_bytes()).cloned().collect()
 }
 
 /// Lists up to `limit` names of a subject's subscriptions that sort after `after`, in byte order.
 #[must_use]
 pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -> Vec<String> {
-    let prefix = Topic::new(subject).part(SUBSCRIPTION);
-    let past = |name: &str| Key::after_prefix(&[&prefix[..], &names::closed(name)].concat());
+    let prefix = TopicHandle::new(subject).part(SUBSCRIPTION);
+    let past = |name: &str| Key::after_prefix(&[&prefix[..], &names::encode(name)].concat());
     let mut from = after.and_then(past).or_else(|| Key::from_bytes(&prefix));
     let mut found = Vec::new();
     while found.len() < limit
@@ -186,7 +194,7 @@ pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -
         let Some((name, _)) = names::split(rest) else { break };
         from = past(&name);
         // Skip the leftover keys of a deleted subscription.
-        if view.get(&Subscriber::new(subject, &name, None).record()).is_some() {
+        if view.get(&SubscriptionKeys::new(subject, &name, None).record()).is_some() {
             found.push(name);
         }
     }
@@ -196,15 +204,15 @@ pub fn names(view: View<'_>, subject: &str, after: Option<&str>, limit: usize) -
 /// Returns the number of subscriptions of a subject.
 #[must_use]
 pub fn count(view: View<'_>, subject: &str) -> u64 {
-    let counted = log::number(view, &Topic::new(subject).key(COUNT, &[]));
+    let counted = log::number(view, &TopicHandle::new(subject).key(COUNT, &[]));
     // Feature level 1 did not store the count.
     if counted > 0 { counted } else { names(view, subject, None, usize::MAX).len() as u64 }
 }
 
 fn recount(txn: &mut Txn<'_>, subject: &str, count: u64) {
-    let key = Topic::new(subject).key(COUNT, &[]);
+    let key = TopicHandle::new(subject).key(COUNT, &[]);
     match count {
-        _ if txn.level() < Level::TWO => {}
+        _ if txn.level() < FeatureLevel::UNIQUE_TOKENS => {}
         0 => drop(txn.delete(&key, Cause::Command)),
         _ => log::put_number(txn, key, count),
     }
@@ -212,14 +220,14 @@ fn recount(txn: &mut Txn<'_>, subject: &str, count: u64) {
 
 /// Selects the keys that a waiting receiver watches in addition to the messages.
 #[must_use]
-pub fn wake(name: &Name) -> Selection {
-    Selection::Prefix(name.subscriber().wake().as_bytes().to_vec())
+pub fn wake_selection(name: &SubscriptionName) -> Selection {
+    Selection::Prefix(name.keys().wake_prefix().as_bytes().to_vec())
 }
 
 /// Returns the default dead-letter topic: the topic's name, or for a pattern the subscription's name, plus `.dead`.
 #[must_use]
-pub fn dead_letter(name: &Name) -> String {
-    let Name { subject, name } = name;
+pub fn dead_letter(name: &SubscriptionName) -> String {
+    let SubscriptionName { subject, name } = name;
     format!("{}.dead", if subject::is_pattern(subject) { name } else { subject })
 }
 
@@ -228,27 +236,27 @@ pub fn dead_letter(name: &Name) -> String {
 #[must_use]
 pub fn pending(
     view: View<'_>,
-    name: &Name,
+    name: &SubscriptionName,
     subscription: &Subscription,
-    after: Position,
+    after: MessagePosition,
     looks: usize,
-) -> Pending {
+) -> PendingScan {
     if subscription.returned > 0 {
-        return Pending { ready: true, upto: after, looked: 0, end: true };
+        return PendingScan { ready: true, upto: after, scanned: 0, end: true };
     }
-    let reach = Reach { messages: 1, bytes: usize::MAX, looks, whole: false };
-    let wanted = |head: &read::Head<'_>| subscription.takes(name, head.key, head.dead.as_ref());
-    let Ahead { found, upto, looked, end } = read::matching(view, &name.subject, after, reach, wanted);
-    Pending { ready: !found.is_empty(), upto, looked, end }
+    let limits = ScanLimits { messages: 1, bytes: usize::MAX, scanned: looks, whole_revisions: false };
+    let wanted = |head: &read::MessageMetadata<'_>| subscription.accepts(name, head.key, head.dead.as_ref());
+    let TopicScan { found, upto, scanned, end } = read::matching(view, &name.subject, after, limits, wanted);
+    PendingScan { ready: !found.is_empty(), upto, scanned, end }
 }
 
 /// The result of [`pending`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Pending {
+pub struct PendingScan {
     pub ready: bool,
     /// The position that the scan reached. No earlier message is for this subscription.
-    pub upto: Position,
-    pub looked: usize,
+    pub upto: MessagePosition,
+    pub scanned: usize,
     /// Whether the scan reached the current end.
     pub end: bool,
 }
@@ -256,43 +264,57 @@ pub struct Pending {
 impl Subscription {
     /// Whether retention has removed unconsumed messages, and the next receive will report that.
     #[must_use]
-    pub fn has_unreported_gap(&self, view: View<'_>, name: &Name) -> bool {
-        let (filter, heard) = (self.settings.filter.as_deref(), self.heard.unwrap_or_default());
-        let ahead = losses::lost(view, &name.subject, filter, self.cursor, heard);
-        self.missed.is_some() || ahead.is_some_and(|(_, to)| self.heard.is_some() || to > self.gap_told)
+    pub fn has_unreported_gap(&self, view: View<'_>, name: &SubscriptionName) -> bool {
+        let (filter, heard) = (self.settings.filter.as_deref(), self.last_loss_seen.unwrap_or_default());
+        let ahead = losses::find_gap(view, &name.subject, filter, self.cursor, heard);
+        self.missed.is_some()
+            || ahead.is_some_and(|(_, to)| self.last_loss_seen.is_some() || to > self.gap_reported_upto)
     }
 
     /// Resets gap tracking for a new start position. With an explicit position, losses after it are reported. With
     /// `First`, `Last` or `New`, earlier losses are not.
-    fn hear(&mut self, txn: &Txn<'_>, name: &Name, start: Start) {
+    fn reset_gap_tracking(&mut self, txn: &Txn<'_>, name: &SubscriptionName, start: Start) {
         self.missed = None;
-        if txn.level() >= Level::TWO {
+        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
             let known = matches!(start, Start::After(_));
-            (self.heard, self.gap_told) = (Some(if known { 0 } else { losses::heard(txn.view()) }), 0);
+            (self.last_loss_seen, self.gap_reported_upto) =
+                (Some(if known { 0 } else { losses::latest_loss_number(txn.view()) }), 0);
         } else {
             let floor = log::floor(txn.view()).0;
             let first = start == Start::First && subject::is_pattern(&name.subject);
-            self.gap_told = if first { floor } else { 0 };
+            self.gap_reported_upto = if first { floor } else { 0 };
         }
     }
 
     /// Records that a delivered but unsettled message no longer exists. It is reported as a gap if it counts as lost.
-    pub(super) fn miss(&mut self, view: View<'_>, subject: &str, topic: &str, place: Position) {
-        let topic = Topic::new(topic);
-        if topic.log(view).unwrap_or_else(|| topic.born(view)).has_lost(place.seq) {
+    pub(super) fn record_missed(
+        &mut self,
+        view: View<'_>,
+        subject: &str,
+        topic: &str,
+        place: MessagePosition,
+    ) {
+        let topic = TopicHandle::new(topic);
+        if topic.log(view).unwrap_or_else(|| topic.initial_state(view)).has_lost(place.seq) {
             let position = if subject::is_pattern(subject) { place.revision.0 } else { place.seq };
-            self.missed = losses::together(self.missed, Some((position - 1, position)));
+            self.missed = losses::merge_gaps(self.missed, Some((position - 1, position)));
         }
     }
 
     /// Returns whether this subscription should deliver a message. It never gets a message that it dead-lettered
     /// itself, even after others have done so too. A pattern also skips messages that were dead-lettered twice, because
     /// two such subscriptions would otherwise pass them back and forth forever.
-    pub(super) fn takes(&self, name: &Name, key: Option<&str>, dead: Option<&Dead>) -> bool {
+    pub(super) fn accepts(
+        &self,
+        name: &SubscriptionName,
+        key: Option<&str>,
+        dead: Option<&DeadLetterInfo>,
+    ) -> bool {
         let given_up = dead.is_some_and(|dead| {
-            let before = dead.before.as_deref().unwrap_or_default();
-            let own = dead.of == *name || before.contains(name);
-            own || (!before.is_empty() && subject::is_pattern(&name.subject)) || before.len() >= GIVEN_UP
+            let before = dead.earlier_subscriptions.as_deref().unwrap_or_default();
+            let own = dead.subscription == *name || before.contains(name);
+            own || (!before.is_empty() && subject::is_pattern(&name.subject))
+                || before.len() >= MAX_DEAD_LETTER_HOPS
         });
         let filter = self.settings.filter.as_deref();
         !given_up && filter.is_none_or(|filter| key.is_some_and(|key| subject::covers(filter, key)))
@@ -302,120 +324,124 @@ impl Subscription {
 /// Creates a subscription, or changes the settings of an existing one without moving its cursor.
 pub(super) fn subscribe(
     txn: &mut Txn<'_>,
-    name: &Name,
+    name: &SubscriptionName,
     settings: Settings,
     start: Start,
-) -> Result<Outcome, StoreRefusal> {
+) -> Result<Outcome, StoreRejection> {
     check(name)?;
     let Settings { visibility, max_deliveries, dead_letter: dead, filter, .. } = &settings;
     let visible = usize::try_from(visibility.0).unwrap_or(usize::MAX);
     let ms = |bound: &u64| usize::try_from(*bound).unwrap_or(usize::MAX);
-    bounded("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
-    bounded("max_deliveries", ms(max_deliveries), 0, ms(&DELIVERIES))?;
+    check_bounds("visibility", visible, ms(VISIBILITY_MS.start()), ms(VISIBILITY_MS.end()))?;
+    check_bounds("max_deliveries", ms(max_deliveries), 0, ms(&MAX_DELIVERIES))?;
     let dead = dead.as_deref().map_or_else(|| dead_letter(name), str::to_owned);
-    bounded("dead_letter", dead.len(), 1, NAME_BYTES)?;
+    check_bounds("dead_letter", dead.len(), 1, NAME_BYTES)?;
     if !subject::is_topic(&dead) {
-        return Err(Refusal::NoSubject(dead.into()).into());
+        return Err(Rejection::NoSubject(dead.into()).into());
     }
     if let Some(filter) = filter {
-        bounded("filter", filter.len(), 1, NAME_BYTES)?;
+        check_bounds("filter", filter.len(), 1, NAME_BYTES)?;
         if !subject::is_subject(filter) {
-            return Err(Refusal::NoSubject(filter.clone()).into());
+            return Err(Rejection::NoSubject(filter.clone()).into());
         }
     }
-    if settings.filter.is_some() && txn.level() >= Level::TWO {
-        lost_keys::begin(txn);
+    if settings.filter.is_some() && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        lost_keys::enable(txn);
     }
-    let mut subscriber = name.subscriber();
-    if let Some(mut subscription) = subscriber.load(txn.view()) {
+    let mut keys = name.keys();
+    if let Some(mut subscription) = keys.load(txn.view()) {
         if subscription.settings != settings {
-            if txn.level() >= Level::TWO && settings.mode == Mode::Shared {
+            if txn.level() >= FeatureLevel::UNIQUE_TOKENS && settings.mode == Mode::Shared {
                 // The subscription is no longer exclusive. Deleting the key also wakes the other receivers.
-                txn.delete(&subscriber.consumer(), Cause::Command);
+                txn.delete(&keys.consumer(), Cause::Command);
             }
             subscription.settings = settings;
-            subscriber.store(txn, &subscription);
+            keys.store(txn, &subscription);
         }
         return Ok(Outcome::Subscribed(false, subscription));
     }
     let others = count(txn.view(), &name.subject);
-    if others >= SUBSCRIPTIONS as u64 {
-        return Err(Refusal::TooManySubscriptions(SUBSCRIPTIONS as u64).into());
+    if others >= MAX_SUBSCRIPTIONS as u64 {
+        return Err(Rejection::TooManySubscriptions(MAX_SUBSCRIPTIONS as u64).into());
     }
-    txn.make_room(KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
+    txn.check_quota(KEY_OVERHEAD + 128 + name.subject.len() + name.name.len())?;
     let mut subscription = Subscription {
         settings,
-        cursor: place(txn.view(), name, start),
+        cursor: start_position(txn.view(), name, start),
         in_flight: 0,
         returned: 0,
         delivered: 0,
         acked: 0,
         dead: 0,
         gaps: 0,
-        gap_told: 0,
+        gap_reported_upto: 0,
         created: txn.now(),
-        heard: None,
+        last_loss_seen: None,
         last_read: None,
-        life: None,
+        incarnation: None,
         missed: None,
     };
-    subscription.hear(txn, name, start);
-    if txn.level() >= Level::TWO {
+    subscription.reset_gap_tracking(txn, name, start);
+    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
         // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
-        subscription.life = Some(txn.revision().0);
+        subscription.incarnation = Some(txn.revision().0);
     }
-    subscriber.store(txn, &subscription);
+    keys.store(txn, &subscription);
     recount(txn, &name.subject, others + 1);
     Ok(Outcome::Subscribed(true, subscription))
 }
 
 /// Moves the cursor. All unsettled deliveries are discarded, and their receipts become stale.
-pub(super) fn seek(txn: &mut Txn<'_>, name: &Name, start: Start) -> Result<Outcome, StoreRefusal> {
-    let mut subscriber = name.subscriber();
-    let Some(mut subscription) = subscriber.load(txn.view()) else {
-        return Err(Refusal::NoSubscription.into());
+pub(super) fn seek(
+    txn: &mut Txn<'_>,
+    name: &SubscriptionName,
+    start: Start,
+) -> Result<Outcome, StoreRejection> {
+    let mut keys = name.keys();
+    let Some(mut subscription) = keys.load(txn.view()) else {
+        return Err(Rejection::NoSubscription.into());
     };
-    if subscriber.forget(txn) {
-        subscription.life = Some(txn.revision().0);
+    if keys.delete_deliveries(txn) {
+        subscription.incarnation = Some(txn.revision().0);
     }
-    subscription.cursor = place(txn.view(), name, start);
-    subscription.hear(txn, name, start);
+    subscription.cursor = start_position(txn.view(), name, start);
+    subscription.reset_gap_tracking(txn, name, start);
     (subscription.in_flight, subscription.returned) = (0, 0);
-    subscriber.store(txn, &subscription);
+    keys.store(txn, &subscription);
     Ok(Outcome::Subscribed(false, subscription))
 }
 
 /// Deletes a subscription. Returns whether it existed.
-pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &Name) -> bool {
-    let mut subscriber = name.subscriber();
-    if subscriber.load(txn.view()).is_none() {
+pub(super) fn unsubscribe(txn: &mut Txn<'_>, name: &SubscriptionName) -> bool {
+    let mut keys = name.keys();
+    if keys.load(txn.view()).is_none() {
         return false;
     }
     let others = count(txn.view(), &name.subject) - 1;
-    txn.delete(&subscriber.record(), Cause::Command);
+    txn.delete(&keys.record(), Cause::Command);
     recount(txn, &name.subject, others);
-    subscriber.forget(txn);
-    txn.delete(&subscriber.consumer(), Cause::Command);
+    keys.delete_deliveries(txn);
+    txn.delete(&keys.consumer(), Cause::Command);
     true
 }
 
-pub(super) fn check(name: &Name) -> Result<(), StoreRefusal> {
-    bounded("subscription", name.name.len(), 1, NAME_BYTES)?;
-    bounded("topic", name.subject.len(), 1, NAME_BYTES)?;
+pub(super) fn check(name: &SubscriptionName) -> Result<(), StoreRejection> {
+    check_bounds("subscription", name.name.len(), 1, NAME_BYTES)?;
+    check_bounds("topic", name.subject.len(), 1, NAME_BYTES)?;
     if !subject::is_subject(&name.subject) {
-        return Err(Refusal::NoSubject(name.subject.clone()).into());
+        return Err(Rejection::NoSubject(name.subject.clone()).into());
     }
     if !subject::is_topic(&name.name) {
-        return Err(Refusal::NoSubject(name.name.clone()).into());
+        return Err(Rejection::NoSubject(name.name.clone()).into());
     }
     Ok(())
 }
 
-fn place(view: View<'_>, name: &Name, start: Start) -> Position {
+fn start_position(view: View<'_>, name: &SubscriptionName, start: Start) -> MessagePosition {
     match start {
         Start::New => read::newest(view, &name.subject),
         Start::First => read::oldest(view, &name.subject),
         Start::After(place) => place,
-        Start::Last(known) => read::before_last(view, &name.subject, None, LOOKS).unwrap_or(known),
+        Start::Last(known) => read::before_last(view, &name.subject, None, MAX_SCANNED).unwrap_or(known),
     }
 }

@@ -2,11 +2,11 @@
 //! the same entries and is restarted frequently. The two must never differ.
 
 use coracle_recipes::queue::Message;
-use coracle_recipes::{Condition, Operation, Outcome, Recipes, Refusal};
+use coracle_recipes::{Condition, Operation, Outcome, Recipes, Rejection};
 use coracle_store::command::{Expiry, OpenSession, Transaction};
 use coracle_store::{
-    Action, Attach, Command, ContentType, Level, Loader, Millis, Outcome as StoreOutcome, Principal,
-    Refusal as StoreRefusal, Reply, Revision, Row, SessionId, Store, Timestamp,
+    Action, Attach, Command, ContentType, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal,
+    Rejection as StoreRejection, Reply, Revision, Row, SessionId, Store, Timestamp,
 };
 
 pub struct Driver {
@@ -22,22 +22,22 @@ const LARGE: u64 = 64 * 1024;
 
 /// Why an operation was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum No {
-    Recipe(Refusal),
-    Store(StoreRefusal),
+pub enum DriverError {
+    Recipe(Rejection),
+    Store(StoreRejection),
 }
 
 impl Driver {
     pub fn new() -> Self {
-        Self::at(Level::NEWEST)
+        Self::at(FeatureLevel::NEWEST)
     }
 
-    pub fn at(level: Level) -> Self {
+    pub fn at(level: FeatureLevel) -> Self {
         let new = || Store::new(Box::new(Recipes), level);
         Self { store: new(), now: Timestamp(1), other: new(), entries: 0 }
     }
 
-    pub fn action(&mut self, action: Action) -> Result<StoreOutcome, StoreRefusal> {
+    pub fn action(&mut self, action: Action) -> Result<StoreOutcome, StoreRejection> {
         let (principal, idempotency, guards) = (Principal("ann".into()), None, Vec::new());
         self.command(&Command { principal, idempotency, guards, action }).result
     }
@@ -54,12 +54,14 @@ impl Driver {
         reply
     }
 
-    pub fn run(&mut self, operation: &Operation) -> Result<Outcome, No> {
+    pub fn run(&mut self, operation: &Operation) -> Result<Outcome, DriverError> {
         match self.action(Action::One(operation.encode())) {
             Ok(StoreOutcome::Program(bytes)) => Ok(Outcome::decode(&bytes).unwrap()),
             Ok(other) => panic!("{other:?}"),
-            Err(StoreRefusal::Program(bytes)) => Err(No::Recipe(Refusal::decode(&bytes).unwrap())),
-            Err(other) => Err(No::Store(other)),
+            Err(StoreRejection::Program(bytes)) => {
+                Err(DriverError::Recipe(Rejection::decode(&bytes).unwrap()))
+            }
+            Err(other) => Err(DriverError::Store(other)),
         }
     }
 

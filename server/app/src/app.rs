@@ -6,74 +6,74 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use coracle_api::{Code, Span};
-use coracle_host::reminder::Reminder;
+use coracle_host::log_throttle::LogReminder;
 use coracle_host::{Config, otlp};
 use coracle_raft::node::Node;
-use coracle_raft::world;
+use coracle_raft::runtime;
 use coracle_store::{Epoch, Revision, SessionId, Store};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
-use crate::access::Gate;
-use crate::aliases::Aliases;
-use crate::backup::Backups;
-use crate::etcd::Clients;
-use crate::fault::Fault;
-use crate::group::Divisions;
-use crate::lines::Lines;
-use crate::rejections::Rejections;
-use crate::renewals::Renewals;
-use crate::rest::Leave;
-use crate::service::Pools;
-use crate::unsent::Unsent;
-use crate::v2::Tally;
+use crate::auth::AuthState;
+use crate::cluster::backup::Backups;
+use crate::error::ApiError;
+use crate::etcd::EtcdState;
+use crate::etcd_v2::V2Counters;
+use crate::metrics::capacity::CapacityRejections;
+use crate::request::body_budget::BodyBudget;
+use crate::request::legacy_aliases::LegacyAliases;
+use crate::resources::group::AssignmentCache;
+use crate::resources::service::PoolCache;
+use crate::wait::local_queue::LocalWaitQueues;
+use crate::wait::renewals::RenewalTracker;
+use crate::wait::wakeup::EvictionReason;
 
 /// A handle to the node, through which protocols call this crate. Clones are cheap.
 #[derive(Clone)]
-pub struct App(Arc<Shared>);
+pub struct App(Arc<AppState>);
 
 /// The state that all clones of an [`App`] share.
-pub struct Shared {
+pub struct AppState {
     /// The Raft node. Protocols reach its state and log only through functions of this crate.
     pub(crate) node: Node,
     pub config: Config,
     /// Renewals acknowledged through this node.
-    pub renewals: Renewals,
-    pub aliases: Aliases,
+    pub renewals: RenewalTracker,
+    pub aliases: LegacyAliases,
     /// Cached pools from which service instances are picked.
-    pub pools: Pools,
+    pub pools: PoolCache,
     /// Cached assignments of slots to group members.
-    pub divisions: Divisions,
+    pub assignments: AssignmentCache,
     /// Receivers that wait on this node, by subscription.
-    pub receivers: Lines,
-    pub requests: Bound,
+    pub receivers: LocalWaitQueues,
+    pub requests: ConcurrencyLimit,
     /// Requests in [`App::admit_queued`], and the signal that a request slot has become free.
-    queued: Bound,
+    queued: ConcurrencyLimit,
     freed: Notify,
-    pub waiters: Bound,
-    pub streams: Bound,
+    pub waiters: ConcurrencyLimit,
+    pub streams: ConcurrencyLimit,
     /// The memory budget for large request and response bodies.
-    pub unsent: Arc<Unsent>,
+    pub body_budget: Arc<BodyBudget>,
     pub backups: Backups,
-    pub etcd: Clients,
-    pub gate: Gate,
-    pub rejections: Rejections,
+    pub etcd: EtcdState,
+    pub auth: AuthState,
+    pub rejections: CapacityRejections,
     /// Counters for etcd's v2 API.
-    pub(crate) v2: Tally,
+    pub(crate) v2: V2Counters,
     /// Limits repeated log lines about rejected membership changes.
-    pub refusals: Reminder,
+    pub membership_warnings: LogReminder,
     /// Tracing spans of requests, until they are exported.
-    pub spans: Arc<otlp::Queue>,
+    pub spans: Arc<otlp::SpanQueue>,
     /// Has one receiver for each undo task in progress.
-    pub(crate) withdrawals: watch::Sender<()>,
-    leaving: AtomicBool,
+    pub(crate) undo_tasks: watch::Sender<()>,
+    shutting_down: AtomicBool,
     draining: AtomicBool,
     drain: watch::Sender<bool>,
 }
 
 impl Deref for App {
-    type Target = Shared;
-    fn deref(&self) -> &Shared {
+    type Target = AppState;
+    fn deref(&self) -> &AppState {
         &self.0
     }
 }
@@ -81,28 +81,28 @@ impl Deref for App {
 impl App {
     #[must_use]
     pub fn new(node: Node, config: Config) -> Self {
-        Self(Arc::new(Shared {
+        Self(Arc::new(AppState {
             node,
-            renewals: Renewals::default(),
-            aliases: Aliases::default(),
-            pools: Pools::default(),
-            divisions: Divisions::default(),
-            receivers: Lines::default(),
-            requests: Bound::new(config.max_requests),
-            queued: Bound::new(usize::MAX),
+            renewals: RenewalTracker::default(),
+            aliases: LegacyAliases::default(),
+            pools: PoolCache::default(),
+            assignments: AssignmentCache::default(),
+            receivers: LocalWaitQueues::default(),
+            requests: ConcurrencyLimit::new(config.max_requests),
+            queued: ConcurrencyLimit::new(usize::MAX),
             freed: Notify::new(),
-            waiters: Bound::new(config.max_waiters),
-            streams: Bound::new(config.max_streams),
-            unsent: Unsent::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
+            waiters: ConcurrencyLimit::new(config.max_waiters),
+            streams: ConcurrencyLimit::new(config.max_streams),
+            body_budget: BodyBudget::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
-            etcd: Clients::default(),
-            gate: Gate::default(),
-            rejections: Rejections::default(),
-            v2: Tally::default(),
-            refusals: Reminder::default(),
+            etcd: EtcdState::default(),
+            auth: AuthState::default(),
+            rejections: CapacityRejections::default(),
+            v2: V2Counters::default(),
+            membership_warnings: LogReminder::default(),
             spans: Arc::default(),
-            withdrawals: watch::Sender::new(()),
-            leaving: AtomicBool::new(false),
+            undo_tasks: watch::Sender::new(()),
+            shutting_down: AtomicBool::new(false),
             draining: AtomicBool::new(false),
             drain: watch::Sender::new(false),
             config,
@@ -111,14 +111,14 @@ impl App {
 
     /// Admits a request, or returns `None` at the limit. A request that `frees` resources is always admitted. `frees`
     /// is called only at the limit.
-    pub fn admit(&self, frees: impl FnOnce() -> bool) -> Option<Admitted> {
+    pub fn admit(&self, frees: impl FnOnce() -> bool) -> Option<AdmissionSlot> {
         if !self.requests.try_add() {
             if !frees() {
                 return None;
             }
             self.requests.add();
         }
-        Some(Admitted { app: self.clone(), kind: Kind::Request })
+        Some(AdmissionSlot { app: self.clone(), kind: SlotKind::Request })
     }
 
     /// Waits until a request can be admitted, for protocols whose clients do not retry. The caller must bound the
@@ -126,22 +126,22 @@ impl App {
     ///
     /// # Errors
     /// `overloaded` after the request timeout.
-    pub async fn admit_queued(&self) -> Result<Admitted, Fault> {
-        let _queued = self.bounded(&self.queued, Kind::Queued, Code::Overloaded)?;
+    pub async fn admit_queued(&self) -> Result<AdmissionSlot, ApiError> {
+        let _queued = self.admit_within(&self.queued, SlotKind::Queued, Code::Overloaded)?;
         let deadline = self.deadline();
         loop {
             let mut freed = std::pin::pin!(self.freed.notified());
             freed.as_mut().enable();
-            if let Some(place) = self.admit(|| false) {
-                return Ok(place);
+            if let Some(slot) = self.admit(|| false) {
+                return Ok(slot);
             }
             if timeout_at(deadline, freed).await.is_err() {
                 let detail = format!(
                     "too many concurrent requests; retry later, or raise --max-requests max={}",
                     self.requests.max
                 );
-                let place = self.admit(|| false).ok_or_else(|| Fault::new(Code::Overloaded, detail));
-                return place.inspect_err(|fault| self.rejections.count(fault.code));
+                let slot = self.admit(|| false).ok_or_else(|| ApiError::new(Code::Overloaded, detail));
+                return slot.inspect_err(|error| self.rejections.count(error.code));
             }
         }
     }
@@ -150,35 +150,40 @@ impl App {
     ///
     /// # Errors
     /// `too_many_waiters`.
-    pub fn park(&self) -> Result<Admitted, Fault> {
-        self.bounded(&self.waiters, Kind::Waiter, Code::TooManyWaiters)
+    pub fn admit_waiter(&self) -> Result<AdmissionSlot, ApiError> {
+        self.admit_within(&self.waiters, SlotKind::Waiter, Code::TooManyWaiters)
     }
 
     /// Admits a stream.
     ///
     /// # Errors
     /// `too_many_streams`, or `shutting_down` while the node drains, when the stream would end with its first frame.
-    pub fn open_stream(&self) -> Result<Admitted, Fault> {
+    pub fn admit_stream(&self) -> Result<AdmissionSlot, ApiError> {
         if self.is_draining() {
-            return Err(Leave::Draining.into());
+            return Err(EvictionReason::Draining.into());
         }
-        self.bounded(&self.streams, Kind::Stream, Code::TooManyStreams)
+        self.admit_within(&self.streams, SlotKind::Stream, Code::TooManyStreams)
     }
 
-    pub(crate) fn open_etcd_watch(&self) -> Result<Admitted, Fault> {
-        self.bounded(&self.etcd.watches, Kind::EtcdWatch, Code::TooManyStreams)
+    pub(crate) fn admit_etcd_watch(&self) -> Result<AdmissionSlot, ApiError> {
+        self.admit_within(&self.etcd.watches, SlotKind::EtcdWatch, Code::TooManyStreams)
     }
 
-    fn bounded(&self, bound: &Bound, kind: Kind, code: Code) -> Result<Admitted, Fault> {
+    fn admit_within(
+        &self,
+        bound: &ConcurrencyLimit,
+        kind: SlotKind,
+        code: Code,
+    ) -> Result<AdmissionSlot, ApiError> {
         if bound.try_add() {
-            return Ok(Admitted { app: self.clone(), kind });
+            return Ok(AdmissionSlot { app: self.clone(), kind });
         }
         self.rejections.count(code);
         let detail = format!(
             "this node has reached its limit of concurrent waits or streams; retry later or use another node max={}",
             bound.max
         );
-        Err(Fault::new(code, detail).with("max", bound.max))
+        Err(ApiError::new(code, detail).with("max", bound.max))
     }
 
     #[must_use]
@@ -193,18 +198,18 @@ impl App {
 
     /// Whether this node is draining or about to drain.
     #[must_use]
-    pub fn is_leaving(&self) -> bool {
-        self.leaving.load(Ordering::Relaxed)
+    pub fn is_shutting_down(&self) -> bool {
+        self.shutting_down.load(Ordering::Relaxed)
     }
 
     /// Makes the readiness check fail from now on. Requests are still served.
-    pub fn give_notice(&self) {
-        self.leaving.store(true, Ordering::Relaxed);
+    pub fn mark_unready(&self) {
+        self.shutting_down.store(true, Ordering::Relaxed);
     }
 
     /// Starts draining: the readiness check fails, streams send `bye`, and waits end.
     pub fn drain(&self) {
-        self.give_notice();
+        self.mark_unready();
         self.draining.store(true, Ordering::Release);
         self.drain.send_replace(true);
     }
@@ -247,23 +252,23 @@ impl App {
     }
 
     /// A session's remaining TTL: from renewals through this node, otherwise from the leader, otherwise zero.
-    pub async fn valid_for(&self, session: SessionId) -> Span {
+    pub async fn remaining_ttl(&self, session: SessionId) -> Span {
         if let Some(left) = self.renewals.valid_for(session, Instant::now()) {
             return left.into();
         }
-        let left = self.node.validity(&[session], self.deadline()).await;
+        let left = self.node.remaining_ttls(&[session], self.deadline()).await;
         left.first().copied().flatten().unwrap_or(Duration::ZERO).into()
     }
 
     /// The remaining TTL of several sessions, for display. It comes from the leader if reachable, otherwise from
     /// renewals through this node.
-    pub async fn validity(&self, sessions: &[SessionId]) -> Vec<Option<Duration>> {
+    pub async fn remaining_ttls(&self, sessions: &[SessionId]) -> Vec<Option<Duration>> {
         if sessions.is_empty() {
             return Vec::new();
         }
         // A read that needs no leader must not wait for one here.
         let deadline = if self.is_cut_off() { Instant::now() } else { self.deadline() };
-        let (asked, now) = (self.node.validity(sessions, deadline).await, Instant::now());
+        let (asked, now) = (self.node.remaining_ttls(sessions, deadline).await, Instant::now());
         let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
         asked.into_iter().zip(known).map(|(asked, known)| asked.or(known)).collect()
     }
@@ -271,51 +276,51 @@ impl App {
 
 /// Generates a random session ID.
 #[must_use]
-pub fn draw_session(epoch: Epoch) -> SessionId {
-    epoch.session(world::random())
+pub fn generate_session_id(epoch: Epoch) -> SessionId {
+    epoch.session_id(runtime::random())
 }
 
 /// Counts concurrent requests of one kind against a maximum.
-pub struct Bound {
-    now: AtomicUsize,
+pub struct ConcurrencyLimit {
+    current: AtomicUsize,
     pub max: usize,
 }
 
-impl Bound {
+impl ConcurrencyLimit {
     pub(crate) fn new(max: usize) -> Self {
-        Self { now: AtomicUsize::new(0), max }
+        Self { current: AtomicUsize::new(0), max }
     }
 
     #[must_use]
-    pub fn now(&self) -> usize {
-        self.now.load(Ordering::Relaxed)
+    pub fn current(&self) -> usize {
+        self.current.load(Ordering::Relaxed)
     }
 
     fn add(&self) {
-        self.now.fetch_add(1, Ordering::Relaxed);
+        self.current.fetch_add(1, Ordering::Relaxed);
     }
 
     fn try_add(&self) -> bool {
-        if self.now.fetch_add(1, Ordering::Relaxed) < self.max {
+        if self.current.fetch_add(1, Ordering::Relaxed) < self.max {
             return true;
         }
-        self.now.fetch_sub(1, Ordering::Relaxed);
+        self.current.fetch_sub(1, Ordering::Relaxed);
         false
     }
 
     fn sub(&self) {
-        self.now.fetch_sub(1, Ordering::Relaxed);
+        self.current.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// A slot under a [`ConcurrencyLimit`]. It is released on drop.
-pub struct Admitted {
+pub struct AdmissionSlot {
     app: App,
-    kind: Kind,
+    kind: SlotKind,
 }
 
 #[derive(Clone, Copy)]
-enum Kind {
+enum SlotKind {
     Request,
     Queued,
     Waiter,
@@ -323,19 +328,19 @@ enum Kind {
     EtcdWatch,
 }
 
-impl Drop for Admitted {
+impl Drop for AdmissionSlot {
     fn drop(&mut self) {
         match self.kind {
-            Kind::Request => {
+            SlotKind::Request => {
                 self.app.requests.sub();
-                if self.app.queued.now() > 0 {
+                if self.app.queued.current() > 0 {
                     self.app.freed.notify_one();
                 }
             }
-            Kind::Queued => self.app.queued.sub(),
-            Kind::Waiter => self.app.waiters.sub(),
-            Kind::Stream => self.app.streams.sub(),
-            Kind::EtcdWatch => self.app.etcd.watches.sub(),
+            SlotKind::Queued => self.app.queued.sub(),
+            SlotKind::Waiter => self.app.waiters.sub(),
+            SlotKind::Stream => self.app.streams.sub(),
+            SlotKind::EtcdWatch => self.app.etcd.watches.sub(),
         }
     }
 }

@@ -5,28 +5,29 @@
 //! Everything else is in this module. A claim that has to wait becomes a `ClaimWaiter`, which no longer depends on the
 //! protocol request that it came from.
 
-mod following;
+mod claim_watch;
 mod identity;
-mod line;
-mod make;
 mod request;
-mod waiting;
+mod submit;
+mod wait_queue;
+mod waiter;
 
 use std::time::Duration;
 
 use coracle_api::Span;
-use coracle_recipes::{self as recipes, Turn};
+use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
 
-use crate::hand_out::GiveBack;
-use crate::{App, Fault};
+use crate::request::delivery::DeliveryUndo;
+use crate::{ApiError, App};
 
-pub use following::{Following, change_at, reason};
-pub use identity::{Stakes, ended};
-pub use line::{
-    Blocker, Missed, NO_SESSION, Patience, Renewed, Standing, claimant, held_by, in_line, stale, too_many,
+pub use claim_watch::{ClaimWatch, change_at, claim_end_reason};
+pub use identity::{ClaimedResources, claim_ended};
+pub(crate) use submit::SubmittedClaim;
+pub use wait_queue::{
+    Blocker, ClaimConflict, NO_SESSION, RenewedHold, WaitOptions, WaitPosition, blocker_name,
+    claiming_session, stale_token, wait_queue_full, wait_queue_selection,
 };
-pub(crate) use make::Made;
 
 /// One request's claim on a resource, implemented once per resource type.
 ///
@@ -36,40 +37,45 @@ pub trait Claim: Send + Sync + 'static {
     /// What the client receives when the claim is granted.
     type Grant: Send + Sync + 'static;
     /// A position in the wait queue.
-    type Place: Send + Sync + 'static;
+    type Position: Send + Sync + 'static;
 
     /// The operation that makes the claim. If the same session repeats it, it refers to the same claim in its current
     /// state.
     fn operation(&self) -> recipes::Operation;
 
     /// The operation that removes the claim from the wait queue. It does nothing if the claim is not waiting.
-    fn withdrawal(&self, session: SessionId) -> recipes::Operation;
+    fn withdraw_operation(&self, session: SessionId) -> recipes::Operation;
 
     /// The resources that the session holds or waits for through this claim, each with the operation that releases it.
     /// Empty if other requests cannot share the claim.
-    fn stakes(&self, session: SessionId) -> Stakes;
+    fn claimed_resources(&self, session: SessionId) -> ClaimedResources;
 
     /// Whether the session still holds what an earlier request was granted. Removes the parts that have ended from
     /// `grant`.
-    fn still_has(&mut self, store: &Store, grant: &mut Self::Grant) -> bool;
+    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool;
 
     /// The claim's status according to a log entry's outcome. `None` if the outcome belongs to another operation.
-    fn answered(&mut self, outcome: recipes::Outcome) -> Option<TurnOf<Self>>;
+    fn status_from_outcome(&mut self, outcome: recipes::Outcome) -> Option<ClaimStatusOf<Self>>;
 
     /// The conflict, if an attempt without waiting was rejected because of other holders or waiters. `None` for any
     /// other rejection.
-    fn in_the_way(&self, refusal: recipes::Refusal) -> Option<Missed>;
+    fn conflict_from_rejection(&self, rejection: recipes::Rejection) -> Option<ClaimConflict>;
 
     /// What to watch while the claim waits. See [`wait_queue_selection`].
-    fn watched(&self, store: &Store, session: SessionId) -> Vec<Selection>;
+    fn watch_selections(&self, store: &Store, session: SessionId) -> Vec<Selection>;
 
     /// Reads the status of the session's claim. `last` is the claim's first key at the previous read, and may no longer
     /// exist.
-    fn poll(&mut self, store: &Store, session: SessionId, last: Option<&Key>) -> TurnOf<Self>;
+    fn current_status(
+        &mut self,
+        store: &Store,
+        session: SessionId,
+        last: Option<&Key>,
+    ) -> ClaimStatusOf<Self>;
 
     /// Whether a status has the terms of this request, such as its mode. The session may have lost this claim and made
     /// another with different terms.
-    fn fits(&self, _: &TurnOf<Self>) -> bool {
+    fn matches_request(&self, _: &ClaimStatusOf<Self>) -> bool {
         true
     }
 
@@ -77,29 +83,29 @@ pub trait Claim: Send + Sync + 'static {
     fn holder(&self, grant: &Self::Grant) -> SessionId;
 
     /// Converts a position into the form that all resource types report.
-    fn standing(&self, place: &Self::Place) -> Standing;
+    fn wait_position(&self, place: &Self::Position) -> WaitPosition;
 
     /// The resource-specific error for a claim that was not granted.
-    fn missed(&self, app: &App, missed: Missed) -> Fault;
+    fn not_granted_error(&self, app: &App, conflict: ClaimConflict) -> ApiError;
 
     /// Whether a grant that arrived while the claim was being withdrawn counts as a success. Some grants carry a
     /// failure: a broken barrier, or a request for more permits than the limit.
-    fn holds_good(&self, _: &Self::Grant) -> bool {
+    fn is_success(&self, _: &Self::Grant) -> bool {
         true
     }
 
     /// When the hold began, if it has lasted longer than it should.
-    fn overdue(&self, _: &Self::Grant) -> Option<Timestamp> {
+    fn overdue_since(&self, _: &Self::Grant) -> Option<Timestamp> {
         None
     }
 
     /// Whether the claim ends with its grant, as at a cyclic barrier, so that there is no hold to keep alive.
-    fn ends(&self, _: &App, _: &Self::Grant) -> bool {
+    fn ends_on_grant(&self, _: &App, _: &Self::Grant) -> bool {
         false
     }
 
     /// Whether the request only queries a past outcome, which is allowed for a claim that has ended.
-    fn asks_of_the_past(&self, _: &Store) -> bool {
+    fn queries_past_outcome(&self, _: &Store) -> bool {
         false
     }
 
@@ -109,51 +115,51 @@ pub trait Claim: Send + Sync + 'static {
     // it responds.
 
     /// Whether this claim is a delivery.
-    const IS_HANDED: bool = false;
+    const IS_DELIVERY: bool = false;
 
     /// Builds the undo that returns what the next operation delivers, in case the client has disconnected.
-    fn give_back(&self) -> Option<GiveBack> {
+    fn delivery_undo(&self) -> Option<DeliveryUndo> {
         None
     }
 
     /// Whether the response needs state beyond the log's reply. If so, this node catches up while the delivery can
     /// still be undone.
-    fn is_told_from_state(&self, _: &Self::Grant) -> bool {
+    fn response_needs_state(&self, _: &Self::Grant) -> bool {
         false
     }
 
     /// Whether the error means that the claim lost its position, because it did not collect its assignment in time.
-    fn has_lost_its_place(&self, _: &Fault) -> bool {
+    fn is_position_lost(&self, _: &ApiError) -> bool {
         false
     }
 
     /// Resets the claim so that it can join the wait queue again.
-    fn begin_anew(&mut self, _: &App) {}
+    fn reset_for_retry(&mut self, _: &App) {}
 
     /// The result of a wait that timed out. `None` makes the timeout an error.
-    fn nothing(&self) -> Option<Self::Grant> {
+    fn timeout_result(&self) -> Option<Self::Grant> {
         None
     }
 
     /// Whether a part of the request's effect remains after the claim is withdrawn.
-    fn has_effect(&self) -> bool {
+    fn has_lasting_effect(&self) -> bool {
         false
     }
 }
 
 /// The status of a claim of type `C`: granted, waiting or gone.
-pub type TurnOf<C> = Turn<<C as Claim>::Grant, <C as Claim>::Place>;
+pub type ClaimStatusOf<C> = ClaimState<<C as Claim>::Grant, <C as Claim>::Position>;
 
 /// The successful result of a claim request.
-pub enum Claimed<C: Claim> {
-    Granted(C::Grant, Valid),
+pub enum ClaimResult<C: Claim> {
+    Granted(C::Grant, GrantValidity),
     /// The claim is not granted yet, and keeps its position in the wait queue as long as its session lives.
-    Kept(C::Place, Standing, Valid),
+    Queued(C::Position, WaitPosition, GrantValidity),
 }
 
 /// How long a client can rely on a response: for `waited` plus `valid_for`, counted from when it sent the request.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Valid {
+pub struct GrantValidity {
     /// A lower bound on the time between the request's arrival and the grant.
     pub waited: Duration,
     /// The session's remaining TTL.

@@ -1,16 +1,20 @@
 //! Cluster-wide operations: status, settings and history compaction. Submodules cover membership, backups and health.
 
-use coracle_api::{ByteSize, Code, Span};
-use coracle_raft::node::{SettingsChange, SettingsError, Status, Wishes};
-use coracle_store::{Action, HistoryError, Level, Outcome, Revision, Settings, Store};
+pub mod backup;
+pub mod health;
+pub mod member;
 
-use crate::write::Done;
-use crate::{App, Caller, Fault};
+use coracle_api::{ByteSize, Code, Span};
+use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
+use coracle_store::{Action, FeatureLevel, HistoryError, Outcome, Revision, Settings, Store};
+
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
 
 /// This node's status and its view of the other members. It works without a leader, which is when operators need it
 /// most.
 #[must_use]
-pub fn status(app: &App) -> Status {
+pub fn status(app: &App) -> NodeStatus {
     app.node.status()
 }
 
@@ -22,7 +26,7 @@ pub fn epoch_and_incarnation(app: &App) -> (u64, Option<u64>) {
 
 /// The cluster's feature level, which all members support.
 #[must_use]
-pub fn level(app: &App) -> Level {
+pub fn level(app: &App) -> FeatureLevel {
     app.node.read(Store::level)
 }
 
@@ -30,23 +34,27 @@ pub fn level(app: &App) -> Level {
 ///
 /// # Errors
 /// The settings are fixed by the voters' flags, or the leader is too old to change them.
-pub async fn configure(app: &App, caller: Caller, wishes: Wishes) -> Result<Done<Settings>, Fault> {
+pub async fn configure(
+    app: &App,
+    caller: Caller,
+    wishes: PartialSettings,
+) -> Result<AppReply<Settings>, ApiError> {
     if caller.basis.is_some() {
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
-        Done::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
+        AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     }
     let Caller { principal, guards, idempotency, deadline, .. } = caller;
-    let change = SettingsChange { principal, idempotency, guards, wishes };
-    let replayed = Done::of(app.node.configure(change, deadline).await?)?.replayed;
+    let change = SettingsChange { principal, idempotency, guards, values: wishes };
+    let replayed = AppReply::of(app.node.configure(change, deadline).await?)?.replayed;
     // Settings have no revision to wait for.
-    app.barrier(deadline).await.map_err(Fault::after_entry)?;
+    app.read_barrier(deadline).await.map_err(ApiError::with_unknown_effect)?;
     let (revision, outcome) = app.node.read(|store| (store.revision(), store.settings().clone()));
-    Ok(Done { revision, replayed, outcome })
+    Ok(AppReply { revision, replayed, outcome })
 }
 
 /// How much history to compact.
 #[derive(Debug, Clone, Copy)]
-pub enum Forget {
+pub enum CompactionTarget {
     /// Everything up to this revision.
     UpTo(Revision),
     /// Everything except this number of the newest revisions.
@@ -57,24 +65,29 @@ pub enum Forget {
 ///
 /// # Errors
 /// The revision is in the future, or the write fails.
-pub async fn compact(app: &App, caller: Caller, forget: Forget) -> Result<Done<Revision>, Fault> {
-    app.barrier(caller.deadline).await?;
+pub async fn compact(
+    app: &App,
+    caller: Caller,
+    forget: CompactionTarget,
+) -> Result<AppReply<Revision>, ApiError> {
+    app.read_barrier(caller.deadline).await?;
     let newest = app.revision();
     let target = match forget {
-        Forget::UpTo(revision) => revision,
-        Forget::AllBut(last) => Revision(newest.0.saturating_sub(last)),
+        CompactionTarget::UpTo(revision) => revision,
+        CompactionTarget::AllBut(last) => Revision(newest.0.saturating_sub(last)),
     };
     if target > newest {
         return Err(HistoryError::Future(newest).into());
     }
     let (mut part, mut reached) = (0, Revision(0));
     loop {
-        let caller = caller.part(part).until(app.deadline());
-        let reply = app.propose(caller, Action::Compact(target)).await.map_err(Fault::from);
-        let done = Done::of(reply.map_err(|fault| if part > 0 { fault.after_entry() } else { fault })?)?;
+        let caller = caller.part(part).with_deadline(app.deadline());
+        let reply = app.propose(caller, Action::Compact(target)).await.map_err(ApiError::from);
+        let done =
+            AppReply::of(reply.map_err(|error| if part > 0 { error.with_unknown_effect() } else { error })?)?;
         let done = done.and_then(|outcome| match outcome {
             Outcome::Compacted(compacted) => Ok(compacted),
-            other => Err(Fault::odd(&other)),
+            other => Err(ApiError::unexpected_outcome(&other)),
         })?;
         // One entry compacts a bounded amount. Stop when an entry makes no more progress.
         if done.outcome >= target || (part > 0 && done.outcome <= reached) {
@@ -84,7 +97,7 @@ pub async fn compact(app: &App, caller: Caller, forget: Forget) -> Result<Done<R
     }
 }
 
-impl From<SettingsError> for Fault {
+impl From<SettingsError> for ApiError {
     fn from(error: SettingsError) -> Self {
         match error {
             SettingsError::Flags(wishes) => {
@@ -98,13 +111,13 @@ impl From<SettingsError> for Fault {
                 let detail = "the leader runs an older version that cannot change settings; upgrade it, or transfer leadership to another member";
                 Self::new(Code::NotImplemented, detail)
             }
-            SettingsError::Circumstance(circumstance) => circumstance.into(),
+            SettingsError::Unavailable(unavailable) => unavailable.into(),
         }
     }
 }
 
 /// Formats settings as flags of `coracle serve`.
-fn flags(wishes: &Wishes) -> String {
+fn flags(wishes: &PartialSettings) -> String {
     let size = |flag: &str, size: Option<u64>| size.map(|size| format!("--{flag} {}", ByteSize(size)));
     let age = wishes.history_age.map(|age| Span::from_millis_saturating(age.0));
     let flags = [

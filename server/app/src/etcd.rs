@@ -5,46 +5,46 @@
 //! serializable read. A Coracle node may respond sooner. It therefore remembers the newest revision that it has
 //! returned, and such requests wait until it has applied that revision.
 
+pub mod concurrency;
 pub mod dump;
 pub mod kv;
 pub mod lease;
-pub mod line;
 pub mod watch;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use coracle_raft::node::Circumstance;
-use coracle_store::etcd::{Ask, FIRST};
-use coracle_store::{Action, Level, Outcome, Reply, Revision, Selection};
+use coracle_raft::node::Unavailable;
+use coracle_store::etcd::{EtcdCommand, FIRST_REVISION};
+use coracle_store::{Action, FeatureLevel, Outcome, Reply, Revision, Selection};
 
-use crate::backoff::Backoff;
-use crate::read::Freshness;
-use crate::rest::Leave;
-use crate::write::Done;
-use crate::{App, Bound, Caller, Fault};
+use crate::request::backoff::Backoff;
+use crate::request::read::Freshness;
+use crate::request::write::AppReply;
+use crate::wait::wakeup::EvictionReason;
+use crate::{ApiError, App, Caller, ConcurrencyLimit};
 
 /// The etcd version whose behavior this API reproduces. Clients select features by it.
 pub const VERSION: &str = "3.7.0";
 
 /// The maximum number of etcd watches on one node, across all streams.
-const WATCHES: usize = 1_000_000;
+const MAX_WATCHES: usize = 1_000_000;
 
 /// etcd ends streams that require a leader 3 to 5 seconds after it has lost contact with one.
 const LEADER_LOST_AFTER: Duration = Duration::from_secs(5);
 
 /// This node's state for etcd clients.
-pub struct Clients {
+pub struct EtcdState {
     /// The newest revision that this node has returned for a write.
-    told: AtomicU64,
+    returned_revision: AtomicU64,
     /// A request has reached a leader since this node started.
     has_had_leader: AtomicBool,
-    pub watches: Bound,
+    pub watches: ConcurrencyLimit,
     /// Watches that were canceled because their next revision was no longer in the history.
     pub compacted_watches: AtomicU64,
 }
 
-impl Clients {
+impl EtcdState {
     fn note_leader(&self) {
         if !self.has_had_leader.load(Ordering::Relaxed) {
             self.has_had_leader.store(true, Ordering::Relaxed);
@@ -52,12 +52,12 @@ impl Clients {
     }
 }
 
-impl Default for Clients {
+impl Default for EtcdState {
     fn default() -> Self {
         Self {
-            told: AtomicU64::new(0),
+            returned_revision: AtomicU64::new(0),
             has_had_leader: AtomicBool::new(false),
-            watches: Bound::new(WATCHES),
+            watches: ConcurrencyLimit::new(MAX_WATCHES),
             compacted_watches: AtomicU64::new(0),
         }
     }
@@ -65,22 +65,25 @@ impl Default for Clients {
 
 /// The cluster ID, member ID and Raft term for etcd's response header.
 #[derive(Debug, Clone, Copy)]
-pub struct Speaker {
+pub struct ResponderInfo {
     pub cluster: u64,
     pub member: u64,
     pub term: u64,
 }
 
 #[must_use]
-pub fn speaker(app: &App) -> Speaker {
+pub fn responder(app: &App) -> ResponderInfo {
     let (cluster, term) = app.node.cluster_and_term();
-    Speaker { cluster: u64::try_from(cluster >> 64).unwrap_or_default().max(1), member: app.id(), term }
+    ResponderInfo { cluster: u64::try_from(cluster >> 64).unwrap_or_default().max(1), member: app.id(), term }
 }
 
 /// The newest revision that this node has applied or returned to a client.
 #[must_use]
 pub fn revision(app: &App) -> Revision {
-    app.node.announced().max(Revision(app.etcd.told.load(Ordering::Acquire))).max(FIRST)
+    app.node
+        .published_revision()
+        .max(Revision(app.etcd.returned_revision.load(Ordering::Acquire)))
+        .max(FIRST_REVISION)
 }
 
 /// Coracle's name for one of etcd's health checks. Other names are returned unchanged.
@@ -115,15 +118,15 @@ fn has_had_leader(app: &App) -> bool {
 /// # Errors
 /// `no_leader` after the request timeout, or when a node that had a leader is cut off (for a stream, see
 /// [`has_lost_leader`]). `shutting_down` for a stream.
-pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), Fault> {
+pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), ApiError> {
     let (deadline, mut backoff) = (app.deadline(), Backoff::UNTIL_DEADLINE);
     while app.leader().is_none() {
         if is_stream && app.is_draining() {
-            return Err(Leave::Draining.into());
+            return Err(EvictionReason::Draining.into());
         }
         let is_lost = if is_stream { has_lost_leader(app) } else { app.is_cut_off() && has_had_leader(app) };
         if is_lost || !backoff.pause(deadline).await {
-            return Err(Circumstance::NoLeader.into());
+            return Err(Unavailable::NoLeader.into());
         }
     }
     Ok(())
@@ -133,29 +136,36 @@ pub async fn await_leader(app: &App, is_stream: bool) -> Result<(), Fault> {
 ///
 /// # Errors
 /// A member runs an older version, or the leader cannot be reached in time.
-pub async fn ready(app: &App, caller: &Caller) -> Result<(), Fault> {
-    if app.etcd.told.load(Ordering::Acquire) == 0 { Box::pin(begin(app, caller)).await } else { Ok(()) }
+pub async fn ensure_ready(app: &App, caller: &Caller) -> Result<(), ApiError> {
+    if app.etcd.returned_revision.load(Ordering::Acquire) == 0 {
+        Box::pin(initialize(app, caller)).await
+    } else {
+        Ok(())
+    }
 }
 
-async fn begin(app: &App, caller: &Caller) -> Result<(), Fault> {
-    app.needs(Level::FIVE, caller.deadline).await?;
-    if app.revision() < FIRST {
-        Done::of(app.propose(caller.unconditional(), Action::Etcd(Ask::Leap(FIRST))).await?)?;
+async fn initialize(app: &App, caller: &Caller) -> Result<(), ApiError> {
+    app.require_level(FeatureLevel::ETCD_API, caller.deadline).await?;
+    if app.revision() < FIRST_REVISION {
+        AppReply::of(
+            app.propose(caller.unconditional(), Action::Etcd(EtcdCommand::BumpRevision(FIRST_REVISION)))
+                .await?,
+        )?;
     }
-    app.etcd.told.fetch_max(FIRST.0, Ordering::AcqRel);
+    app.etcd.returned_revision.fetch_max(FIRST_REVISION.0, Ordering::AcqRel);
     Ok(())
 }
 
-async fn ask(app: &App, caller: Caller, ask: Ask) -> Result<Done<Outcome>, Fault> {
-    Done::of(propose(app, caller, Action::Etcd(ask)).await?)
+async fn propose_request(app: &App, caller: Caller, ask: EtcdCommand) -> Result<AppReply<Outcome>, ApiError> {
+    AppReply::of(propose(app, caller, Action::Etcd(ask)).await?)
 }
 
-pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, Fault> {
-    ready(app, &caller).await?;
+pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, ApiError> {
+    ensure_ready(app, &caller).await?;
     // etcd accepts any burst of writes, and its clients do not retry them.
     let reply = app.propose_with(caller, action, Backoff::UNTIL_DEADLINE).await?;
     app.etcd.note_leader();
-    app.etcd.told.fetch_max(reply.revision.0, Ordering::AcqRel);
+    app.etcd.returned_revision.fetch_max(reply.revision.0, Ordering::AcqRel);
     Ok(reply)
 }
 
@@ -163,10 +173,15 @@ pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result
 ///
 /// # Errors
 /// This node cannot reach the required freshness in time.
-pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool) -> Result<(), Fault> {
-    ready(app, caller).await?;
-    let min_revision = is_local.then(|| Revision(app.etcd.told.load(Ordering::Acquire)));
-    app.settle(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await?;
+pub async fn prepare_read(
+    app: &App,
+    caller: &Caller,
+    what: &Selection,
+    is_local: bool,
+) -> Result<(), ApiError> {
+    ensure_ready(app, caller).await?;
+    let min_revision = is_local.then(|| Revision(app.etcd.returned_revision.load(Ordering::Acquire)));
+    app.prepare_read(caller, what, Freshness { stale: is_local, max_stale: None, min_revision }).await?;
     if !is_local {
         app.etcd.note_leader();
     }
@@ -178,9 +193,9 @@ pub async fn settle(app: &App, caller: &Caller, what: &Selection, is_local: bool
 ///
 /// # Errors
 /// Even the local read cannot be prepared.
-pub async fn settle_if_led(app: &App, caller: &Caller, what: &Selection) -> Result<(), Fault> {
-    if !app.is_cut_off() && app.node.unless_cut_off(settle(app, caller, what, false)).await.is_ok() {
+pub async fn prepare_read_or_local(app: &App, caller: &Caller, what: &Selection) -> Result<(), ApiError> {
+    if !app.is_cut_off() && app.node.unless_cut_off(prepare_read(app, caller, what, false)).await.is_ok() {
         return Ok(());
     }
-    settle(app, &caller.clone().until(app.deadline()), what, true).await
+    prepare_read(app, &caller.clone().with_deadline(app.deadline()), what, true).await
 }

@@ -12,8 +12,8 @@
 mod read;
 mod write;
 
-pub use read::{Bucket, Database};
-pub use write::{Pages, Rows};
+pub use read::{BoltBucket, BoltReader};
+pub use write::{BoltWriter, BucketRows};
 
 const MAGIC: u32 = 0xED0C_DAED;
 const VERSION: u32 = 2;

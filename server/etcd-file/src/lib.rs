@@ -4,16 +4,16 @@
 //! the rest of Coracle.
 
 mod bolt;
-mod read;
+pub mod read;
 mod schema;
 mod write;
 
 pub use read::read;
-pub use write::Snapshot;
+pub use write::SnapshotChunks;
 
 /// A key with its value, owned or borrowed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Entry<B = Vec<u8>> {
+pub struct KeyEntry<B = Vec<u8>> {
     pub key: B,
     pub value: B,
     pub create_revision: i64,
@@ -23,11 +23,11 @@ pub struct Entry<B = Vec<u8>> {
     pub lease: i64,
 }
 
-impl Entry {
+impl KeyEntry {
     #[must_use]
-    pub fn borrowed(&self) -> Entry<&[u8]> {
+    pub fn borrowed(&self) -> KeyEntry<&[u8]> {
         let Self { create_revision, mod_revision, version, lease, .. } = *self;
-        Entry { key: &self.key, value: &self.value, create_revision, mod_revision, version, lease }
+        KeyEntry { key: &self.key, value: &self.value, create_revision, mod_revision, version, lease }
     }
 }
 
@@ -40,7 +40,7 @@ pub struct Lease {
 
 /// The keys and leases at one revision.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Contents<K = Entry> {
+pub struct SnapshotContents<K = KeyEntry> {
     pub revision: i64,
     pub keys: Vec<K>,
     /// The keys that were deleted at exactly this revision. A watch can start there and must see them.
@@ -56,7 +56,7 @@ pub enum Error {
     #[error("cannot read the file: {0}")]
     Io(#[from] std::io::Error),
     #[error("the file is not an etcd snapshot or database: {0}")]
-    Foreign(&'static str),
+    NotEtcd(&'static str),
     #[error("the file is truncated: bytes={has} needed={needs}")]
     Truncated { has: u64, needs: u64 },
     #[error("the file is damaged: its content does not match the SHA-256 at its end")]

@@ -6,9 +6,9 @@ use std::io::{Read, Seek, SeekFrom};
 use prost::Message;
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
-use crate::bolt::{Bucket, Database};
-use crate::schema::{self, Granted, KeyValue, Position};
-use crate::{Contents, Error, Lease};
+use crate::bolt::{BoltBucket, BoltReader};
+use crate::schema::{self, KeyValue, LeaseRecord, RevisionKey};
+use crate::{Error, Lease, SnapshotContents};
 
 const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
 /// A database's size is a multiple of this, so the remainder shows whether a checksum follows it.
@@ -19,31 +19,31 @@ const SECTOR_BYTES: u64 = 512;
 /// # Errors
 /// If the file is not an etcd snapshot or database, or is truncated or damaged. Without a checksum, damage inside a
 /// key or value cannot be detected.
-pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Error> {
+pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<SnapshotContents, Error> {
     let length = file.seek(SeekFrom::End(0))?;
-    let bytes = Database::open(file, length)?.bytes();
+    let bytes = BoltReader::open(file, length)?.bytes();
     match length % SECTOR_BYTES {
         0 => {}
         CHECKSUM_BYTES => verify(file, length - CHECKSUM_BYTES)?,
         _ if length < bytes + CHECKSUM_BYTES => {
             return Err(Error::Truncated { has: length, needs: bytes + CHECKSUM_BYTES });
         }
-        _ => return Err(Error::Foreign("the data after its last page is not a checksum")),
+        _ => return Err(Error::NotEtcd("the data after its last page is not a checksum")),
     }
-    let mut database = Database::open(file, length)?;
+    let mut database = BoltReader::open(file, length)?;
     let mut buckets = database.buckets()?;
     let mut bucket =
-        |name| buckets.remove(name).ok_or(Error::Foreign("it is a bbolt file without etcd's buckets"));
+        |name| buckets.remove(name).ok_or(Error::NotEtcd("it is a bbolt file without etcd's buckets"));
     let mut contents = keys(&mut database, bucket(schema::KEYS)?, prefix)?;
     database.rows(bucket(schema::LEASES)?, |row| {
-        let granted = Granted::decode(row.value).ok().filter(|lease| lease.id.to_be_bytes() == row.key);
-        let Granted { id, ttl } = granted.ok_or("a lease cannot be decoded")?;
+        let granted = LeaseRecord::decode(row.value).ok().filter(|lease| lease.id.to_be_bytes() == row.key);
+        let LeaseRecord { id, ttl } = granted.ok_or("a lease cannot be decoded")?;
         contents.leases.push(Lease { id, ttl });
         Ok(())
     })?;
     database.rows(bucket(schema::META)?, |row| {
         if schema::COMPACTED.contains(&row.key) {
-            let compacted = Position::decode(row.value).ok_or("the compact revision is invalid")?;
+            let compacted = RevisionKey::decode(row.value).ok_or("the compact revision is invalid")?;
             // Compaction may have removed the newest changes, if they were deletes.
             if compacted.revision > contents.revision {
                 (contents.revision, contents.deleted) = (compacted.revision, Vec::new());
@@ -61,13 +61,13 @@ pub fn read(file: &mut (impl Read + Seek), prefix: &[u8]) -> Result<Contents, Er
 }
 
 fn keys<F: Read + Seek>(
-    database: &mut Database<F>,
-    bucket: Bucket,
+    database: &mut BoltReader<F>,
+    bucket: BoltBucket,
     prefix: &[u8],
-) -> Result<Contents, Error> {
+) -> Result<SnapshotContents, Error> {
     let (mut newest, mut deleted, mut revision) = (BTreeMap::new(), Vec::new(), 1);
     database.rows(bucket, |row| {
-        let position = Position::decode(row.key).ok_or("a revision is invalid")?;
+        let position = RevisionKey::decode(row.key).ok_or("a revision is invalid")?;
         let entry = KeyValue::decode(row.value).map_err(|_| "a key cannot be decoded")?.into_entry();
         if position.revision > revision {
             revision = position.revision;
@@ -87,16 +87,21 @@ fn keys<F: Read + Seek>(
         }
         Ok(())
     })?;
-    Ok(Contents { revision, keys: newest.into_values().collect(), deleted, ..Contents::default() })
+    Ok(SnapshotContents {
+        revision,
+        keys: newest.into_values().collect(),
+        deleted,
+        ..SnapshotContents::default()
+    })
 }
 
 fn verify(file: &mut (impl Read + Seek), bytes: u64) -> Result<(), Error> {
-    let (mut hash, mut piece) = (Context::new(&SHA256), Vec::new());
+    let (mut hash, mut chunk) = (Context::new(&SHA256), Vec::new());
     file.rewind()?;
     let mut content = file.take(bytes);
-    while content.by_ref().take(1 << 20).read_to_end(&mut piece)? > 0 {
-        hash.update(&piece);
-        piece.clear();
+    while content.by_ref().take(1 << 20).read_to_end(&mut chunk)? > 0 {
+        hash.update(&chunk);
+        chunk.clear();
     }
     let mut noted = [0; SHA256_OUTPUT_LEN];
     file.read_exact(&mut noted)?;

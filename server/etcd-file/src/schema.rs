@@ -2,7 +2,7 @@
 
 use prost::Message;
 
-use crate::Entry;
+use crate::KeyEntry;
 
 /// The bucket of key changes, each stored under its [`RevisionKey`].
 pub const KEYS: &[u8] = b"key";
@@ -12,7 +12,7 @@ pub const META: &[u8] = b"meta";
 /// The bucket of users. It is one of [`OTHER_BUCKETS`].
 pub const USERS: &[u8] = b"authUsers";
 /// The other buckets that etcd expects to exist.
-pub const OTHERS: [&str; 7] =
+pub const OTHER_BUCKETS: [&str; 7] =
     ["alarm", "auth", "authRoles", "authUsers", "cluster", "members", "members_removed"];
 
 /// The keys in [`META`] that hold the finished and the scheduled compact revision, each as a [`RevisionKey`].
@@ -20,14 +20,14 @@ pub const COMPACTED: [&[u8]; 2] = [b"finishedCompactRev", b"scheduledCompactRev"
 
 /// The position of a change in etcd's history.
 #[derive(Clone, Copy)]
-pub struct Position {
+pub struct RevisionKey {
     pub revision: i64,
     /// The index among the changes of that revision.
     pub index: u64,
     pub is_delete: bool,
 }
 
-impl Position {
+impl RevisionKey {
     pub fn encode(self) -> Vec<u8> {
         let mark: &[u8] = if self.is_delete { b"t" } else { b"" };
         [&self.revision.to_be_bytes()[..], b"_", &self.index.to_be_bytes(), mark].concat()
@@ -63,29 +63,29 @@ pub struct KeyValue {
 }
 
 impl KeyValue {
-    pub fn of(entry: &Entry<&[u8]>) -> Self {
-        let Entry { key, value, create_revision, mod_revision, version, lease } = *entry;
+    pub fn of(entry: &KeyEntry<&[u8]>) -> Self {
+        let KeyEntry { key, value, create_revision, mod_revision, version, lease } = *entry;
         Self { key: key.to_vec(), create_revision, mod_revision, version, value: value.to_vec(), lease }
     }
 
     /// Returns the encoded length of an entry without copying its value.
-    pub fn len_of(entry: &Entry<&[u8]>) -> usize {
+    pub fn len_of(entry: &KeyEntry<&[u8]>) -> usize {
         let value = match entry.value.len() {
             0 => 0,
             bytes => 1 + prost::length_delimiter_len(bytes) + bytes,
         };
-        Self::of(&Entry { value: &[], ..*entry }).encoded_len() + value
+        Self::of(&KeyEntry { value: &[], ..*entry }).encoded_len() + value
     }
 
-    pub fn into_entry(self) -> Entry {
+    pub fn into_entry(self) -> KeyEntry {
         let Self { key, create_revision, mod_revision, version, value, lease } = self;
-        Entry { key, value, create_revision, mod_revision, version, lease }
+        KeyEntry { key, value, create_revision, mod_revision, version, lease }
     }
 }
 
 /// A value in the [`LEASES`] bucket.
 #[derive(Message)]
-pub struct Granted {
+pub struct LeaseRecord {
     #[prost(int64, tag = "1")]
     pub id: i64,
     #[prost(int64, tag = "2")]

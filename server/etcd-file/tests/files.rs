@@ -3,15 +3,15 @@
 
 use std::io::Cursor;
 
-use coracle_etcd_file::{Contents, Entry, Error, Lease, Snapshot, read};
+use coracle_etcd_file::{Error, KeyEntry, Lease, SnapshotChunks, SnapshotContents, read};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
 /// Made by `make-snapshot`.
-const OF_ETCD: &[u8] = include_bytes!("etcd.db");
+const ETCD_SNAPSHOT: &[u8] = include_bytes!("etcd.db");
 const PAGE: usize = 4096;
 
-fn all(file: &[u8]) -> Result<Contents, Error> {
+fn all(file: &[u8]) -> Result<SnapshotContents, Error> {
     read(&mut Cursor::new(file), b"")
 }
 
@@ -19,8 +19,8 @@ fn without_checksum(file: &[u8]) -> Vec<u8> {
     file[..file.len() - 32].to_vec()
 }
 
-fn written(contents: Contents) -> Vec<u8> {
-    let mut snapshot = Snapshot::new(contents, Entry::borrowed);
+fn written(contents: SnapshotContents) -> Vec<u8> {
+    let mut snapshot = SnapshotChunks::new(contents, KeyEntry::borrowed);
     let (mut file, bytes) = (Vec::new(), snapshot.remaining());
     while snapshot.remaining() > 0 {
         let piece = snapshot.next().unwrap();
@@ -33,12 +33,12 @@ fn written(contents: Contents) -> Vec<u8> {
     [file, rest.concat()].concat()
 }
 
-fn entry(key: &[u8], value: &[u8], [create_revision, mod_revision, version, lease]: [i64; 4]) -> Entry {
-    Entry { key: key.to_vec(), value: value.to_vec(), create_revision, mod_revision, version, lease }
+fn entry(key: &[u8], value: &[u8], [create_revision, mod_revision, version, lease]: [i64; 4]) -> KeyEntry {
+    KeyEntry { key: key.to_vec(), value: value.to_vec(), create_revision, mod_revision, version, lease }
 }
 
 #[test]
-fn a_snapshot_of_etcd_and_its_database_show_the_present() {
+fn reads_current_keys_from_etcd_snapshot_and_database() {
     let mut keys = vec![
         entry(b"again", b"2", [8, 8, 1, 0]),
         entry(b"empty", b"", [9, 9, 1, 0]),
@@ -50,19 +50,20 @@ fn a_snapshot_of_etcd_and_its_database_show_the_present() {
     keys.extend((100..220).map(numbered));
     keys.extend([entry(b"thrice", b"3", [2, 7, 3, 0]), entry(b"\xff\xfe", b"\x01\xff", [10, 10, 1, 0])]);
     let leases = vec![Lease { id: 1, ttl: 3600 }, Lease { id: 2, ttl: 7200 }];
-    let expected = Contents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases, has_users: false };
-    assert_eq!(all(OF_ETCD).unwrap(), expected);
+    let expected =
+        SnapshotContents { revision: 17, keys, deleted: vec![b"gone".to_vec()], leases, has_users: false };
+    assert_eq!(all(ETCD_SNAPSHOT).unwrap(), expected);
 
-    let mut database = without_checksum(OF_ETCD);
+    let mut database = without_checksum(ETCD_SNAPSHOT);
     database.resize(database.len() + 9 * PAGE, 0);
     assert_eq!(all(&database).unwrap(), expected);
 
-    let some = read(&mut Cursor::new(OF_ETCD), b"le").unwrap();
+    let some = read(&mut Cursor::new(ETCD_SNAPSHOT), b"le").unwrap();
     assert_eq!((some.revision, &some.keys[..]), (17, &expected.keys[3..5]));
 }
 
 #[test]
-fn what_is_written_is_read() {
+fn written_snapshots_round_trip() {
     let mut random = SmallRng::seed_from_u64(1);
     // Cover sizes around the first page boundaries, large values, and a tree with three levels.
     let small = (0..200).map(|count| (count, 40)).chain((1..30).map(|count| (count, 3 * PAGE)));
@@ -75,18 +76,18 @@ fn what_is_written_is_read() {
         });
         let leases = (1..=count).chain([-1]).map(|id| Lease { id, ttl: 5 + id }).collect();
         let deleted = (0..count % 3).map(|n| format!("deleted/{n}").into_bytes()).collect();
-        let contents = Contents { revision, keys: keys.collect(), deleted, leases, has_users: false };
+        let contents = SnapshotContents { revision, keys: keys.collect(), deleted, leases, has_users: false };
         assert!(all(&written(contents.clone())).unwrap() == contents, "count={count} bytes={bytes}");
     }
 }
 
 #[test]
-fn what_is_wrong_with_a_file_is_named() {
+fn errors_describe_the_damage() {
     let changed = |mut file: Vec<u8>, at: usize, bytes: &[u8]| {
         file[at..at + bytes.len()].copy_from_slice(bytes);
         file
     };
-    let ours = without_checksum(&written(all(OF_ETCD).unwrap()));
+    let ours = without_checksum(&written(all(ETCD_SNAPSHOT).unwrap()));
     let page_of_kind = |kind| (0..ours.len()).step_by(PAGE).find(|at| ours[at + 8] == kind).unwrap();
     let (branch, root) = (page_of_kind(1), ours.len() - PAGE);
     let named_key = root + ours[root..].windows(3).position(|name| name == b"key").unwrap();
@@ -96,11 +97,11 @@ fn what_is_wrong_with_a_file_is_named() {
         (vec![0x1f, 0x8b, 8, 0], "gzip"),
         (changed(ours.clone(), 16, &[0xed, 0x0c, 0xda, 0xed]), "big-endian"),
         (changed(ours.clone(), named_key, b"kez"), "without etcd's buckets"),
-        (OF_ETCD[..40].to_vec(), "truncated"),
-        (OF_ETCD[..3 * PAGE].to_vec(), "truncated"),
-        (OF_ETCD[..OF_ETCD.len() - 1].to_vec(), "truncated"),
-        ([OF_ETCD, b"\n"].concat(), "not a checksum"),
-        (changed(OF_ETCD.to_vec(), 3 * PAGE - 1, b"?"), "SHA-256"),
+        (ETCD_SNAPSHOT[..40].to_vec(), "truncated"),
+        (ETCD_SNAPSHOT[..3 * PAGE].to_vec(), "truncated"),
+        (ETCD_SNAPSHOT[..ETCD_SNAPSHOT.len() - 1].to_vec(), "truncated"),
+        ([ETCD_SNAPSHOT, b"\n"].concat(), "not a checksum"),
+        (changed(ETCD_SNAPSHOT.to_vec(), 3 * PAGE - 1, b"?"), "SHA-256"),
         (changed(ours.clone(), PAGE + 64, b"?"), "does not match its checksum page=1"),
         (changed(ours.clone(), branch, &[0; PAGE]), "wrong page number"),
         (changed(ours.clone(), branch + 12, &[0xff; 4]), "beyond the last"),
@@ -115,10 +116,10 @@ fn what_is_wrong_with_a_file_is_named() {
 }
 
 #[test]
-fn no_damage_is_a_panic_and_none_passes_the_checksum() {
+fn random_damage_never_panics_or_passes_the_checksum() {
     let mut random = SmallRng::seed_from_u64(std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap()));
     let rounds = 1500 * std::env::var("LONG").map_or(1, |times| times.parse().unwrap());
-    for whole in [OF_ETCD.to_vec(), written(all(OF_ETCD).unwrap())] {
+    for whole in [ETCD_SNAPSHOT.to_vec(), written(all(ETCD_SNAPSHOT).unwrap())] {
         let mut refused = 0;
         for _ in 0..rounds {
             let mut file = whole.clone();

@@ -1,139 +1,195 @@
-//! etcd's Auth service: enables and disables authentication, logs users in, and manages users and roles.
+//! Authenticates and authorizes callers of gRPC, the JSON gateway and v2 before a method runs.
+//!
+//! The checks that follow the method are in [`response_guard`].
 
-mod permission;
-pub mod roles;
-pub mod users;
+pub mod response_guard;
 
-use coracle_api::Code;
-use coracle_api::auth::Secret;
-use coracle_app::access::admin::{self, Kept};
-use coracle_app::access::{Pass, Proof, denied, refusal_of};
-use coracle_app::{Fault, etcd};
-use coracle_store::Selection;
-use coracle_store::access::{Change, Denial, Kind, User};
-use tonic::Code::{FailedPrecondition, Unauthenticated};
-use tonic::Status;
+use std::sync::Arc;
 
-use crate::call::{Answer, Call, Said};
-use crate::errors;
-use crate::gate::exit::{Exit, Note};
-use crate::wire::auth::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
-use crate::wire::{Bare, Nothing};
+use coracle_app::auth::{
+    AuditOutcome, AuditedRequest, AuthContext, ClientIdentity, RequestCredentials, denial_index,
+};
+use coracle_app::{ApiError, App};
+use coracle_store::ResourceType;
+use coracle_store::auth::{NameSet, Privilege, RequiredPermission, Verb};
 
-/// The user that must exist before authentication is enabled, and the role that allows everything.
-const ROOT: &str = "root";
-
-/// `Auth.AuthStatus`. The auth revision is 1 while the policy is empty. Otherwise it is the revision in the header,
-/// which includes every policy change.
-pub async fn status(call: Call, _: Nothing) -> Answer<AuthStatusResponse> {
-    etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
-    let header = call.header_now();
-    let (enabled, is_empty) = admin::look(&call.app, |_, policy| (policy.is_closed(), policy.is_empty()));
-    let revision = header.as_ref().filter(|_| !is_empty).map_or(1, |it| it.revision.cast_unsigned());
-    Ok(AuthStatusResponse { header, enabled, revision })
+/// The authentication and permissions that a method requires.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MethodAccess {
+    /// Credentials are ignored: the method reveals nothing, or checks a password itself.
+    NoAuth,
+    /// Credentials are optional, because clients call the method before they log in. Anonymous callers see less.
+    AuthOptional,
+    /// An authenticated caller. The state machine authorizes the write when it applies the entry.
+    Writes,
+    /// An authenticated caller with the permissions that the method demands. They are checked again before the response
+    /// is sent.
+    Reads,
+    /// The given verb on the `cluster` resource.
+    Cluster(Verb),
+    /// The permission to read the access configuration.
+    ReadsPolicy,
+    /// The permission to save a backup. It is checked like [`Self::AdminWithoutQuorum`].
+    SavesBackup,
+    /// The permission to add a node. It is checked like [`Self::Admin`].
+    AddsMember,
+    /// An administrator, confirmed by a linearizable read of the policy.
+    Admin,
+    /// Like [`Self::Admin`], but falls back to this node's copy of the policy, because these methods are needed most
+    /// when there is no majority.
+    AdminWithoutQuorum,
 }
 
-pub async fn enable(call: Call, _: Nothing) -> Answer<Bare> {
-    if !call.app.is_closed() {
-        let root = admin::find::<User>(&call.app, ROOT);
-        let (root, _) = said_as(root, Code::UserNotFound, "root user does not exist")?;
-        if !root.roles.iter().any(|role| &**role == ROOT) {
-            return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
+impl MethodAccess {
+    pub fn is_audited(self) -> bool {
+        matches!(
+            self,
+            Self::Admin
+                | Self::AdminWithoutQuorum
+                | Self::SavesBackup
+                | Self::AddsMember
+                | Self::Cluster(Verb::Configure)
+        )
+    }
+
+    /// Whether the response contains data that no log entry has authorized.
+    pub fn reads(self) -> bool {
+        matches!(
+            self,
+            Self::Reads
+                | Self::ReadsPolicy
+                | Self::AdminWithoutQuorum
+                | Self::SavesBackup
+                | Self::Cluster(Verb::Read)
+        )
+    }
+
+    fn admin_permission(self) -> RequiredPermission {
+        match self {
+            Self::ReadsPolicy => Privilege::ReadAccess.permission(),
+            Self::SavesBackup => Privilege::Backup.permission(),
+            Self::AddsMember => Privilege::Join.permission(),
+            _ => RequiredPermission::admin(),
         }
-        let closed = admin::change(&call.app, call.caller(), vec![Change::Close(true)]).await;
-        // This must not use the text above: etcdctl reacts to it by granting the role, and then retries forever.
-        said_as(
-            closed,
-            Code::LastAdmin,
-            "root needs the rule `admin *`, and must either have a password or send this request with its client certificate",
-        )?;
     }
-    Ok(bare(&call))
 }
 
-pub async fn disable(call: Call, _: Nothing) -> Answer<Bare> {
-    if call.app.is_closed() {
-        admin::change(&call.app, call.caller(), vec![Change::Close(false)]).await.said()?;
-    }
-    Ok(bare(&call))
+/// The client of one call, with its connection and auth context.
+#[derive(Clone)]
+pub struct EtcdCaller {
+    pub app: App,
+    pub visitor: Arc<ClientIdentity>,
+    pub auth: AuthContext,
+    /// Authentication is enabled and the caller is anonymous, in a call that is [`MethodAccess::AuthOptional`].
+    pub is_unauthenticated: bool,
+    /// The method or route, as the audit log records it.
+    method_name: &'static str,
 }
 
-pub async fn authenticate(call: Call, request: AuthenticateRequest) -> Answer<AuthenticateResponse> {
-    if !call.app.is_closed() {
-        etcd::settle_if_led(&call.app, &call.caller(), &Selection::All).await.said()?;
-        if !call.app.is_closed() {
-            call.app.try_etcd_login(&call.visitor, &request.name, &request.password).await;
-            // On this error, clients that are configured with a password continue without it.
-            return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
+impl EtcdCaller {
+    /// Creates a caller that has not been authenticated yet.
+    pub fn new(app: App, visitor: Arc<ClientIdentity>, what: &'static str) -> Self {
+        Self { app, auth: visitor.anonymous_context(), visitor, is_unauthenticated: false, method_name: what }
+    }
+
+    /// Authenticates the caller, counts the request against its rate limit unless `is_free`, and checks `access`.
+    pub async fn authenticate_and_authorize(
+        &mut self,
+        access: MethodAccess,
+        credentials: &RequestCredentials,
+        is_free: impl FnOnce() -> bool,
+    ) -> Result<(), ApiError> {
+        if access == MethodAccess::NoAuth {
+            return Ok(());
+        }
+        match self.app.authenticate_cached(&self.visitor, credentials) {
+            Some(auth) => self.auth = auth,
+            None => Box::pin(self.identify(access, credentials)).await?,
+        }
+        if access != MethodAccess::AuthOptional {
+            let is_setup =
+                || ["/etcdserverpb.Auth/", "/v3/auth/"].iter().any(|it| self.method_name.starts_with(it));
+            self.auth.start_dry_run(&self.app, self.method_name, is_setup);
+        }
+        self.auth.count_request(&self.app, is_free)?;
+        match access {
+            MethodAccess::NoAuth
+            | MethodAccess::AuthOptional
+            | MethodAccess::Writes
+            | MethodAccess::Reads => Ok(()),
+            MethodAccess::Cluster(verb) => {
+                self.require(|| verb.on(NameSet::all(ResourceType::CLUSTER))).await
+            }
+            MethodAccess::ReadsPolicy
+            | MethodAccess::SavesBackup
+            | MethodAccess::AddsMember
+            | MethodAccess::Admin
+            | MethodAccess::AdminWithoutQuorum => Box::pin(self.require_admin(access)).await,
         }
     }
-    let AuthenticateRequest { name, password } = request;
-    // A login has its own guard: its audit entry names the claimed user, and none is written while authentication is
-    // disabled.
-    let mut exit = Exit { guest: call.guest.clone(), note: Some(Note::default()) };
-    let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
-    // Other failures say nothing about the credentials, so they are not attributed to the claimed user.
-    if login.as_ref().err().is_none_or(|fault| refusal_of(fault.code).is_some()) {
-        exit.guest.pass = Pass::stranger(call.app.claimant(&call.visitor, &Proof::password(&name, "")));
-    }
-    let done = exit.leave(login.said(), false).map_err(|status| match status.code() {
-        Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
-        // Drop the cause, which is already in the audit log.
-        code => Status::new(code, status.message()),
-    })?;
-    Ok(AuthenticateResponse { header: call.header_now(), token: done.outcome.0 })
-}
 
-fn bare(call: &Call) -> Bare {
-    Bare { header: call.header_now() }
-}
-
-/// Converts `result` for etcd clients. An error with `code` becomes `FailedPrecondition` with etcd's `text`.
-fn said_as<T>(result: Result<T, Fault>, code: Code, text: &str) -> Answer<T> {
-    result.map_err(|fault| {
-        if fault.code == code {
-            errors::because(errors::etcd(FailedPrecondition, text), &fault)
-        } else {
-            errors::status(&fault)
+    async fn identify(
+        &mut self,
+        access: MethodAccess,
+        credentials: &RequestCredentials,
+    ) -> Result<(), ApiError> {
+        // A wrong password is never ignored, because it could then be guessed without an entry in the audit log.
+        let is_auth_optional =
+            access == MethodAccess::AuthOptional && !matches!(credentials, RequestCredentials::Password(..));
+        if is_auth_optional && !matches!(credentials, RequestCredentials::Token(_)) {
+            self.is_unauthenticated = self.app.is_auth_enabled();
+            return Ok(());
         }
-    })
-}
-
-fn mismanaged() -> Status {
-    errors::invalid("invalid auth management")
-}
-
-/// Validates the name of a user or role to look up. An invalid name is reported as not found.
-fn sought(kind: Kind, given: &str) -> Result<Box<str>, Fault> {
-    admin::name(given).map_err(|_| missing(kind, ""))
-}
-
-fn missing(kind: Kind, name: &str) -> Fault {
-    denied(&Denial::Missing(kind, name.into()))
-}
-
-/// Applies `edit` to an existing user or role.
-async fn edit<T: Kept>(
-    call: &Call,
-    given: &str,
-    edit: impl Fn(T) -> Result<T, Fault>,
-) -> Result<Bare, Fault> {
-    let name = sought(T::KIND, given)?;
-    let edit = |before: Option<(T, _)>| edit(before.ok_or_else(|| missing(T::KIND, &name))?.0);
-    admin::edit(&call.app, call.caller(), &name, edit).await.map(|_| bare(call))
-}
-
-/// Deletes a user or role. As in etcd, `root` cannot be deleted while authentication is enabled.
-async fn remove(call: &Call, kind: Kind, given: &str) -> Answer<Bare> {
-    call.note(|| format!("name={given:?}"));
-    let name = sought(kind, given).said()?;
-    if &*name == ROOT && call.app.is_closed() {
-        return Err(mismanaged());
+        match self.app.authenticate(&self.visitor, credentials).await {
+            Ok(auth) => self.auth = auth,
+            Err(_) if is_auth_optional => self.is_unauthenticated = true,
+            Err(error) => {
+                self.auth = AuthContext::anonymous(self.app.claimed_principal(&self.visitor, credentials));
+                return Err(error);
+            }
+        }
+        Ok(())
     }
-    admin::change(&call.app, call.caller(), vec![Change::Remove(kind, name)]).await.said()?;
-    Ok(bare(call))
-}
 
-fn names(call: &Call, kind: Kind) -> Vec<String> {
-    admin::look(&call.app, |view, _| admin::names(view, kind, None, usize::MAX))
+    /// Requires `admin *` or a part of it, for an operation that the state machine does not authorize.
+    pub async fn require_admin(&self, access: MethodAccess) -> Result<(), ApiError> {
+        self.require(|| access.admin_permission()).await?;
+        match self.auth.recheck_linearizable(&self.app).await {
+            Err(_) if matches!(access, MethodAccess::AdminWithoutQuorum | MethodAccess::SavesBackup) => {
+                self.auth.recheck(&self.app)
+            }
+            confirmed => confirmed,
+        }
+    }
+
+    /// Requires a permission. `need` is not evaluated for an anonymous caller while authentication is disabled.
+    pub async fn require(&self, need: impl FnOnce() -> RequiredPermission) -> Result<(), ApiError> {
+        if self.auth.skips_checks() { Ok(()) } else { Box::pin(self.auth.authorize(&self.app, need())).await }
+    }
+
+    /// Whether the caller may see the cluster's sizes and activity counters, which takes `read cluster`.
+    pub fn may_read_stats(&self) -> bool {
+        !self.is_unauthenticated
+            && self.auth.read_filter().allows_names(|| Some(NameSet::all(ResourceType::CLUSTER)))
+    }
+
+    /// Writes an audit entry for this call.
+    pub fn audit(&self, detail: &str, ending: AuditOutcome) {
+        let deed = AuditedRequest {
+            client: &self.visitor,
+            principal: &self.auth.principal.0,
+            action: self.method_name,
+            detail,
+        };
+        self.app.audit(deed, ending);
+    }
+
+    /// Writes an audit entry if `fault` means that the caller was denied. Returns whether it does.
+    pub fn audit_if_denied(&self, error: &ApiError) -> bool {
+        let is_refusal = denial_index(error.code).is_some();
+        if is_refusal {
+            self.audit(&error.detail, AuditOutcome::Failed(error.code));
+        }
+        is_refusal
+    }
 }

@@ -4,34 +4,34 @@ use std::any::TypeId;
 use std::ops::Deref;
 
 use bytes::Bytes;
-use coracle_app::look::aside;
-use coracle_app::{Admitted, Caller, Fault, etcd};
+use coracle_app::request::objects::aside;
+use coracle_app::{AdmissionSlot, ApiError, Caller, etcd};
 use coracle_store::Revision;
 use tokio::time::Instant;
 use tonic::Status;
 
+use crate::auth::EtcdCaller;
+use crate::auth::response_guard::AuditDetail;
 use crate::errors;
-use crate::gate::Guest;
-use crate::gate::exit::Note;
 use crate::wire::kv::TxnRequest;
 use crate::wire::{Header, Message, count};
 
 /// Maximum size of a write request, the same as in etcd.
-pub const WRITE_BYTES: usize = 1536 * 1024;
+pub const MAX_WRITE_BYTES: usize = 1536 * 1024;
 /// Maximum size of any request message.
 pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 
-pub type Answer<T> = Result<T, Status>;
+pub type GrpcResult<T> = Result<T, Status>;
 
 /// The encoding of a call's request and response messages.
 #[derive(Debug, Clone, Copy)]
-pub enum Dialect {
+pub enum MessageEncoding {
     Protobuf,
     Json,
 }
 
-impl Dialect {
-    pub fn read<M: Message>(self, bytes: Bytes) -> Answer<M> {
+impl MessageEncoding {
+    pub fn read<M: Message>(self, bytes: Bytes) -> GrpcResult<M> {
         match self {
             Self::Protobuf => match count::protobuf_fits::<M>(&bytes) {
                 Some(true) => M::decode(bytes).map_err(|error| Status::internal(error.to_string())),
@@ -47,7 +47,7 @@ impl Dialect {
                 let message =
                     value.and_then(|value| M::read(&value, &[])).map_err(Status::invalid_argument)?;
                 if message.encoded_len() > MESSAGE_BYTES {
-                    Err(errors::too_long(message.encoded_len()))
+                    Err(errors::message_too_large(message.encoded_len()))
                 } else {
                     Ok(message)
                 }
@@ -86,48 +86,48 @@ fn too_many_items<M: Message>() -> Status {
 }
 
 /// The context that a method handler receives.
-pub struct Call {
-    pub guest: Guest,
-    pub dialect: Dialect,
+pub struct EtcdCall {
+    pub client: EtcdCaller,
+    pub encoding: MessageEncoding,
     /// The client sent `hasleader: true`: it prefers a `no leader` error to waiting for a leader.
     pub needs_leader: bool,
-    pub note: Option<Note>,
-    pub place: Option<Admitted>,
+    pub audit_detail: Option<AuditDetail>,
+    pub slot: Option<AdmissionSlot>,
 }
 
-impl Deref for Call {
-    type Target = Guest;
-    fn deref(&self) -> &Guest {
-        &self.guest
+impl Deref for EtcdCall {
+    type Target = EtcdCaller;
+    fn deref(&self) -> &EtcdCaller {
+        &self.client
     }
 }
 
-impl Call {
+impl EtcdCall {
     /// Sets the detail of this call's audit entry, if the call is audited.
-    pub fn note(&self, detail: impl FnOnce() -> String) {
-        if let Some(note) = &self.note {
+    pub fn audit_detail(&self, detail: impl FnOnce() -> String) {
+        if let Some(note) = &self.audit_detail {
             note.get_or_init(detail);
         }
     }
 
     /// Releases the `--max-requests` slot. Waits and streams count against their own limits instead.
-    pub fn leave_place(&mut self) {
-        self.place = None;
+    pub fn release_slot(&mut self) {
+        self.slot = None;
     }
 
     /// The caller, with a deadline of `--request-timeout` from now.
     pub fn caller(&self) -> Caller {
         let now = Instant::now();
-        self.pass.caller(now, now + self.app.config.request_timeout.as_duration())
+        self.auth.caller(now, now + self.app.config.request_timeout.as_duration())
     }
 
     #[expect(clippy::unnecessary_wraps, reason = "every response has an optional header field")]
     pub fn header(&self, revision: Revision) -> Option<Header> {
-        let etcd::Speaker { cluster, member, term } = etcd::speaker(&self.app);
+        let etcd::ResponderInfo { cluster, member, term } = etcd::responder(&self.app);
         Some(Header {
             cluster_id: cluster,
             member_id: member,
-            revision: if self.is_outsider { 0 } else { revision.0.cast_signed() },
+            revision: if self.is_unauthenticated { 0 } else { revision.0.cast_signed() },
             raft_term: term,
         })
     }
@@ -139,12 +139,12 @@ impl Call {
 }
 
 /// Converts the error of an application call to the gRPC status that etcd clients expect.
-pub trait Said<T> {
-    fn said(self) -> Answer<T>;
+pub trait OrStatus<T> {
+    fn or_status(self) -> GrpcResult<T>;
 }
 
-impl<T> Said<T> for Result<T, Fault> {
-    fn said(self) -> Answer<T> {
-        self.map_err(|fault| errors::status(&fault))
+impl<T> OrStatus<T> for Result<T, ApiError> {
+    fn or_status(self) -> GrpcResult<T> {
+        self.map_err(|error| errors::status(&error))
     }
 }

@@ -8,11 +8,11 @@ use http::HeaderMap;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::call::Answer;
-use crate::methods::Answers;
+use crate::call::GrpcResult;
+use crate::methods::EncodedResponses;
 
 /// The deadline of a call that arrives now. A malformed header sets none.
-pub fn of(headers: &HeaderMap) -> Option<Instant> {
+pub fn from_headers(headers: &HeaderMap) -> Option<Instant> {
     let text = headers.get("grpc-timeout")?.to_str().ok()?;
     let (count, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
     let unit = match unit {
@@ -28,22 +28,22 @@ pub fn of(headers: &HeaderMap) -> Option<Instant> {
 }
 
 /// Runs `call` until the deadline. Dropping it then has the same effect as a cancellation by the client.
-pub async fn call<T>(deadline: Option<Instant>, call: impl Future<Output = Answer<T>>) -> Answer<T> {
+pub async fn call<T>(deadline: Option<Instant>, call: impl Future<Output = GrpcResult<T>>) -> GrpcResult<T> {
     match deadline {
         Some(deadline) => timeout_at(deadline, call).await.unwrap_or_else(|_| Err(exceeded())),
         None => call.await,
     }
 }
 
-pub fn stream(deadline: Option<Instant>, answers: Answers) -> Answers {
-    let Some(deadline) = deadline else { return answers };
-    let (mut timer, mut answers) = (Box::pin(sleep_until(deadline)), Some(answers));
+pub fn stream(deadline: Option<Instant>, responses: EncodedResponses) -> EncodedResponses {
+    let Some(deadline) = deadline else { return responses };
+    let (mut timer, mut responses) = (Box::pin(sleep_until(deadline)), Some(responses));
     stream::poll_fn(move |context| {
-        let Some(rest) = &mut answers else { return Poll::Ready(None) };
+        let Some(rest) = &mut responses else { return Poll::Ready(None) };
         if timer.as_mut().poll(context).is_pending() {
             return rest.poll_next_unpin(context);
         }
-        answers = None;
+        responses = None;
         Poll::Ready(Some(Err(exceeded())))
     })
     .boxed()

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use coracle_api::{Code, Effect};
 use coracle_app::etcd::lease;
-use coracle_app::{Fact, Fault};
+use coracle_app::{ApiError, ErrorField};
 use http::StatusCode;
 use tonic::Code as Grpc;
 use tonic::Status;
@@ -33,12 +33,12 @@ pub fn no_leader() -> Status {
 }
 
 /// `user name is empty`, which etcd also returns to a client that sends no token.
-pub fn nameless() -> Status {
+pub fn user_name_empty() -> Status {
     invalid("user name is empty")
 }
 
 /// The error for a message of `bytes` that exceeds [`MESSAGE_BYTES`].
-pub fn too_long(bytes: usize) -> Status {
+pub fn message_too_large(bytes: usize) -> Status {
     Status::resource_exhausted(format!(
         "grpc: received message larger than max ({bytes} vs. {MESSAGE_BYTES})"
     ))
@@ -51,36 +51,36 @@ pub fn unsupported(instead: &str) -> Status {
 
 /// The error that caused a status. It is kept for the audit log and is not sent to the client.
 #[derive(Debug)]
-struct Cause(Fault);
+struct StatusCause(ApiError);
 
-impl fmt::Display for Cause {
+impl fmt::Display for StatusCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.detail)
     }
 }
 
-impl Error for Cause {}
+impl Error for StatusCause {}
 
-pub fn because(mut status: Status, fault: &Fault) -> Status {
-    status.set_source(Arc::new(Cause(fault.clone())));
+pub fn with_cause(mut status: Status, error: &ApiError) -> Status {
+    status.set_source(Arc::new(StatusCause(error.clone())));
     status
 }
 
-pub fn cause(status: &Status) -> Option<&Fault> {
-    status.source()?.downcast_ref().map(|Cause(fault)| fault)
+pub fn cause(status: &Status) -> Option<&ApiError> {
+    status.source()?.downcast_ref().map(|StatusCause(error)| error)
 }
 
 /// The error code that the audit log records for a status.
 pub fn code(status: &Status) -> Code {
     match (cause(status), status.code()) {
-        (Some(fault), _) => fault.code,
+        (Some(error), _) => error.code,
         (None, Grpc::Unimplemented) => Code::NotImplemented,
         (None, _) => Code::InvalidArgument,
     }
 }
 
-pub fn status(fault: &Fault) -> Status {
-    because(worded(fault), fault)
+pub fn status(error: &ApiError) -> Status {
+    with_cause(to_etcd_status(error), error)
 }
 
 /// Rewords an error of a call that changes nothing, so that clients retry it if the node is overloaded.
@@ -88,10 +88,13 @@ pub fn status(fault: &Fault) -> Status {
 /// etcd returns `too many requests` only for writes. Its Go client treats that text as final whatever the code is.
 pub fn retry_overload(status: Status) -> Status {
     match cause(&status) {
-        Some(fault)
-            if matches!(fault.code, Code::Overloaded | Code::TooManyStreams | Code::TooManyWaiters) =>
+        Some(error)
+            if matches!(error.code, Code::Overloaded | Code::TooManyStreams | Code::TooManyWaiters) =>
         {
-            because(Status::unavailable(format!("coracle: the node is overloaded: {}", fault.detail)), fault)
+            with_cause(
+                Status::unavailable(format!("coracle: the node is overloaded: {}", error.detail)),
+                error,
+            )
         }
         _ => status,
     }
@@ -100,19 +103,19 @@ pub fn retry_overload(status: Status) -> Status {
 /// Rewords `no leader`, after which etcd's Go client gives up a watch, so that the client resumes it.
 pub fn retry_no_leader(status: Status) -> Status {
     match cause(&status) {
-        Some(fault) if fault.code == Code::NoLeader => {
-            because(Status::unavailable(format!("coracle: waiting for a leader: {}", fault.detail)), fault)
+        Some(error) if error.code == Code::NoLeader => {
+            with_cause(Status::unavailable(format!("coracle: waiting for a leader: {}", error.detail)), error)
         }
         _ => status,
     }
 }
 
-fn worded(fault: &Fault) -> Status {
-    let has = |name, value: &str| fault.facts.contains(&(name, Fact::Text(value.to_owned())));
-    match fault.code {
-        _ if lease::is_gone(fault) => Status::not_found(NO_LEASE),
+fn to_etcd_status(error: &ApiError) -> Status {
+    let has = |name, value: &str| error.fields.contains(&(name, ErrorField::Text(value.to_owned())));
+    match error.code {
+        _ if lease::is_gone(error) => Status::not_found(NO_LEASE),
         Code::Compacted => Status::out_of_range(COMPACTED),
-        Code::InvalidArgument if fault.argument == Some("revision") => {
+        Code::InvalidArgument if error.argument == Some("revision") => {
             etcd(Grpc::OutOfRange, "mvcc: required revision is a future revision")
         }
         Code::Unauthenticated => etcd(Grpc::Unauthenticated, "invalid auth token"),
@@ -122,7 +125,7 @@ fn worded(fault: &Fault) -> Status {
         Code::LastAdmin => invalid("invalid auth management"),
         Code::KeyNotFound => invalid("key not found"),
         // A duplicate session id. Only etcd's `LeaseGrant` lets a client choose the id.
-        Code::Internal if fault.facts.iter().any(|(name, _)| *name == "session") => {
+        Code::Internal if error.fields.iter().any(|(name, _)| *name == "session") => {
             etcd(Grpc::FailedPrecondition, "lease already exists")
         }
         Code::AlreadyExists => etcd(Grpc::FailedPrecondition, "Peer URLs already exists"),
@@ -139,15 +142,15 @@ fn worded(fault: &Fault) -> Status {
         Code::NotImplemented => etcd(Grpc::FailedPrecondition, "not capable"),
         // Clients take `no leader` to mean that nothing was applied, so an unknown outcome is reported as a timeout.
         Code::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
-        Code::NoLeader if fault.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
+        Code::NoLeader if error.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
         Code::NoLeader => no_leader(),
         Code::NotReady => {
             etcd(Grpc::Unavailable, "request timed out, waiting for the applied index took too long")
         }
         Code::ShuttingDown => etcd(Grpc::Unavailable, "server stopped"),
-        Code::TooLarge => Status::resource_exhausted(format!("coracle: {}", fault.detail)),
-        Code::InvalidArgument => Status::invalid_argument(format!("coracle: {}", fault.detail)),
-        _ => Status::internal(format!("coracle: {}", fault.detail)),
+        Code::TooLarge => Status::resource_exhausted(format!("coracle: {}", error.detail)),
+        Code::InvalidArgument => Status::invalid_argument(format!("coracle: {}", error.detail)),
+        _ => Status::internal(format!("coracle: {}", error.detail)),
     }
 }
 

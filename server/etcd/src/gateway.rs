@@ -8,64 +8,66 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coracle_app::App;
-use coracle_app::access::Visitor;
+use coracle_app::auth::ClientIdentity;
 use futures::{StreamExt, future};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt;
 use serde_json::json;
 use tonic::Status;
 
-use crate::call::{Answer, Dialect, Said};
+use crate::call::{GrpcResult, MessageEncoding, OrStatus};
+use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors::{cause, http_status};
-use crate::intake::{Intake, Load};
-use crate::message::{Request, Response, read_body, streamed, whole, with_retry};
-use crate::methods::{Answers, Method, Requests};
-use crate::serve::{Arrival, Input, Served};
+use crate::http_message::{
+    Request, Response, full_response, read_body, streaming_response, with_retry_after,
+};
+use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod};
+use crate::request_body::{BodyReservation, MeteredBody};
 
 pub const JSON: &str = "application/json";
 
-pub async fn answer(
+pub async fn respond(
     app: App,
-    visitor: Arc<Visitor>,
-    method: Option<&'static Method>,
+    visitor: Arc<ClientIdentity>,
+    method: Option<&'static EtcdMethod>,
     request: Request,
 ) -> Response {
-    let Some(method) = method else { return refusal(&Status::not_found("Not Found")) };
+    let Some(method) = method else { return error_response(&Status::not_found("Not Found")) };
     if request.method() != http::Method::POST {
-        let mut response = refusal(&Status::unimplemented("Method Not Allowed"));
+        let mut response = error_response(&Status::unimplemented("Method Not Allowed"));
         *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
-    let arrival = Arrival::new(app.clone(), visitor, method, Dialect::Json, request.headers());
-    match arrival.serve(Documents(app, request.into_body())).await {
-        Ok(Served::One(answer)) => whole(StatusCode::OK, JSON, answer),
-        Ok(Served::Stream(answers)) => lines(answers),
-        Err(status) => refusal(&status),
+    let incoming = IncomingCall::new(app.clone(), visitor, method, MessageEncoding::Json, request.headers());
+    match incoming.serve(JsonCallBody(app, request.into_body())).await {
+        Ok(CallResponse::Unary(answer)) => full_response(StatusCode::OK, JSON, answer),
+        Ok(CallResponse::Stream(responses)) => stream_response(responses),
+        Err(status) => error_response(&status),
     }
 }
 
-struct Documents(App, Intake);
+struct JsonCallBody(App, MeteredBody);
 
-impl Input for Documents {
-    async fn one(self) -> Answer<Bytes> {
-        read_body(&self.0, self.1).await.said()
+impl CallBody for JsonCallBody {
+    async fn single_message(self) -> GrpcResult<Bytes> {
+        read_body(&self.0, self.1).await.or_status()
     }
 
-    fn load(&self) -> &Load {
-        &self.1.load
+    fn reservation(&self) -> &BodyReservation {
+        &self.1.reservation
     }
 
-    fn all(self) -> Requests {
-        let load = self.1.load.clone();
-        documents::split(self.1.into_data_stream()).inspect(move |_| load.clear()).boxed()
+    fn message_stream(self) -> EncodedRequests {
+        let reservation = self.1.reservation.clone();
+        documents::split(self.1.into_data_stream()).inspect(move |_| reservation.clear()).boxed()
     }
 }
 
 /// Sends each response on its own line and in its own chunk, because some clients parse each chunk as one document.
-fn lines(answers: Answers) -> Response {
-    let line = |has_failed: &mut bool, answer: Answer<Vec<u8>>| {
-        let line = match &answer {
+fn stream_response(responses: EncodedResponses) -> Response {
+    let line = |has_failed: &mut bool, response: GrpcResult<Vec<u8>>| {
+        let line = match &response {
             _ if *has_failed => None,
             Ok(result) => Some([b"{\"result\":", result.as_slice(), b"}\n"].concat()),
             Err(status) => {
@@ -80,15 +82,15 @@ fn lines(answers: Answers) -> Response {
                 Some(format!("{}\n", json!({ "error": error })).into_bytes())
             }
         };
-        *has_failed |= answer.is_err();
+        *has_failed |= response.is_err();
         future::ready(line.map(Bytes::from))
     };
-    streamed(JSON, answers.scan(false, line))
+    streaming_response(JSON, responses.scan(false, line))
 }
 
 /// Builds an error response. Older clients read `error`, newer ones `message`.
-pub fn refusal(status: &Status) -> Response {
+pub fn error_response(status: &Status) -> Response {
     let body =
         json!({"error": status.message(), "code": i32::from(status.code()), "message": status.message()});
-    with_retry(whole(http_status(status.code()), JSON, body.to_string()), cause(status))
+    with_retry_after(full_response(http_status(status.code()), JSON, body.to_string()), cause(status))
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use coracle_app::App;
-use coracle_app::access::Visitor;
+use coracle_app::auth::ClientIdentity;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use http_body::Frame;
@@ -15,31 +15,33 @@ use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decode
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
-use crate::call::{Answer, Dialect, MESSAGE_BYTES};
+use crate::call::{GrpcResult, MESSAGE_BYTES, MessageEncoding};
+use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors;
-use crate::intake::Load;
-use crate::message::{Request, Response};
-use crate::methods::{Answers, Method, Requests};
-use crate::serve::{Arrival, Input, Served};
+use crate::http_message::{Request, Response};
+use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod};
+use crate::request_body::BodyReservation;
 
-pub async fn answer(
+pub async fn respond(
     app: App,
-    visitor: Arc<Visitor>,
-    method: Option<&'static Method>,
+    visitor: Arc<ClientIdentity>,
+    method: Option<&'static EtcdMethod>,
     request: Request,
 ) -> Response {
     let unknown = || Status::unimplemented(format!("unknown method {}", request.uri().path()));
     let serving = method.ok_or_else(unknown).map(|method| {
-        (Arrival::new(app.clone(), visitor, method, Dialect::Protobuf, request.headers()), app)
+        (IncomingCall::new(app.clone(), visitor, method, MessageEncoding::Protobuf, request.headers()), app)
     });
-    let mut grpc =
-        Grpc::new(Raw).accept_compressed(CompressionEncoding::Gzip).max_decoding_message_size(MESSAGE_BYTES);
-    let response = grpc.streaming(Service(Some(serving), request.body().load.clone()), request).await;
+    let mut grpc = Grpc::new(RawCodec)
+        .accept_compressed(CompressionEncoding::Gzip)
+        .max_decoding_message_size(MESSAGE_BYTES);
+    let response =
+        grpc.streaming(SingleCallService(Some(serving), request.body().reservation.clone()), request).await;
     let failure =
         Status::from_header_map(response.headers()).map(|status| errors::http_status(status.code()));
     let (mut head, body) = response.into_parts();
-    let body = match head.extensions.remove::<Large>() {
-        Some(Large(frames)) => {
+    let body = match head.extensions.remove::<LargeResponse>() {
+        Some(LargeResponse(frames)) => {
             let frames = stream::iter(frames).map(|bytes| Ok(Frame::data(bytes)));
             BodyExt::map_err(StreamBody::new(frames.chain(BodyStream::new(body))), Into::into).boxed_unsync()
         }
@@ -56,9 +58,9 @@ pub async fn answer(
 /// The prefix and the bytes of a large response message. They bypass tonic, which would copy them, and which then sends
 /// only the trailers.
 #[derive(Clone)]
-struct Large([Bytes; 2]);
+struct LargeResponse([Bytes; 2]);
 
-fn large(message: Vec<u8>) -> Answer<tonic::Response<Answers>> {
+fn large_response(message: Vec<u8>) -> GrpcResult<tonic::Response<EncodedResponses>> {
     let too_long = |_| {
         let bytes = message.len();
         Status::resource_exhausted(format!(
@@ -68,43 +70,47 @@ fn large(message: Vec<u8>) -> Answer<tonic::Response<Answers>> {
     // The gRPC message prefix: a zero byte for "not compressed", then the length.
     let prefix = [&[0][..], &u32::try_from(message.len()).map_err(too_long)?.to_be_bytes()].concat();
     let mut response = tonic::Response::new(stream::empty().boxed());
-    response.extensions_mut().insert(Large([prefix.into(), message.into()]));
+    response.extensions_mut().insert(LargeResponse([prefix.into(), message.into()]));
     Ok(response)
 }
 
 /// A tonic service for a single call. It holds the call, or the error that rejects it.
-struct Service(Option<Answer<(Arrival, App)>>, Load);
+struct SingleCallService(Option<GrpcResult<(IncomingCall, App)>>, BodyReservation);
 
-impl StreamingService<Bytes> for Service {
+impl StreamingService<Bytes> for SingleCallService {
     type Response = Vec<u8>;
-    type ResponseStream = Answers;
-    type Future = BoxFuture<'static, Answer<tonic::Response<Answers>>>;
+    type ResponseStream = EncodedResponses;
+    type Future = BoxFuture<'static, GrpcResult<tonic::Response<EncodedResponses>>>;
 
     fn call(&mut self, request: tonic::Request<Streaming<Bytes>>) -> Self::Future {
         let serving = self.0.take().unwrap_or_else(|| Err(Status::internal("called twice")));
-        let (stream, load) = (request.into_inner(), self.1.clone());
-        let answers = async move {
-            let (arrival, app) = serving?;
-            Ok(tonic::Response::new(match arrival.serve(Messages { app, stream, load }).await? {
-                Served::One(answer) if answer.len() > MESSAGE_BYTES => return large(answer),
-                Served::One(answer) => stream::iter([Ok(answer)]).boxed(),
-                Served::Stream(answers) => answers,
-            }))
+        let (stream, reservation) = (request.into_inner(), self.1.clone());
+        let responses = async move {
+            let (incoming, app) = serving?;
+            Ok(tonic::Response::new(
+                match incoming.serve(GrpcCallBody { app, stream, load: reservation }).await? {
+                    CallResponse::Unary(response) if response.len() > MESSAGE_BYTES => {
+                        return large_response(response);
+                    }
+                    CallResponse::Unary(response) => stream::iter([Ok(response)]).boxed(),
+                    CallResponse::Stream(responses) => responses,
+                },
+            ))
         };
-        answers.boxed()
+        responses.boxed()
     }
 }
 
-struct Messages {
+struct GrpcCallBody {
     app: App,
     stream: Streaming<Bytes>,
-    load: Load,
+    load: BodyReservation,
 }
 
-impl Input for Messages {
-    async fn one(mut self) -> Answer<Bytes> {
+impl CallBody for GrpcCallBody {
+    async fn single_message(mut self) -> GrpcResult<Bytes> {
         match tokio::time::timeout(self.app.config.body_timeout.as_duration(), self.stream.next()).await {
-            Ok(Some(first)) => self.load.unpacked(&self.app, first.map_err(too_large)?),
+            Ok(Some(first)) => self.load.count_decompressed(&self.app, first.map_err(too_large)?),
             Ok(None) => Err(Status::internal("the request has no message")),
             Err(_) => {
                 Err(Status::deadline_exceeded("timed out waiting for the request message (--body-timeout)"))
@@ -112,34 +118,34 @@ impl Input for Messages {
         }
     }
 
-    fn load(&self) -> &Load {
+    fn reservation(&self) -> &BodyReservation {
         &self.load
     }
 
-    fn all(self) -> Requests {
-        let Self { stream, load, .. } = self;
-        stream.map_err(too_large).inspect(move |_| load.clear()).boxed()
+    fn message_stream(self) -> EncodedRequests {
+        let Self { stream, load: reservation, .. } = self;
+        stream.map_err(too_large).inspect(move |_| reservation.clear()).boxed()
     }
 }
 
 /// Rewords tonic's error for an oversized message to match other gRPC servers.
 fn too_large(status: Status) -> Status {
     let bytes = status.message().split(' ').find_map(|word| word.parse().ok());
-    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, errors::too_long)
+    bytes.filter(|_| status.code() == Code::OutOfRange).map_or(status, errors::message_too_large)
 }
 
 /// A codec that passes messages through as bytes.
 #[derive(Clone, Copy)]
-struct Raw;
+struct RawCodec;
 
-impl Raw {
+impl RawCodec {
     /// Small initial buffers, because most messages are short and each call allocates its own.
     fn buffers() -> BufferSettings {
         BufferSettings::new(512, 32 * 1024)
     }
 }
 
-impl Codec for Raw {
+impl Codec for RawCodec {
     type Encode = Vec<u8>;
     type Decode = Bytes;
     type Encoder = Self;
@@ -154,11 +160,11 @@ impl Codec for Raw {
     }
 }
 
-impl Encoder for Raw {
+impl Encoder for RawCodec {
     type Item = Vec<u8>;
     type Error = Status;
 
-    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> Answer<()> {
+    fn encode(&mut self, message: Vec<u8>, out: &mut EncodeBuf<'_>) -> GrpcResult<()> {
         out.put_slice(&message);
         Ok(())
     }
@@ -168,11 +174,11 @@ impl Encoder for Raw {
     }
 }
 
-impl Decoder for Raw {
+impl Decoder for RawCodec {
     type Item = Bytes;
     type Error = Status;
 
-    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> Answer<Option<Bytes>> {
+    fn decode(&mut self, message: &mut DecodeBuf<'_>) -> GrpcResult<Option<Bytes>> {
         Ok(Some(message.copy_to_bytes(message.remaining())))
     }
 

@@ -2,29 +2,22 @@
 //!
 //! [`methods`] lists the v3 methods. `docs/migration/etcd-compatibility.md` lists the differences from etcd.
 
+mod auth;
 mod call;
 mod deadline;
-mod door;
+mod dispatch;
 mod errors;
-mod gate;
 mod gateway;
 mod grpc;
-mod intake;
-mod message;
+mod http_message;
 mod methods;
-mod serve;
+mod request_body;
+mod router;
+mod services;
 mod wire;
 
-mod auth;
-mod cluster;
 mod health;
-mod kv;
-mod lease;
-mod line;
-mod maintenance;
-mod snapshot;
 mod v2;
-mod watch;
 
-pub use door::{Route, reject_host, route};
-pub use message::{Body, Response};
+pub use http_message::{Body, Response};
+pub use router::{EtcdRoute, reject_host, route};

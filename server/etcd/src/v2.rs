@@ -2,33 +2,33 @@
 //!
 //! `docs/migration/etcd-v2.md` lists the differences from etcd.
 
-mod ask;
 mod cluster;
 mod error;
 mod form;
 mod keys;
-mod say;
-mod veil;
+mod redact;
+mod request;
+mod response;
 
 use std::sync::Arc;
 
-use coracle_app::access::{Proof, Visitor, admin};
+use coracle_app::auth::{ClientIdentity, RequestCredentials, admin};
 use coracle_app::{App, etcd};
-use coracle_store::access::{Kind, Verb};
+use coracle_store::auth::{AuthKeyKind, Verb};
 use http::{HeaderValue, StatusCode, header};
 use serde_json::json;
 
 use self::error::Error;
-use crate::gate::{Access, Guest};
-use crate::message::{Body, Request, Response, read_body, whole};
-use crate::serve::HEARING;
+use crate::auth::{EtcdCaller, MethodAccess};
+use crate::dispatch::REJECTED_BODY_TIMEOUT;
+use crate::http_message::{Body, Request, Response, full_response, read_body};
 
 const KEYS: &str = "/v2/keys";
 const TEXT: &str = "text/plain; charset=utf-8";
 
 /// The group of v2 endpoints that a request is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Route {
+pub enum V2Route {
     Keys,
     Machines,
     Members,
@@ -36,8 +36,8 @@ pub enum Route {
     Auth,
 }
 
-impl Route {
-    pub fn of(path: &str) -> Option<Self> {
+impl V2Route {
+    pub fn from_path(path: &str) -> Option<Self> {
         let leads = |route: &Self| {
             path.strip_prefix(route.name()).is_some_and(|it| it.is_empty() || it.starts_with('/'))
         };
@@ -67,91 +67,94 @@ impl Route {
     }
 
     /// The access required for the path `rest` under this route. Clients list the members before they authenticate.
-    fn access(self, rest: &str, only_reads: bool) -> Access {
+    fn access(self, rest: &str, only_reads: bool) -> MethodAccess {
         match (self, rest, only_reads) {
-            (Self::Keys, _, false) => Access::Writes,
-            (Self::Keys, _, true) | (Self::Stats, "self", true) => Access::Reads,
-            (Self::Machines | Self::Members, _, true) | (Self::Auth, "enable", true) => Access::Anybody,
-            (Self::Stats, _, true) => Access::Cluster(Verb::Read),
-            (_, _, true) => Access::Inspects,
-            (_, _, false) => Access::Administers,
+            (Self::Keys, _, false) => MethodAccess::Writes,
+            (Self::Keys, _, true) | (Self::Stats, "self", true) => MethodAccess::Reads,
+            (Self::Machines | Self::Members, _, true) | (Self::Auth, "enable", true) => {
+                MethodAccess::AuthOptional
+            }
+            (Self::Stats, _, true) => MethodAccess::Cluster(Verb::Read),
+            (_, _, true) => MethodAccess::ReadsPolicy,
+            (_, _, false) => MethodAccess::Admin,
         }
     }
 
-    pub async fn answer(self, app: App, visitor: Arc<Visitor>, request: Request) -> Response {
-        let mut guest = Guest::new(app, visitor, self.name());
+    pub async fn respond(self, app: App, visitor: Arc<ClientIdentity>, request: Request) -> Response {
+        let mut client = EtcdCaller::new(app, visitor, self.name());
         let is_head = request.method() == http::Method::HEAD;
         let mut response = if self.methods().split(',').any(|method| request.method() == method) {
-            self.serve(&mut guest, request).await.unwrap_or_else(|error| {
-                if let Some(fault) = &error.fault {
-                    guest.refused(fault);
+            self.serve(&mut client, request).await.unwrap_or_else(|error| {
+                if let Some(fault) = &error.api_error {
+                    client.audit_if_denied(fault);
                 }
                 error.response()
             })
         } else {
-            let mut response = whole(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
+            let mut response = full_response(StatusCode::METHOD_NOT_ALLOWED, TEXT, "Method Not Allowed\n");
             response.headers_mut().insert(header::ALLOW, HeaderValue::from_static(self.methods()));
             response
         };
-        if let Ok(id) = cluster::id(etcd::speaker(&guest.app).cluster).try_into() {
+        if let Ok(id) = cluster::id(etcd::responder(&client.app).cluster).try_into() {
             response.headers_mut().insert("x-etcd-cluster-id", id);
         }
         if is_head { response.map(|_| Body::default()) } else { response }
     }
 
-    async fn serve(self, guest: &mut Guest, request: Request) -> Result<Response, Error> {
+    async fn serve(self, client: &mut EtcdCaller, request: Request) -> Result<Response, Error> {
         let (head, body) = request.into_parts();
         let (rest, only_reads) =
             (head.uri.path()[self.name().len()..].trim_matches('/'), head.method.is_safe());
         let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
         // The slot is released when the response headers are ready. A waiting request counts against its own limit.
-        let place = if let Some(place) = guest.app.admit(|| frees() || self != Self::Keys) {
-            place
+        let slot = if let Some(slot) = client.app.admit(|| frees() || self != Self::Keys) {
+            slot
         } else {
-            body.load.enqueue(&guest.app)?;
-            guest.app.admit_queued().await?
+            body.reservation.enqueue(&client.app)?;
+            client.app.admit_queued().await?
         };
-        let proof = Proof::of(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
-        if let Err(fault) = guest.enter(access, &proof, frees).await {
-            drop(place);
-            let _ = tokio::time::timeout(HEARING, read_body(&guest.app, body)).await;
-            return Err(fault.into());
+        let credentials =
+            RequestCredentials::parse(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+        if let Err(error) = client.authenticate_and_authorize(access, &credentials, frees).await {
+            drop(slot);
+            let _ = tokio::time::timeout(REJECTED_BODY_TIMEOUT, read_body(&client.app, body)).await;
+            return Err(error.into());
         }
         if matches!(self, Self::Members | Self::Machines) {
-            coracle_app::member::await_urls(&guest.app).await;
+            coracle_app::cluster::member::await_urls(&client.app).await;
         }
-        let answer = if self == Self::Keys {
-            keys::answer(guest, &head, body).await
+        let response = if self == Self::Keys {
+            keys::respond(client, &head, body).await
         } else {
-            Ok(self.look(guest, rest, only_reads))
+            Ok(self.serve_local(client, rest, only_reads))
         };
         if access.reads() {
-            guest.pass.check(&guest.app)?;
+            client.auth.recheck(&client.app)?;
         }
-        answer
+        response
     }
 
     /// Serves every route except keys, from this node's local state.
-    fn look(self, guest: &Guest, rest: &str, only_reads: bool) -> Response {
-        let app = &guest.app;
-        let has_none = |kind| admin::look(app, |view, _| admin::names(view, kind, None, 1).is_empty());
-        let ok = |body| say::json(StatusCode::OK, &body);
+    fn serve_local(self, client: &EtcdCaller, rest: &str, only_reads: bool) -> Response {
+        let app = &client.app;
+        let has_none = |kind| admin::read_policy(app, |view, _| admin::names(view, kind, None, 1).is_empty());
+        let ok = |body| response::json(StatusCode::OK, &body);
         match (self, rest) {
             (Self::Members, _) if !only_reads => message(
                 StatusCode::NOT_IMPLEMENTED,
                 "the v2 API cannot change members; use `coracle cluster` or the v3 API",
             ),
-            (Self::Machines, "") => whole(StatusCode::OK, TEXT, cluster::machines(guest)),
-            (Self::Members, "") => ok(cluster::members(guest)),
-            (Self::Members, "leader") => cluster::leader(guest)
+            (Self::Machines, "") => full_response(StatusCode::OK, TEXT, cluster::machines(client)),
+            (Self::Members, "") => ok(cluster::members(client)),
+            (Self::Members, "leader") => cluster::leader(client)
                 .map_or_else(|| message(StatusCode::SERVICE_UNAVAILABLE, "During election"), ok),
-            (Self::Stats, "self") => ok(cluster::own(app, guest.sees_counts())),
-            (Self::Stats, "store") => ok(cluster::store(app)),
-            (Self::Stats, "leader") => cluster::followers(app)
+            (Self::Stats, "self") => ok(cluster::self_stats(app, client.may_read_stats())),
+            (Self::Stats, "store") => ok(cluster::store_stats(app)),
+            (Self::Stats, "leader") => cluster::leader_stats(app)
                 .map_or_else(|| message(StatusCode::FORBIDDEN, "not current leader"), ok),
-            (Self::Auth, "enable") if only_reads => ok(json!({"enabled": app.is_closed()})),
-            (Self::Auth, "users") if only_reads && has_none(Kind::User) => ok(json!({rest: null})),
-            (Self::Auth, "roles") if only_reads && has_none(Kind::Role) => ok(json!({rest: null})),
+            (Self::Auth, "enable") if only_reads => ok(json!({"enabled": app.is_auth_enabled()})),
+            (Self::Auth, "users") if only_reads && has_none(AuthKeyKind::User) => ok(json!({rest: null})),
+            (Self::Auth, "roles") if only_reads && has_none(AuthKeyKind::Role) => ok(json!({rest: null})),
             (Self::Auth, _) => message(
                 StatusCode::NOT_IMPLEMENTED,
                 "auth: the v2 API cannot read or change users and roles; use /v1/auth or the v3 API",
@@ -163,9 +166,9 @@ impl Route {
 
 /// The error for a request that is invalid as a whole.
 pub fn invalid(cause: &str) -> Response {
-    Error::new(error::Code::InvalidField, cause).response()
+    Error::new(error::V2ErrorCode::InvalidField, cause).response()
 }
 
 fn message(status: StatusCode, message: &str) -> Response {
-    say::json(status, &json!({"message": message}))
+    response::json(status, &json!({"message": message}))
 }

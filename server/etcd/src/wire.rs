@@ -4,11 +4,11 @@
 
 pub mod auth;
 pub mod cluster;
+pub mod concurrency;
 pub mod count;
 mod json;
 pub mod kv;
 pub mod lease;
-pub mod line;
 pub mod watch;
 
 pub use json::{Json, Object, members};
@@ -70,9 +70,9 @@ messages! {
         4 raft_term: u64 = [uint64];
     }
     /// Any message whose fields are all ignored.
-    Nothing {}
+    EmptyMessage {}
     /// Any response that contains only a header.
-    Bare {
+    HeaderResponse {
         1 header: Option<Header> = [message, optional];
     }
 }

@@ -6,16 +6,16 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
-use coracle_raft::identity::Identity;
+use coracle_raft::storage::identity::NodeIdentity;
 use tokio::net::UdpSocket;
 
 use crate::config::Config;
 
 /// Timeout of one DNS lookup, so that an unresponsive name server does not delay the next name for long.
-const LOOK_UP: Duration = Duration::from_secs(5);
+const DNS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Sets the listen addresses that were not configured to `own`. If `own` is a loopback address, the defaults stay.
-pub fn listen_at(config: &mut Config, own: IpAddr) {
+pub fn default_listen_addresses(config: &mut Config, own: IpAddr) {
     if own.is_loopback() {
         return;
     }
@@ -29,7 +29,7 @@ pub fn listen_at(config: &mut Config, own: IpAddr) {
 
 /// Advice to append to the error of a failed `bind`. Empty if there is none.
 #[must_use]
-pub fn way_on(error: &io::Error) -> &'static str {
+pub fn bind_advice(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::AddrInUse => {
             ": another process is using this address. A second node on the same machine needs its own --listen, --peer-listen and --data"
@@ -41,8 +41,8 @@ pub fn way_on(error: &io::Error) -> &'static str {
 
 /// The peer addresses (`host:port`) recorded in a data directory. This node's is last, because it may have moved.
 #[must_use]
-pub fn known_to(home: &Identity) -> Vec<String> {
-    let (own, others): (Vec<_>, Vec<_>) = home.members.iter().partition(|(id, _)| *id == home.node);
+pub fn recorded_peers(identity: &NodeIdentity) -> Vec<String> {
+    let (own, others): (Vec<_>, Vec<_>) = identity.members.iter().partition(|(id, _)| *id == identity.node);
     others.into_iter().chain(own).map(|(_, member)| member.peer.clone()).collect()
 }
 
@@ -50,13 +50,13 @@ pub fn known_to(home: &Identity) -> Vec<String> {
 ///
 /// # Errors
 /// None of them resolves to an address with a route.
-pub async fn towards(others: &[String]) -> io::Result<IpAddr> {
+pub async fn local_address_towards(others: &[String]) -> io::Result<IpAddr> {
     let mut failure = io::Error::new(io::ErrorKind::NotFound, "no address is known");
     for other in others {
-        match look_up(other).await {
+        match resolve(other).await {
             Ok(found) => {
                 for address in found {
-                    match route(address).await {
+                    match local_address_for(address).await {
                         Ok(own) => return Ok(own),
                         Err(error) => failure = error,
                     }
@@ -72,13 +72,13 @@ pub async fn towards(others: &[String]) -> io::Result<IpAddr> {
 ///
 /// # Errors
 /// The name cannot be resolved within five seconds.
-pub async fn look_up(address: &str) -> io::Result<Vec<SocketAddr>> {
+pub async fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the DNS lookup timed out");
-    Ok(tokio::time::timeout(LOOK_UP, tokio::net::lookup_host(address)).await.map_err(late)??.collect())
+    Ok(tokio::time::timeout(DNS_TIMEOUT, tokio::net::lookup_host(address)).await.map_err(late)??.collect())
 }
 
 /// The local address of the route to `other`. No packet is sent.
-async fn route(other: SocketAddr) -> io::Result<IpAddr> {
+async fn local_address_for(other: SocketAddr) -> io::Result<IpAddr> {
     let any: IpAddr =
         if other.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = UdpSocket::bind((any, 0)).await?;
@@ -87,8 +87,8 @@ async fn route(other: SocketAddr) -> io::Result<IpAddr> {
 }
 
 /// Whether an address belongs to another machine.
-pub async fn is_elsewhere(address: SocketAddr) -> bool {
-    !address.ip().is_loopback() && route(address).await.is_ok_and(|own| own != address.ip())
+pub async fn is_remote(address: SocketAddr) -> bool {
+    !address.ip().is_loopback() && local_address_for(address).await.is_ok_and(|own| own != address.ip())
 }
 
 /// Whether a connection to `address` would reach the local socket `listening`.
@@ -100,19 +100,19 @@ pub async fn is_own(address: SocketAddr, listening: SocketAddr) -> bool {
     let (ip, own) = (address.ip(), listening.ip());
     ip == own
         || is_local(ip) && (is_local(own) || own.is_unspecified())
-        || own.is_unspecified() && route(address).await.is_ok_and(|way| way == ip)
+        || own.is_unspecified() && local_address_for(address).await.is_ok_and(|way| way == ip)
 }
 
 /// The addresses that a node advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Told {
+pub struct AdvertisedAddresses {
     /// `host:port` for the other nodes.
     pub peer: Option<String>,
     /// Base URL for clients.
     pub client: Option<String>,
 }
 
-impl Told {
+impl AdvertisedAddresses {
     /// Derives the addresses from the settings. `own` replaces a wildcard listen address; without it, that field is
     /// `None`.
     #[must_use]
@@ -142,7 +142,7 @@ impl Told {
 
     /// Whether either address is still unknown.
     #[must_use]
-    pub fn is_open(&self) -> bool {
+    pub fn is_incomplete(&self) -> bool {
         self.peer.is_none() || self.client.is_none()
     }
 }

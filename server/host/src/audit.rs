@@ -3,7 +3,7 @@
 //! One thread appends to the file and reopens it for every batch, so rotation only needs to rename it. Without a file,
 //! the lines go to the node's log. Callers never block: dropped lines are counted, and the next line reports the count.
 
-mod shares;
+mod throttle;
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};
@@ -19,16 +19,16 @@ use coracle_api::Instant;
 use coracle_api::auth::is_misplaced;
 use serde::Serialize;
 
-use shares::{Folded, Shares, Verdict};
-pub use shares::{SHARE, SOURCES};
+use throttle::{DenialThrottle, FoldedDenials, ThrottleDecision};
+pub use throttle::{LINES_PER_SOURCE, MAX_SOURCES};
 
 /// Maximum number of lines queued for the writer thread.
-const WAITING: usize = 4_096;
-const TEXT_CHARS: usize = 1_000;
+const MAX_QUEUED_LINES: usize = 4_096;
+const MAX_TEXT_CHARS: usize = 1_000;
 
 /// The fields of one audit line.
 #[derive(Debug, Serialize)]
-pub struct Entry<'a> {
+pub struct AuditEntry<'a> {
     pub time: Instant,
     pub who: &'a str,
     pub from: Option<IpAddr>,
@@ -43,67 +43,69 @@ pub struct Entry<'a> {
 }
 
 #[derive(Serialize)]
-struct Line<'a> {
+struct AuditLine<'a> {
     #[serde(flatten)]
-    entry: &'a Entry<'a>,
+    entry: &'a AuditEntry<'a>,
     #[serde(skip_serializing_if = "Option::is_none")]
     count: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<u64>,
 }
 
-enum Job {
+enum AuditJob {
     Write(String),
-    Confirm(SyncSender<()>),
+    Flush(SyncSender<()>),
 }
 
 /// A node's audit log. It writes to the node's log until [`Self::write_to`] gives it a file.
 #[derive(Default)]
-pub struct Audit {
-    file: OnceLock<File>,
-    shares: Mutex<Shares>,
-    left_out: AtomicU64,
-    told: AtomicU64,
+pub struct AuditLog {
+    file: OnceLock<AuditFile>,
+    shares: Mutex<DenialThrottle>,
+    dropped: AtomicU64,
+    reported_dropped: AtomicU64,
 }
 
 /// An audit file and the thread that writes it.
-pub struct File {
-    jobs: SyncSender<Job>,
+pub struct AuditFile {
+    jobs: SyncSender<AuditJob>,
     failed: Arc<AtomicU64>,
 }
 
-impl File {
+impl AuditFile {
     /// Creates the file if necessary, and starts its writer thread.
     ///
     /// # Errors
     /// The file cannot be opened for appending, or the thread cannot be started.
     pub fn open(path: &Path) -> io::Result<Self> {
         append(path, "")?;
-        let (jobs, queue) = sync_channel(WAITING);
+        let (jobs, queue) = sync_channel(MAX_QUEUED_LINES);
         let (path, failed) = (path.to_owned(), Arc::<AtomicU64>::default());
         let counted = failed.clone();
-        std::thread::Builder::new().name("audit".into()).spawn(move || write(&path, &queue, &counted))?;
+        std::thread::Builder::new()
+            .name("audit".into())
+            .spawn(move || run_writer(&path, &queue, &counted))?;
         Ok(Self { jobs, failed })
     }
 }
 
-impl Audit {
+impl AuditLog {
     /// Sends all further lines to `file`. Only the first call has an effect.
-    pub fn write_to(&self, file: File) {
+    pub fn write_to(&self, file: AuditFile) {
         self.file.get_or_init(|| file);
     }
 
     /// Record a rejected request. If this returns true, call [`Self::write_counts`] in a second.
     #[must_use]
-    pub fn refused(&self, entry: &Entry<'_>) -> bool {
+    pub fn record_denial(&self, entry: &AuditEntry<'_>) -> bool {
         let mut shares = self.shares();
         let (folded, verdict) = (shares.advance(entry.time), shares.add(entry));
         drop(shares);
         self.write_folded(&folded);
         match verdict {
-            Verdict::Write => self.note(entry),
-            Verdict::Fold { is_first } => return is_first,
-            Verdict::LeaveOut => drop(self.left_out.fetch_add(1, Relaxed)),
+            ThrottleDecision::Write => self.record_action(entry),
+            ThrottleDecision::Fold { is_first } => return is_first,
+            ThrottleDecision::Discard => drop(self.dropped.fetch_add(1, Relaxed)),
         }
         false
     }
@@ -114,44 +116,48 @@ impl Audit {
         self.write_folded(&folded);
     }
 
-    fn write_folded(&self, folded: &[Folded]) {
+    fn write_folded(&self, folded: &[FoldedDenials]) {
         for it in folded {
             self.write(&it.entry(), Some(it.count));
         }
     }
 
-    fn shares(&self) -> MutexGuard<'_, Shares> {
+    fn shares(&self) -> MutexGuard<'_, DenialThrottle> {
         self.shares.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records an administrative action. It is never folded into a count.
-    pub fn note(&self, entry: &Entry<'_>) {
+    pub fn record_action(&self, entry: &AuditEntry<'_>) {
         self.write(entry, None);
     }
 
-    fn write(&self, entry: &Entry<'_>, count: Option<u64>) {
-        let entry = &Entry { who: &short(entry.who), what: &short(entry.what), ..*entry };
-        let all = self.left_out();
-        let untold = all.saturating_sub(self.told.fetch_max(all, Relaxed));
-        let line = escaped(
-            &serde_json::to_string(&Line { entry, count, left_out: (untold > 0).then_some(untold) })
-                .unwrap_or_default(),
+    fn write(&self, entry: &AuditEntry<'_>, count: Option<u64>) {
+        let entry = &AuditEntry { who: &truncate(entry.who), what: &truncate(entry.what), ..*entry };
+        let all = self.dropped();
+        let unreported = all.saturating_sub(self.reported_dropped.fetch_max(all, Relaxed));
+        let line = escape_controls(
+            &serde_json::to_string(&AuditLine {
+                entry,
+                count,
+                left_out: (unreported > 0).then_some(unreported),
+            })
+            .unwrap_or_default(),
         );
-        let line = without_tokens(&line);
+        let line = mask_tokens(&line);
         match self.file.get() {
             None => tracing::info!(target: "audit", "{line}"),
-            Some(file) if file.jobs.try_send(Job::Write(line + "\n")).is_ok() => {}
+            Some(file) if file.jobs.try_send(AuditJob::Write(line + "\n")).is_ok() => {}
             Some(_) => {
-                self.told.fetch_sub(untold, Relaxed);
-                self.left_out.fetch_add(count.unwrap_or(1), Relaxed);
+                self.reported_dropped.fetch_sub(unreported, Relaxed);
+                self.dropped.fetch_add(count.unwrap_or(1), Relaxed);
             }
         }
     }
 
     /// The number of lines that were dropped or failed to be written.
     #[must_use]
-    pub fn left_out(&self) -> u64 {
-        self.left_out.load(Relaxed) + self.file.get().map_or(0, |file| file.failed.load(Relaxed))
+    pub fn dropped(&self) -> u64 {
+        self.dropped.load(Relaxed) + self.file.get().map_or(0, |file| file.failed.load(Relaxed))
     }
 
     /// Waits until all lines so far are written, for at most 300 ms in case the disk is stalled.
@@ -159,7 +165,7 @@ impl Audit {
         let folded = self.shares().take_folded();
         self.write_folded(&folded);
         let (confirm, confirmed) = sync_channel(1);
-        if self.file.get().is_some_and(|file| file.jobs.try_send(Job::Confirm(confirm)).is_ok()) {
+        if self.file.get().is_some_and(|file| file.jobs.try_send(AuditJob::Flush(confirm)).is_ok()) {
             let _ = confirmed.recv_timeout(Duration::from_millis(300));
         }
     }
@@ -167,15 +173,15 @@ impl Audit {
 
 /// Truncates client-supplied text to 1,000 characters.
 #[must_use]
-pub fn short(text: &str) -> String {
+pub fn truncate(text: &str) -> String {
     text.char_indices()
-        .nth(TEXT_CHARS)
+        .nth(MAX_TEXT_CHARS)
         .map_or_else(|| text.to_owned(), |(end, _)| format!("{}…", &text[..end]))
 }
 
 /// Masks access tokens, because a client may have typed one in place of a name.
 #[must_use]
-pub fn without_tokens(line: &str) -> String {
+pub fn mask_tokens(line: &str) -> String {
     let is_within = |it: char| it.is_ascii_alphanumeric() || matches!(it, '-' | '_');
     let masked = |piece: &str| {
         let word = piece.trim_end_matches(|it| !is_within(it));
@@ -185,7 +191,7 @@ pub fn without_tokens(line: &str) -> String {
 }
 
 /// Escapes the control and bidirectional characters that JSON allows but terminals and viewers interpret.
-fn escaped(json: &str) -> String {
+fn escape_controls(json: &str) -> String {
     use std::fmt::Write as _;
     json.chars().fold(String::with_capacity(json.len() + 1), |mut out, it| {
         if it.is_control() || matches!(it, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
@@ -197,14 +203,14 @@ fn escaped(json: &str) -> String {
     })
 }
 
-fn write(path: &Path, queue: &Receiver<Job>, left_out: &AtomicU64) {
+fn run_writer(path: &Path, queue: &Receiver<AuditJob>, left_out: &AtomicU64) {
     let mut has_failed = false;
     while let Ok(first) = queue.recv() {
         let (mut lines, mut waiting) = (Vec::new(), Vec::new());
-        for job in std::iter::once(first).chain(queue.try_iter().take(WAITING)) {
+        for job in std::iter::once(first).chain(queue.try_iter().take(MAX_QUEUED_LINES)) {
             match job {
-                Job::Write(line) => lines.push(line),
-                Job::Confirm(confirm) => waiting.push(confirm),
+                AuditJob::Write(line) => lines.push(line),
+                AuditJob::Flush(confirm) => waiting.push(confirm),
             }
         }
         let written = append(path, &lines.concat());

@@ -4,18 +4,18 @@
 //! overrides the default. Each value records its origin. The command line builds its flags from [`SETTINGS`], so a new
 //! setting needs only a row in the table below.
 
+mod address_syntax;
 mod file;
-mod former;
-mod founders;
 pub mod hosts;
+mod initial_cluster;
 mod layers;
-mod misspelt;
+mod legacy;
 mod otlp;
 mod paths;
-mod places;
-mod rules;
-mod text;
+mod suggestions;
 mod timing;
+mod validation;
+mod value;
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -23,17 +23,17 @@ use std::path::{Path, PathBuf};
 
 use coracle_api::{ByteSize, Ratio, Span};
 
-use former::Former;
-pub use founders::{Founder, Founders};
+pub use initial_cluster::{InitialMember, InitialMembers};
 use layers::Layers;
-pub use otlp::{Headers, Pairs};
+use legacy::LegacySettings;
+pub use otlp::{OtlpHeaders, OtlpPairs};
 pub use paths::path;
-use text::Text;
-pub use text::{ClientAuth, LogFormat};
+use value::SettingValue;
+pub use value::{ClientAuth, LogFormat};
 
 /// The definition of one setting.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Setting {
+pub struct SettingSpec {
     /// The name, such as `peer_listen`. It is the key in the file, where `peer-listen` also works. The flag is
     /// `--peer-listen` and the variable is `CORACLE_PEER_LISTEN`.
     pub name: &'static str,
@@ -46,7 +46,7 @@ pub struct Setting {
     pub help: &'static str,
 }
 
-impl Setting {
+impl SettingSpec {
     /// The flag without its leading dashes, such as `peer-listen`.
     #[must_use]
     pub fn flag(&self) -> String {
@@ -66,7 +66,7 @@ impl Setting {
 
 /// Where a value came from.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Origin {
+pub enum SettingOrigin {
     Default,
     File(PathBuf),
     /// Name of the variable.
@@ -76,7 +76,7 @@ pub enum Origin {
     Preset(&'static str),
 }
 
-impl std::fmt::Display for Origin {
+impl std::fmt::Display for SettingOrigin {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Default => f.write_str("default"),
@@ -95,10 +95,10 @@ pub enum ConfigError {
     Unreadable { path: PathBuf, reason: String },
     #[error("invalid configuration file: {reason} path={}", path.display())]
     Malformed { path: PathBuf, reason: String },
-    #[error("unknown setting in {origin}: {} name={name}", misspelt::key(name))]
-    Unknown { name: String, origin: Origin },
+    #[error("unknown setting in {origin}: {} name={name}", suggestions::key(name))]
+    Unknown { name: String, origin: SettingOrigin },
     #[error("bad value for {name} from {origin}: {reason} value={value:?}")]
-    Bad { name: &'static str, value: String, origin: Origin, reason: String },
+    Bad { name: &'static str, value: String, origin: SettingOrigin, reason: String },
     #[error("{0}")]
     Contradiction(String),
 }
@@ -106,14 +106,14 @@ pub enum ConfigError {
 /// A setting is parsed by the function after its `=>`, or by default with [`SettingValue::read`].
 macro_rules! rule {
     () => {
-        |_, text| Text::read(text)
+        |_, text| SettingValue::read(text)
     };
     ($rule:expr) => {
         $rule
     };
 }
 
-type Rule<T> = fn(&Former, &str) -> Result<T, String>;
+type SettingParser<T> = fn(&LegacySettings, &str) -> Result<T, String>;
 
 macro_rules! settings {
     ($($heading:literal {
@@ -123,13 +123,13 @@ macro_rules! settings {
         #[derive(Debug, Clone)]
         pub struct Config {
             $($(#[doc = $help] pub $name: $type,)*)*
-            origins: Vec<Origin>,
+            origins: Vec<SettingOrigin>,
             warnings: Vec<String>,
         }
 
         /// Every setting, in the order of help and `--print-config`.
-        pub const SETTINGS: &[Setting] = &[
-            $($(Setting {
+        pub const SETTINGS: &[SettingSpec] = &[
+            $($(SettingSpec {
                 name: stringify!($name),
                 heading: $heading,
                 value_name: $value_name,
@@ -139,10 +139,10 @@ macro_rules! settings {
         ];
 
         impl Config {
-            fn read(layers: &Layers, former: &Former) -> Result<Self, ConfigError> {
+            fn read(layers: &Layers, former: &LegacySettings) -> Result<Self, ConfigError> {
                 Ok(Self {
                     $($($name: {
-                        let rule: Rule<$type> = rule!($($rule)?);
+                        let rule: SettingParser<$type> = rule!($($rule)?);
                         layers.read(stringify!($name), |text| rule(former, text))?
                     },)*)*
                     origins: SETTINGS.iter().map(|setting| layers.of(setting.name).origin.clone()).collect(),
@@ -152,8 +152,8 @@ macro_rules! settings {
 
             /// Every setting with its value and where that came from, for `--print-config`.
             #[must_use]
-            pub fn values(&self) -> Vec<(&'static Setting, String, &Origin)> {
-                let texts = [$($(Text::show(&self.$name),)*)*];
+            pub fn values(&self) -> Vec<(&'static SettingSpec, String, &SettingOrigin)> {
+                let texts = [$($(SettingValue::show(&self.$name),)*)*];
                 SETTINGS.iter().zip(texts).zip(&self.origins).map(|((s, text), origin)| (s, text, origin)).collect()
             }
         }
@@ -163,21 +163,21 @@ macro_rules! settings {
 settings! {
     "Node" {
         data: PathBuf = "./coracle-data" "DIR" "Data directory, which holds the log, the checkpoint and the node's identity. It is created if it does not exist";
-        name: String = "n1" "NAME" "Name of this node, unique in the cluster, 1 to 64 bytes. If unset, an existing data directory supplies it, and a joining node takes the first free name of n1, n2, n3 ..." => Former::name;
+        name: String = "n1" "NAME" "Name of this node, unique in the cluster, 1 to 64 bytes. If unset, an existing data directory supplies it, and a joining node takes the first free name of n1, n2, n3 ..." => LegacySettings::name;
         threads: usize = "0" "N" "Number of threads that serve requests. 0 means half of the CPU cores, at least 1 and at most 8";
     }
     "Addresses" {
         listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
         peer_listen: SocketAddr = "127.0.0.1:7071" "ADDR" "Listen address for traffic between nodes. The syntax, and the behavior when joining, are those of --listen";
         metrics_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional port that serves only /livez, /readyz and /metrics, over plain HTTP and without client certificates. Same syntax as --listen [default: none]";
-        advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => rules::base_url;
-        advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => rules::peer;
+        advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => validation::base_url;
+        advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => validation::peer;
         allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
     }
     "Cluster bootstrap and joining" {
-        initial_cluster: Founders = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => Former::founders;
+        initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => LegacySettings::initial_members;
         cluster_token: String = "coracle" "TEXT" "Text that distinguishes clusters whose --initial-cluster is the same. Use the same value on each initial member. It is not a password" => |former, text| Ok(former.token(text));
-        join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => rules::urls;
+        join: Vec<String> = "" "URL,..." "Client URLs of members of an existing cluster. A node with an empty data directory joins that cluster, and becomes a voter once it has caught up [default: none]" => validation::urls;
         learner: bool = "false" "" "Join as a permanent learner, which replicates the log but never votes. Requires --join";
         join_token_file: Option<PathBuf> = "" "FILE" "File with the access token for --join when authentication is enabled. The token needs the rule `write join` [default: --admin-token-file, if that file exists]";
         join_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the servers in --join when it uses HTTPS [default: the system's CAs and those in this node's other TLS files]";
@@ -194,8 +194,8 @@ settings! {
     }
     "Authentication" {
         admin_token_file: Option<PathBuf> = "" "FILE" "File with the first admin token. If set, a new cluster is bootstrapped with authentication enabled. If the file does not exist, the initial member whose name sorts first generates the token and writes it. An existing cluster is not changed [default: none]";
-        login_ttl: Span = "12h" "DURATION" "Lifetime of the access token that a login at this node returns" => rules::positive;
-        min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => rules::positive;
+        login_ttl: Span = "12h" "DURATION" "Lifetime of the access token that a login at this node returns" => validation::positive;
+        min_password_length: usize = "1" "N" "Minimum number of characters in a password that is set at this node. Existing passwords stay valid" => validation::positive;
         audit_log: Option<PathBuf> = "" "FILE" "File that receives the audit log: one JSON line for each denied request and administrative action [default: the node's log]";
     }
     "Peer authentication and TLS" {
@@ -208,25 +208,25 @@ settings! {
         peer_tls_crl: Option<PathBuf> = "" "FILE" "Certificate revocation lists (PEM) for node certificates, issued by the CAs in --peer-tls-ca [default: none]";
     }
     "Storage and history" {
-        quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses a quarter of the available memory when that is less than the default" => rules::positive;
+        quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses a quarter of the available memory when that is less than the default" => validation::positive;
         history_age: Span = "10m" "DURATION" "Minimum time for which old revisions are kept, unless --history-count or --history-bytes is exceeded";
         history_count: u64 = "100000" "N" "Maximum number of changes kept in history";
         history_bytes: ByteSize = "64MiB" "SIZE" "Maximum total size of the changes kept in history";
         checkpoint_interval: Span = "30s" "DURATION" "Time between checkpoints while there are changes";
         checkpoint_bytes: ByteSize = "64MiB" "SIZE" "Approximate amount of new log after which a checkpoint is written";
-        segment_bytes: Option<ByteSize> = "" "SIZE" "Size of each write-ahead log file: a multiple of 4KiB, at least 8KiB and below 4GiB [default: 1/32 of the disk, from 4MiB to 64MiB]" => rules::segment;
+        segment_bytes: Option<ByteSize> = "" "SIZE" "Size of each write-ahead log file: a multiple of 4KiB, at least 8KiB and below 4GiB [default: 1/32 of the disk, from 4MiB to 64MiB]" => validation::segment;
         keep_log_entries: u64 = "100000" "N" "Number of log entries retained so that lagging members can catch up, within --keep-log-bytes. A member that is further behind receives a snapshot";
         keep_log_bytes: ByteSize = "128MiB" "SIZE" "Maximum size of the log that --keep-log-entries retains";
     }
     "Backups" {
         snapshot_dir: Option<PathBuf> = "" "DIR" "Directory for periodic backups of the whole state, preferably on another disk. It is created if it does not exist [default: none, no backups are saved]";
-        snapshot_every: Span = "1h" "DURATION" "Time between backups in --snapshot-dir, at least 1s" => rules::period;
-        snapshot_keep: usize = "48" "N" "Number of backups to keep in --snapshot-dir. Older ones are deleted" => rules::positive;
+        snapshot_every: Span = "1h" "DURATION" "Time between backups in --snapshot-dir, at least 1s" => validation::period;
+        snapshot_keep: usize = "48" "N" "Number of backups to keep in --snapshot-dir. Older ones are deleted" => validation::positive;
     }
     "Limits" {
-        max_value: ByteSize = "1MiB" "SIZE" "Maximum size of a value, at most 1MiB" => rules::positive;
-        max_connections: usize = "12000" "N" "Maximum number of open client connections" => rules::positive;
-        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted" => rules::positive;
+        max_value: ByteSize = "1MiB" "SIZE" "Maximum size of a value, at most 1MiB" => validation::positive;
+        max_connections: usize = "12000" "N" "Maximum number of open client connections" => validation::positive;
+        max_requests: usize = "4096" "N" "Maximum number of requests processed at once. Renewals, releases and deletes are always admitted" => validation::positive;
         max_waiters: usize = "10000" "N" "Maximum number of requests that wait at once, for example for a lock";
         max_streams: usize = "11000" "N" "Maximum number of open streams, such as watches";
         max_unsent: Option<ByteSize> = "" "SIZE" "Memory limit for large request and response bodies in transit. Above it, the node drops responses that clients have stopped reading [default: 1/16 of the available memory, from 16MiB to 256MiB]";
@@ -234,17 +234,17 @@ settings! {
     "Timing" {
         heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
         election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
-        request_timeout: Span = "5s" "DURATION" "Time limit for processing a request. After it, the request fails with 503 or 504" => rules::positive;
-        header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request" => rules::positive;
-        body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request" => rules::positive;
-        idle_timeout: Span = "2m" "DURATION" "Time after which a connection without requests is closed. If unset, idle HTTP/2 connections stay open while there is capacity for them" => rules::positive;
+        request_timeout: Span = "5s" "DURATION" "Time limit for processing a request. After it, the request fails with 503 or 504" => validation::positive;
+        header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request" => validation::positive;
+        body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request" => validation::positive;
+        idle_timeout: Span = "2m" "DURATION" "Time after which a connection without requests is closed. If unset, idle HTTP/2 connections stay open while there is capacity for them" => validation::positive;
         shutdown_delay: Span = "0s" "DURATION" "Time for which a stopping node keeps serving while /readyz returns 503, so that load balancers can remove it";
         shutdown_grace: Span = "10s" "DURATION" "Time that running requests get to finish during shutdown";
     }
     "etcd compatibility" {
         etcd_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional client port, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen [default: none]";
         etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This lifts --history-age and --history-count and sets --history-bytes to 512MiB, except for those that you set yourself";
-        etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => rules::positive;
+        etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => validation::positive;
     }
     "Upgrades and recovery" {
         hold_level: bool = "false" "" "Keep the cluster at its current feature level during an upgrade, so that every member can be rolled back to the previous version";
@@ -252,32 +252,33 @@ settings! {
     }
     "Logging, metrics and tracing" {
         log_format: LogFormat = "pretty" "FORMAT" "Format of log lines: pretty or json";
-        log_level: String = "info" "FILTER" "Log level: error, warn, info or debug (which logs every request), or a filter such as info,openraft=debug" => rules::log_level;
+        log_level: String = "info" "FILTER" "Log level: error, warn, info or debug (which logs every request), or a filter such as info,openraft=debug" => validation::log_level;
         metrics_queues: usize = "100" "N" "Number of queues, and of subscriptions, that /metrics reports by name. Those with the oldest messages are chosen. 0 reports no names";
         otlp: Option<String> = "" "URL" "URL of an OpenTelemetry collector that receives a span for each request, over OTLP/HTTP (usually port 4318) [default: none]" => otlp::url;
         otlp_sample: Ratio = "1" "RATIO" "Fraction of requests without a traceparent header that are exported to --otlp, from 0 to 1. Other requests follow the caller's sampling decision";
-        otlp_headers: Headers = "" "NAME=VALUE,..." "HTTP headers to send to --otlp, such as authorization=Bearer%20TOKEN. Given as a flag, they are visible to other users of the machine [default: none]";
-        otlp_resource: Pairs = "" "NAME=VALUE,..." "Resource attributes of the spans sent to --otlp, such as service.name=coracle-eu [default: none]";
+        otlp_headers: OtlpHeaders = "" "NAME=VALUE,..." "HTTP headers to send to --otlp, such as authorization=Bearer%20TOKEN. Given as a flag, they are visible to other users of the machine [default: none]";
+        otlp_resource: OtlpPairs = "" "NAME=VALUE,..." "Resource attributes of the spans sent to --otlp, such as service.name=coracle-eu [default: none]";
         otlp_ca: Option<PathBuf> = "" "FILE" "CA certificates (PEM) that verify the collector when --otlp uses HTTPS [default: the system's CAs]";
     }
 }
 
 impl LogFormat {
     /// The log format that [`Config::load`] would choose, ignoring errors in other settings. It is used to report them.
-    pub fn wanted(
+    pub fn from_settings(
         flag: Option<String>,
         variables: impl IntoIterator<Item = (OsString, OsString)>,
         file: Option<&Path>,
     ) -> Self {
         let flags = flag.map(|text| ("log_format".to_owned(), text));
-        let (layers, _) = Layers::gather(flags.into_iter().collect(), variables.into_iter().collect(), file);
+        let (layers, _) =
+            Layers::merge_lenient(flags.into_iter().collect(), variables.into_iter().collect(), file);
         layers.read("log_format", Self::read).unwrap_or_default()
     }
 }
 
 impl Default for Config {
     fn default() -> Self {
-        Self::read(&Layers::defaults(), &Former::default()).expect("the defaults are valid")
+        Self::read(&Layers::defaults(), &LegacySettings::default()).expect("the defaults are valid")
     }
 }
 
@@ -296,14 +297,18 @@ impl Config {
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
         let layers = Layers::merge(flags.into_iter().collect(), variables.into_iter().collect(), file)?;
-        let mut config = Self::read(&layers, &Former::of(&layers))?;
+        let mut config = Self::read(&layers, &LegacySettings::of(&layers))?;
         if let Some(url) = config.advertise_url.as_mut().filter(|url| !url.contains("://")) {
             url.insert_str(0, if config.tls_cert.is_some() { "https://" } else { "http://" });
         }
         config.check()?;
-        config.warnings =
-            [former::warnings(&layers), layers.warnings, rules::warnings(&config), timing::warnings(&config)]
-                .concat();
+        config.warnings = [
+            legacy::warnings(&layers),
+            layers.warnings,
+            validation::warnings(&config),
+            timing::warnings(&config),
+        ]
+        .concat();
         Ok(config)
     }
 
@@ -316,8 +321,8 @@ impl Config {
     /// Whether the setting was given explicitly, even if with the default value.
     #[must_use]
     pub fn is_given(&self, name: &str) -> bool {
-        let given = |(setting, text, origin): (&Setting, String, &Origin)| {
-            setting.name == name && (*origin != Origin::Default || text != setting.default)
+        let given = |(setting, text, origin): (&SettingSpec, String, &SettingOrigin)| {
+            setting.name == name && (*origin != SettingOrigin::Default || text != setting.default)
         };
         self.values().into_iter().any(given)
     }
@@ -328,7 +333,7 @@ impl Config {
     /// [`ConfigError::Contradiction`].
     pub fn check(&self) -> Result<(), ConfigError> {
         let all_or_none = |files: &[bool]| files.iter().all(|f| *f) || !files.iter().any(|f| *f);
-        let founders = &self.initial_cluster.0;
+        let initial_members = &self.initial_cluster.0;
         // An existing data directory records the node's name.
         let knows_itself = !self.is_given("name") && self.data.join("IDENTITY").exists();
         let wrong = if !all_or_none(&[self.tls_cert.is_some(), self.tls_key.is_some()]) {
@@ -348,7 +353,7 @@ impl Config {
                 .to_owned()
         } else if self.peer_tls_crl.is_some() && self.peer_tls_ca.is_none() {
             "peer_tls_crl needs peer_tls_cert, peer_tls_key and peer_tls_ca".to_owned()
-        } else if !self.join.is_empty() && !founders.is_empty() {
+        } else if !self.join.is_empty() && !initial_members.is_empty() {
             "join and initial_cluster are mutually exclusive: a node either joins a cluster or bootstraps one"
                 .to_owned()
         } else if let Some(url) =
@@ -356,7 +361,7 @@ impl Config {
         {
             format!("join takes URLs that begin with http:// or https:// url={url}")
         } else if let Some(metrics) = self.metrics_listen
-            && [self.listen, self.peer_listen].iter().any(|other| places::overlap(metrics, *other))
+            && [self.listen, self.peer_listen].iter().any(|other| address_syntax::overlap(metrics, *other))
         {
             format!(
                 "metrics_listen needs its own port: this one is used by listen or peer_listen address={metrics}"
@@ -365,14 +370,17 @@ impl Config {
             && [self.listen, self.peer_listen]
                 .iter()
                 .chain(&self.metrics_listen)
-                .any(|it| places::overlap(etcd, *it))
+                .any(|it| address_syntax::overlap(etcd, *it))
         {
             format!(
                 "etcd_listen needs its own port, or leave it unset: the port of listen already serves etcd's protocols address={etcd}"
             )
         } else if self.learner && self.join.is_empty() {
             "--learner requires --join: the initial members of a cluster are always voters".to_owned()
-        } else if !founders.is_empty() && !knows_itself && !founders.iter().any(|f| f.name == self.name) {
+        } else if !initial_members.is_empty()
+            && !knows_itself
+            && !initial_members.iter().any(|f| f.name == self.name)
+        {
             format!("initial_cluster does not list this node name={}", self.name)
         } else if self.max_value.0 > coracle_store::limits::VALUE_BYTES as u64 {
             format!(

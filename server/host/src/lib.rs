@@ -3,10 +3,10 @@
 pub mod addresses;
 pub mod audit;
 pub mod config;
-pub mod descriptors;
+pub mod file_limit;
+pub mod log_throttle;
+pub mod logging;
 pub mod memory;
 pub mod otlp;
-pub mod reminder;
-pub mod telemetry;
 
 pub use config::Config;

@@ -12,7 +12,7 @@ use rustix::process::{Resource, getrlimit};
 const MIB: u64 = 1024 * 1024;
 /// Bytes of memory per byte of quota. Small keys use more than twice their counted size, and 50% more under fast
 /// writes.
-const BYTES_A_LIVE_BYTE: u64 = 4;
+const MEMORY_PER_QUOTA_BYTE: u64 = 4;
 
 /// The memory available to this process in bytes: the machine's memory or a lower limit. `None` if it is unknown.
 #[must_use]
@@ -36,20 +36,20 @@ fn bytes_of(text: &str, label: &str) -> Option<u64> {
 
 /// The default quota of a new cluster in bytes: a quarter of the memory, from 1 MiB up to the standard quota.
 #[must_use]
-pub fn quota(available: Option<u64>) -> u64 {
+pub fn default_quota(available: Option<u64>) -> u64 {
     let usual = Settings::default().quota_bytes;
-    available.map_or(usual, |bytes| (bytes / BYTES_A_LIVE_BYTE / MIB * MIB).clamp(MIB, usual))
+    available.map_or(usual, |bytes| (bytes / MEMORY_PER_QUOTA_BYTE / MIB * MIB).clamp(MIB, usual))
 }
 
 /// Whether a node with this much memory can hold a full quota. True if the memory is unknown.
 #[must_use]
 pub fn fits(quota: u64, available: Option<u64>) -> bool {
-    available.is_none_or(|bytes| quota.saturating_mul(BYTES_A_LIVE_BYTE) <= bytes)
+    available.is_none_or(|bytes| quota.saturating_mul(MEMORY_PER_QUOTA_BYTE) <= bytes)
 }
 
 /// The default of `--max-unsent`: a sixteenth of the memory, from 16 MiB to 256 MiB.
 #[must_use]
-pub fn unsent(available: Option<u64>) -> ByteSize {
+pub fn default_max_unsent(available: Option<u64>) -> ByteSize {
     ByteSize(available.map_or(256 * MIB, |bytes| (bytes / 16).clamp(16 * MIB, 256 * MIB)))
 }
 
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_limit_holds() {
+    fn the_lowest_limit_applies() {
         assert_eq!(of(&[]), None, "another system");
         assert_eq!(of(&[MACHINE]), Some(8 * GIB));
         let v2 = ("/proc/self/cgroup", "0::/system.slice/coracle.service\n");
@@ -110,11 +110,14 @@ mod tests {
 
     #[test]
     fn a_new_cluster_fits_into_its_memory() {
-        assert_eq!(quota(None), 2 * GIB);
+        assert_eq!(default_quota(None), 2 * GIB);
         for (memory, expect) in [(64 * GIB, 2 * GIB), (8 * GIB, 2 * GIB), (GIB, GIB / 4), (1000, MIB)] {
-            assert_eq!(quota(Some(memory)), expect);
+            assert_eq!(default_quota(Some(memory)), expect);
         }
         assert!(fits(2 * GIB, Some(8 * GIB)) && !fits(2 * GIB, Some(3 * GIB)) && fits(u64::MAX, None));
-        assert_eq!((unsent(Some(GIB)).0, unsent(Some(64 * GIB)).0), (64 * MIB, 256 * MIB));
+        assert_eq!(
+            (default_max_unsent(Some(GIB)).0, default_max_unsent(Some(64 * GIB)).0),
+            (64 * MIB, 256 * MIB)
+        );
     }
 }

@@ -6,10 +6,10 @@ mod protobuf;
 mod queue;
 
 use protobuf::{Field, Message};
-pub use queue::{Batch, Queue};
+pub use queue::{SpanBatch, SpanQueue};
 
 /// One span. Times are nanoseconds since the Unix epoch.
-pub struct Span<'a> {
+pub struct OtlpSpan<'a> {
     pub trace_id: [u8; 16],
     pub id: [u8; 8],
     pub parent: Option<[u8; 8]>,
@@ -21,13 +21,13 @@ pub struct Span<'a> {
     pub is_server: bool,
     pub start: u64,
     pub end: u64,
-    pub attributes: &'a [(&'a str, Value<'a>)],
+    pub attributes: &'a [(&'a str, AttributeValue<'a>)],
     pub has_failed: bool,
 }
 
 /// The value of an attribute.
 #[derive(Clone, Copy)]
-pub enum Value<'a> {
+pub enum AttributeValue<'a> {
     Text(&'a str),
     Flag(bool),
     /// Below 2^63.
@@ -41,7 +41,7 @@ const STATUS_ERROR: u64 = 2;
 const KNOWS_IF_PARENT_IS_REMOTE: u32 = 0x100;
 const PARENT_IS_REMOTE: u32 = 0x200;
 
-impl Span<'_> {
+impl OtlpSpan<'_> {
     /// Append it to the spans of a `ScopeSpans`.
     pub fn write(&self, out: &mut Vec<u8>) {
         Message(out).message(2, |span| {
@@ -69,13 +69,13 @@ impl Span<'_> {
     }
 }
 
-fn attribute(pair: &mut Message<'_>, name: &str, value: Value<'_>) {
+fn attribute(pair: &mut Message<'_>, name: &str, value: AttributeValue<'_>) {
     pair.text(1, name);
     pair.message(2, |any| match value {
-        Value::Text(text) => any.text(1, text),
-        Value::Flag(flag) => any.number(2, flag.into()),
-        Value::Count(count) => any.number(3, count),
-        Value::Seconds(seconds) => any.fixed64(4, seconds.to_bits()),
+        AttributeValue::Text(text) => any.text(1, text),
+        AttributeValue::Flag(flag) => any.number(2, flag.into()),
+        AttributeValue::Count(count) => any.number(3, count),
+        AttributeValue::Seconds(seconds) => any.fixed64(4, seconds.to_bits()),
     });
 }
 
@@ -86,7 +86,7 @@ pub fn request(resource: &[(String, String)], spans: &[u8]) -> Vec<u8> {
     Message(&mut out).message(1, |of_resource| {
         of_resource.message(1, |attributes| {
             for (name, value) in resource {
-                attributes.message(1, |pair| attribute(pair, name, Value::Text(value)));
+                attributes.message(1, |pair| attribute(pair, name, AttributeValue::Text(value)));
             }
         });
         of_resource.message(2, |of_scope| {

@@ -5,7 +5,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 
 use coracle_host::config::{Config, LogFormat};
-use coracle_host::telemetry;
+use coracle_host::logging;
 use serde_json::Value;
 
 const NAME: &str = "a_panic_and_dropped_lines_are_objects";
@@ -14,9 +14,9 @@ const FLOODED: &str = "flooded";
 fn log() {
     let mut config = Config::default();
     config.log_format = LogFormat::Json;
-    telemetry::start(&config).expect("a filter");
+    logging::start(&config).expect("a filter");
     assert!(std::thread::spawn(|| panic!("two\n\"lines\"")).join().is_err());
-    while telemetry::dropped() == 0 {
+    while logging::dropped() == 0 {
         tracing::info!("{}", "nobody reads this ".repeat(100));
     }
     println!("{FLOODED}");

@@ -1,27 +1,25 @@
 //! Runs one node as a process: opens its ports and data directory, bootstraps or joins a cluster, serves, drains and
 //! stops.
 
+mod auth;
 pub mod backup;
-mod certificates;
-mod closing;
-mod export;
-mod home;
-mod join;
-mod modes;
-mod reload;
-mod restore;
+mod bootstrap;
+mod lifecycle;
 mod runtime;
 mod signals;
-mod start;
 mod systemd;
+mod tls;
+mod trace_export;
 
-pub use closing::{is_asked, rescue};
-pub use coracle_host::{Config, config, telemetry};
+pub use auth::{is_admin_token_pending, request_admin_token};
+pub use bootstrap::restore::{
+    Replacement, RestoreParameters, RestoreReport, RestoreSummary, recover, restore,
+};
+pub use coracle_host::{Config, config, logging};
 pub use coracle_http::{JsonBody, document as openapi};
-pub use restore::{Beginning, Refounded, Replacement, Restored, recover, restore};
+pub use lifecycle::{RunError, Server, run};
 pub use runtime::serve;
-pub use start::{RunError, Server, run};
 pub use systemd::NOTIFY_SOCKET;
 
 /// The highest feature level that this build supports.
-pub const FEATURE_LEVEL: u8 = coracle_store::Level::NEWEST.0;
+pub const FEATURE_LEVEL: u8 = coracle_store::FeatureLevel::NEWEST.0;

@@ -17,17 +17,17 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 pub fn serve(config: Config) -> Result<(), RunError> {
     let runtime = runtime(config.threads).map_err(RunError::Threads)?;
     let ended = runtime.block_on(crate::run(config, std::future::pending()));
-    close(runtime);
+    shut_down(runtime);
     ended
 }
 
 /// How long to wait for the runtime to shut down.
-const CLOSING: Duration = Duration::from_millis(500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Maximum I/O events handled before tasks run. With Tokio's default of 1,024, all clients of a node move in lockstep:
 /// it reads, then waits for the disk or its peers, then responds, so that half of the cluster idles while the other
 /// half works. This value gives 18% more puts per second on one node.
-const EVENTS: usize = 16;
+const MAX_IO_EVENTS_PER_TICK: usize = 16;
 
 /// Builds the runtime, by default with half of the cores. One thread is fastest on small machines, because nothing
 /// moves between threads and the log and the checkpoint have their own anyway (docs/reference/performance.md).
@@ -41,18 +41,18 @@ fn runtime(threads: usize) -> std::io::Result<tokio::runtime::Runtime> {
             builder
         }
     };
-    builder.enable_all().max_io_events_per_tick(EVENTS).build()
+    builder.enable_all().max_io_events_per_tick(MAX_IO_EVENTS_PER_TICK).build()
 }
 
 /// Lets the log and checkpoint threads finish, but does not wait for a stalled disk. None of their remaining work has
 /// been acknowledged to a client.
-fn close(runtime: tokio::runtime::Runtime) {
+fn shut_down(runtime: tokio::runtime::Runtime) {
     let (done, closed) = std::sync::mpsc::channel();
     let close = move || {
         runtime.shutdown_background();
         let _ = done.send(());
     };
     if std::thread::Builder::new().name("close".to_owned()).spawn(close).is_ok() {
-        let _ = closed.recv_timeout(CLOSING);
+        let _ = closed.recv_timeout(SHUTDOWN_TIMEOUT);
     }
 }

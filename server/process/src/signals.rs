@@ -6,9 +6,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// The node's signal handlers. They are active from the moment this is created.
 pub struct Signals {
-    interrupt: Heard,
-    terminate: Heard,
-    hangup: Heard,
+    interrupt: SignalListener,
+    terminate: SignalListener,
+    hangup: SignalListener,
     /// On a terminal, SIGHUP means that the window was closed. Otherwise it comes from `logrotate` or
     /// `systemctl reload`.
     logs_to_terminal: bool,
@@ -17,9 +17,9 @@ pub struct Signals {
 impl Signals {
     pub fn listen() -> Self {
         Self {
-            interrupt: Heard::new(SignalKind::interrupt()),
-            terminate: Heard::new(SignalKind::terminate()),
-            hangup: Heard::new(SignalKind::hangup()),
+            interrupt: SignalListener::new(SignalKind::interrupt()),
+            terminate: SignalListener::new(SignalKind::terminate()),
+            hangup: SignalListener::new(SignalKind::hangup()),
             logs_to_terminal: std::io::stderr().is_terminal(),
         }
     }
@@ -44,14 +44,14 @@ impl Signals {
     }
 
     /// Waits for another Ctrl-C. A second SIGTERM does not count, because supervisors and wrappers each send their own.
-    pub async fn hurry(&mut self) {
+    pub async fn second_interrupt(&mut self) {
         self.interrupt.next().await;
     }
 }
 
-struct Heard(Option<Signal>);
+struct SignalListener(Option<Signal>);
 
-impl Heard {
+impl SignalListener {
     fn new(kind: SignalKind) -> Self {
         Self(
             signal(kind)

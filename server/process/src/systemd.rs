@@ -12,26 +12,26 @@ use std::io;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::time::Duration;
 
-use coracle_raft::node::{Circumstance, Node};
+use coracle_raft::node::{Node, Unavailable};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::Config;
-use crate::home::Home;
+use crate::bootstrap::data_dir::DataDirState;
 
 /// The environment variable that names the service manager's socket.
 pub const NOTIFY_SOCKET: &str = "NOTIFY_SOCKET";
 
 /// The interval between checks of the node's status.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout extension that a starting node requests with each message, and the margin added to the time for a stop.
-const PATIENCE: Duration = Duration::from_mins(1);
+const TIMEOUT_EXTENSION: Duration = Duration::from_mins(1);
 /// The manager drops a datagram of more than 4 096 bytes.
 const STATUS_BYTES: usize = 2048;
 
 /// Sends notifications to the service manager. Does nothing if there is none.
 pub struct Systemd {
     socket: Option<(UnixDatagram, SocketAddr)>,
-    is_founding: bool,
+    is_bootstrapping: bool,
     stop_within: Duration,
 }
 
@@ -49,7 +49,7 @@ impl Systemd {
         let is_one_of_several = socket.is_some() && config.initial_cluster.0.len() > 1;
         Self {
             socket,
-            is_founding: is_one_of_several && matches!(Home::of(config), Home::New),
+            is_bootstrapping: is_one_of_several && matches!(DataDirState::inspect(config), DataDirState::New),
             stop_within: config.shutdown_delay.as_duration() + config.shutdown_grace.as_duration(),
         }
     }
@@ -57,38 +57,38 @@ impl Systemd {
     /// Keeps extending the start timeout while the node loads its data or waits to join.
     pub async fn starting(&self) -> Infallible {
         while self.socket.is_some() {
-            self.say(&more_time(PATIENCE), "starting");
-            sleep(LOOK).await;
+            self.notify(&extend_timeout(TIMEOUT_EXTENSION), "starting");
+            sleep(POLL_INTERVAL).await;
         }
         std::future::pending().await
     }
 
     /// Reports readiness once the node is ready, and then every change of its status.
     pub async fn running(&self, node: &Node) -> Infallible {
-        let (mut is_ready, mut said) = (false, String::new());
+        let (mut is_ready, mut reported) = (false, String::new());
         while self.socket.is_some() {
-            let next = Instant::now() + LOOK;
+            let next = Instant::now() + POLL_INTERVAL;
             if is_ready {
                 let now = status(node);
-                if now != said && self.say("", &now) {
-                    said = now;
+                if now != reported && self.notify("", &now) {
+                    reported = now;
                 }
             } else {
                 let read = node.read_barrier(next).await;
                 let missing = node.why_not_rejoined();
                 let now = match (&read, &missing) {
-                    (Err(Circumstance::Behind), _) => {
+                    (Err(Unavailable::Behind), _) => {
                         format!("catching up applied={}", node.status().applied)
                     }
                     (Ok(()), Some(missing)) => missing.clone(),
                     _ => status(node),
                 };
-                if (read.is_ok() && missing.is_none()) || self.is_founding {
-                    is_ready = self.say("READY=1\n", &now);
+                if (read.is_ok() && missing.is_none()) || self.is_bootstrapping {
+                    is_ready = self.notify("READY=1\n", &now);
                 } else {
-                    self.say(&more_time(PATIENCE), &now);
+                    self.notify(&extend_timeout(TIMEOUT_EXTENSION), &now);
                 }
-                said = now;
+                reported = now;
             }
             sleep_until(next).await;
         }
@@ -97,16 +97,19 @@ impl Systemd {
 
     /// Reports shutdown, and extends the unit's stop timeout to cover `--shutdown-delay` and `--shutdown-grace`.
     pub fn stopping(&self) {
-        self.say(&format!("STOPPING=1\n{}", more_time(self.stop_within + PATIENCE)), "stopping");
+        self.notify(
+            &format!("STOPPING=1\n{}", extend_timeout(self.stop_within + TIMEOUT_EXTENSION)),
+            "stopping",
+        );
     }
 
     /// Reports why the node is exiting unexpectedly. The manager shows this status while the unit is down.
     pub fn ended(&self, reason: &impl std::fmt::Display) {
-        self.say("", &reason.to_string());
+        self.notify("", &reason.to_string());
     }
 
     /// Sends one notification. Returns whether the socket accepted it.
-    fn say(&self, lines: &str, status: &str) -> bool {
+    fn notify(&self, lines: &str, status: &str) -> bool {
         self.socket.as_ref().is_some_and(|(socket, address)| {
             socket.send_to_addr(message(lines, status).as_bytes(), address).is_ok()
         })
@@ -128,7 +131,7 @@ fn open(name: &OsStr) -> io::Result<(UnixDatagram, SocketAddr)> {
     Ok((socket, address))
 }
 
-fn more_time(time: Duration) -> String {
+fn extend_timeout(time: Duration) -> String {
     format!("EXTEND_TIMEOUT_USEC={}\n", time.as_micros())
 }
 

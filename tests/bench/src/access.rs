@@ -23,9 +23,9 @@ static BY_HOST: Mutex<BTreeMap<String, Access>> = Mutex::new(BTreeMap::new());
 
 /// The security configuration of a cluster that the benchmark starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
+pub enum SecurityMode {
     Plain,
-    Closed,
+    Authenticated,
     /// TLS for both client and peer connections.
     Tls,
 }
@@ -88,14 +88,14 @@ pub async fn close(hosts: &[String]) -> Result<()> {
     let mut allow: Vec<_> = (2..RULES).map(|team| format!("read,write kv/area-{team}/*")).collect();
     allow.extend(["read,write kv/watch/*", "admin */bench*"].map(String::from));
     let bench = add(&hosts[0], "bench", &json!({ "allow": allow })).await?;
-    make(&hosts[0], "POST", "init", &json!({ "token": draw()? })).await?;
+    make(&hosts[0], "POST", "init", &json!({ "token": generate_token()? })).await?;
     bench.use_at(hosts);
     Ok(())
 }
 
 /// Creates a role and a token called `name`. Authentication must still be disabled.
 pub async fn add(host: &str, name: &str, role: &Value) -> Result<Access> {
-    let token = draw()?;
+    let token = generate_token()?;
     make(host, "PUT", &format!("roles/{name}"), role).await?;
     make(host, "PUT", &format!("tokens/{name}"), &json!({ "roles": [name], "token": token })).await?;
     Access::token(&token)
@@ -114,7 +114,7 @@ async fn make(host: &str, method: &'static str, path: &str, body: &Value) -> Res
     Ok(())
 }
 
-fn draw() -> Result<String> {
+fn generate_token() -> Result<String> {
     let mut random = [0; 32];
     fs::File::open("/dev/urandom")?.read_exact(&mut random)?;
     Ok(format!("cor_{}", URL_SAFE_NO_PAD.encode(random)))

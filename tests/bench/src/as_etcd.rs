@@ -11,13 +11,13 @@ use clap::Args;
 use tokio::time::timeout;
 
 use self::targets::{Row, Side};
-use crate::cluster::{Cluster, Kind, Program};
+use crate::cluster::{Cluster, Program, ServiceKind};
 use crate::etcd::Etcd;
 use crate::load::{self, Plan};
 use crate::measure::{Subject, publish};
 use crate::processes::Watched;
 use crate::record::{Machine, Record, Setting, commit, now};
-use crate::workload::{Connections, Found, Shape, Workload};
+use crate::workload::{Connections, InitialData, Shape, Workload};
 use crate::{ProgramOptions, ServiceName, Sizes, appended, compare, seconds};
 
 #[derive(Args)]
@@ -82,7 +82,7 @@ pub async fn run(options: AsEtcd) -> Result<()> {
     if options.rows.contains(&Row::Memory) {
         let ours = options.memory(&ours, &directory.path().join("coracle-memory")).await?;
         let theirs = options.memory(&theirs, &directory.path().join("etcd-memory")).await?;
-        stored = Some(targets::Stored { keys: options.stored, peak_mib: [ours, theirs] });
+        stored = Some(targets::MemoryAfterFill { keys: options.stored, peak_mib: [ours, theirs] });
     }
     let mut records = Vec::new();
     if !plans.is_empty() {
@@ -129,7 +129,7 @@ impl AsEtcd {
         let shape = Shape { keys, ..self.shape() };
         let filling = async {
             let service = Etcd::open(&cluster.hosts(), shape, self.connections).await?;
-            load::prepare(&service, Found::Keys, shape).await
+            load::prepare(&service, InitialData::Keys, shape).await
         };
         let patience = FILLING_TIME_MIN + Duration::from_secs((keys / FILLING_PER_SECOND_MIN).into());
         let filled = timeout(patience, filling).await.with_context(|| format!("no end within {patience:?}"));
@@ -157,9 +157,9 @@ impl AsEtcd {
         let etcd = self.filled(theirs, self.sizes.keys, &directory.join("etcd")).await?;
         let mut subjects = Vec::new();
         for (side, client, program, [cluster, other]) in [
-            (Side::Grpc, Kind::Etcd, ours, [&coracle, &etcd]),
-            (Side::Http, Kind::Coracle, ours, [&coracle, &etcd]),
-            (Side::Etcd, Kind::Etcd, theirs, [&etcd, &coracle]),
+            (Side::Grpc, ServiceKind::Etcd, ours, [&coracle, &etcd]),
+            (Side::Http, ServiceKind::Coracle, ours, [&coracle, &etcd]),
+            (Side::Etcd, ServiceKind::Etcd, theirs, [&etcd, &coracle]),
         ] {
             let watched =
                 Watched { servers: cluster.pids(), bystanders: other.pids(), threads: self.threads };

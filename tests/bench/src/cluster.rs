@@ -11,23 +11,23 @@ use anyhow::{Context, Result, bail};
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::{Instant, sleep};
 
-use crate::access::{self, Access, Door};
+use crate::access::{self, Access, SecurityMode};
 use crate::http1::{Connection, Request};
 use crate::service::{Client, Service};
 use crate::workload::{Connections, Shape, Workload};
 use crate::{coracle, etcd, gateway, nats, zookeeper};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum ServiceKind {
     Coracle,
     Etcd,
     ZooKeeper,
     Nats,
 }
 
-impl Kind {
+impl ServiceKind {
     /// Whether the service and its benchmark client support the workload.
-    pub const fn does(self, workload: Workload, connections: Connections) -> bool {
+    pub const fn supports(self, workload: Workload, connections: Connections) -> bool {
         match (self, connections) {
             (Self::Coracle, _) => !matches!(workload, Workload::Update),
             (Self::Etcd, Connections::Gateway) => gateway::Gateway::does(workload),
@@ -41,20 +41,20 @@ impl Kind {
 /// A program to be measured.
 #[derive(Clone, Debug)]
 pub struct Program {
-    pub kind: Kind,
+    pub kind: ServiceKind,
     /// The name shown in tables.
     pub title: String,
     pub path: PathBuf,
     /// Added to the command line of each node.
     pub arguments: Vec<String>,
-    pub door: Door,
+    pub door: SecurityMode,
     /// The connection modes to measure in turn, if the service multiplexes.
     pub connections: Vec<Connections>,
 }
 
 /// Running nodes; dropping it stops them.
 pub struct Cluster {
-    pub kind: Kind,
+    pub kind: ServiceKind,
     nodes: Vec<Node>,
 }
 
@@ -71,23 +71,23 @@ const PAUSE: Duration = Duration::from_millis(50);
 impl Program {
     pub fn connections(&self) -> &[Connections] {
         match self.kind {
-            Kind::Coracle | Kind::ZooKeeper | Kind::Nats => &[Connections::Each],
-            Kind::Etcd => &self.connections,
+            ServiceKind::Coracle | ServiceKind::ZooKeeper | ServiceKind::Nats => &[Connections::Each],
+            ServiceKind::Etcd => &self.connections,
         }
     }
 
     /// The name of this side of the comparison.
     pub fn side(&self, connections: Connections) -> String {
         match self.kind {
-            Kind::Coracle | Kind::ZooKeeper | Kind::Nats => self.title.clone(),
-            Kind::Etcd => format!("{}, {connections}", self.title),
+            ServiceKind::Coracle | ServiceKind::ZooKeeper | ServiceKind::Nats => self.title.clone(),
+            ServiceKind::Etcd => format!("{}, {connections}", self.title),
         }
     }
 
     /// The first line of the program's version output.
     pub fn version(&self) -> Result<String> {
         let output = match self.kind {
-            Kind::ZooKeeper => {
+            ServiceKind::ZooKeeper => {
                 let mut java = Command::new("java");
                 java.arg("-cp").arg(&self.path).arg("org.apache.zookeeper.version.VersionInfoMain").output()
             }
@@ -105,20 +105,20 @@ impl Program {
         let (peers, voters) = peers.split_at(nodes);
         let mut cluster = Cluster { kind: self.kind, nodes: Vec::new() };
         let (access, secured) =
-            if self.door == Door::Tls { Access::tls(directory)? } else { Default::default() };
+            if self.door == SecurityMode::Tls { Access::tls(directory)? } else { Default::default() };
         for (number, &client) in clients.iter().enumerate() {
             let name = format!("n{}", number + 1);
             let data = directory.join(&name);
             fs::create_dir_all(&data)?;
             let log = directory.join(format!("{name}.log"));
             let output = File::create(&log)?;
-            let program = if self.kind == Kind::ZooKeeper { Path::new("java") } else { &self.path };
+            let program = if self.kind == ServiceKind::ZooKeeper { Path::new("java") } else { &self.path };
             let mut command = Command::new(program);
             match self.kind {
-                Kind::Coracle => coracle_arguments(&mut command, &name, &data, client, peers, number),
-                Kind::Etcd => etcd_arguments(&mut command, &name, &data, client, peers, number),
-                Kind::Nats => nats_arguments(&mut command, &name, &data, client, peers, number),
-                Kind::ZooKeeper => {
+                ServiceKind::Coracle => coracle_arguments(&mut command, &name, &data, client, peers, number),
+                ServiceKind::Etcd => etcd_arguments(&mut command, &name, &data, client, peers, number),
+                ServiceKind::Nats => nats_arguments(&mut command, &name, &data, client, peers, number),
+                ServiceKind::ZooKeeper => {
                     zookeeper_arguments(&mut command, &self.path, &data, client, [peers, voters], number)?;
                 }
             }
@@ -132,7 +132,7 @@ impl Program {
             .wait_until_serving(0)
             .await
             .with_context(|| format!("start {} nodes of {}", nodes, self.title))?;
-        if self.door == Door::Closed {
+        if self.door == SecurityMode::Authenticated {
             access::close(&cluster.hosts()).await.context("close the cluster")?;
         }
         Ok(cluster)
@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     /// Removes and stops the member that joined last.
-    pub async fn dismiss_last(&mut self) -> Result<()> {
+    pub async fn remove_last(&mut self) -> Result<()> {
         let Some(last) = self.nodes.pop() else { return Ok(()) };
         let stopped = Self { kind: self.kind, nodes: vec![last] };
         let mut connection = Connection::dial(&self.nodes[0].host).await?;
@@ -239,10 +239,10 @@ impl Drop for Cluster {
 }
 
 /// A write through the node itself: it knows its leader, and the leader has a majority.
-async fn serves(kind: Kind, host: &str, of: usize) -> Result<()> {
+async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
     let shape = Shape { clients: 1, keys: 1, value_bytes: 1, sessions: 1 };
     let attempt = async {
-        if kind == Kind::Coracle {
+        if kind == ServiceKind::Coracle {
             let mut connection = Connection::dial(host).await?;
             let ready = Request {
                 method: "GET",
@@ -255,10 +255,10 @@ async fn serves(kind: Kind, host: &str, of: usize) -> Result<()> {
         }
         let hosts = [host.to_owned()];
         match kind {
-            Kind::Coracle => write_once(&coracle::Coracle::new(&hosts, shape)).await,
-            Kind::Etcd => write_once(&etcd::Etcd::open(&hosts, shape, Connections::Each).await?).await,
-            Kind::ZooKeeper => write_once(&zookeeper::ZooKeeper::new(&hosts, shape)).await,
-            Kind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
+            ServiceKind::Coracle => write_once(&coracle::Coracle::new(&hosts, shape)).await,
+            ServiceKind::Etcd => write_once(&etcd::Etcd::open(&hosts, shape, Connections::Each).await?).await,
+            ServiceKind::ZooKeeper => write_once(&zookeeper::ZooKeeper::new(&hosts, shape)).await,
+            ServiceKind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
         }
     };
     tokio::time::timeout(Duration::from_secs(2), attempt).await.context("no answer within 2 s")?

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 
-use crate::cluster::{Cluster, Kind, Program};
+use crate::cluster::{Cluster, Program, ServiceKind};
 use crate::load::Plan;
 use crate::measure::{Subject, publish};
 use crate::processes::Watched;
@@ -71,7 +71,7 @@ async fn perform(
     mut file: Option<&mut File>,
 ) -> Result<Vec<Record>> {
     let busy = |program: &&Program| {
-        let does = |plan: &Plan, &connections| program.kind.does(plan.workload, connections);
+        let does = |plan: &Plan, &connections| program.kind.supports(plan.workload, connections);
         program.connections().iter().any(|connections| stage.plans.iter().any(|plan| does(plan, connections)))
     };
     let mut clusters: Vec<(&Program, Cluster)> = Vec::new();
@@ -94,7 +94,7 @@ async fn perform(
             subjects.push(Subject::new(program.kind, connections, cluster.hosts(), watched.clone(), setting));
         }
     }
-    for subject in subjects.iter_mut().filter(|subject| subject.kind == Kind::ZooKeeper) {
+    for subject in subjects.iter_mut().filter(|subject| subject.kind == ServiceKind::ZooKeeper) {
         let shape = Shape { clients: 64, keys: 10_000, value_bytes: 256, sessions: 1 };
         let (workload, warmup, window) = (Workload::Mixed, Duration::ZERO, JAVA_WARMUP);
         subject.measure(&Plan { workload, shape, warmup, window, rate: None }, 0).await?;

@@ -12,7 +12,7 @@ use crate::http1::{Connection, Lines, Request, Response};
 use crate::service;
 use crate::workload::{
     BATCH, KeyChoice, RENEWED_TTL, SESSION_TTL, Shape, Workload, fill_value, is_value_of, key_name, share,
-    told,
+    watch_marker,
 };
 
 pub struct Coracle {
@@ -76,7 +76,7 @@ impl service::Service for Coracle {
             },
             session: String::new(),
             sessions: VecDeque::new(),
-            feeds: workload.cast(self.shape.clients).feeds(number),
+            feeds: workload.roles(self.shape.clients).feeds(number),
             revision: 0,
             queue: match workload {
                 Workload::QueuePairs => "bench-pairs",
@@ -163,9 +163,9 @@ impl service::Client for Client {
                 self.open_session(SESSION_TTL).await?;
                 self.close_session().await
             }
-            Workload::Watch => self.write_and_be_told().await,
+            Workload::Watch => self.write_and_await_event().await,
             Workload::WatchRate if self.feeds => self.write_mark(due).await,
-            Workload::WatchRate => self.be_told().await,
+            Workload::WatchRate => self.receive_event().await,
             Workload::QueuePairs if self.feeds => self.send().await,
             Workload::QueuePairs => self.receive_next().await,
             Workload::Queue | Workload::QueueDeep => {
@@ -280,9 +280,9 @@ impl Client {
         Ok(())
     }
 
-    async fn write_and_be_told(&mut self) -> Result<()> {
+    async fn write_and_await_event(&mut self) -> Result<()> {
         self.turn += 1;
-        let mark = told(self.number, self.turn);
+        let mark = watch_marker(self.number, self.turn);
         self.key = format!("watch/{:04}", self.number);
         fill_value(&mut self.value, &mark, self.shape.value_bytes);
         self.put(format_args!("")).await?;
@@ -300,7 +300,7 @@ impl Client {
         Ok(())
     }
 
-    async fn be_told(&mut self) -> Result<()> {
+    async fn receive_event(&mut self) -> Result<()> {
         let stream = self.stream.as_mut().context("no stream")?;
         while !self.deliveries.take()? {
             let line = stream.next().await?;

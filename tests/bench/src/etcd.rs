@@ -18,7 +18,8 @@ use crate::grpc::{Channel, Stream};
 use crate::protobuf::{self, Message};
 use crate::service;
 use crate::workload::{
-    Connections, KeyChoice, RENEWED_TTL, SESSION_TTL, Shape, Workload, fill_value, is_value_of, share, told,
+    Connections, KeyChoice, RENEWED_TTL, SESSION_TTL, Shape, Workload, fill_value, is_value_of, share,
+    watch_marker,
 };
 
 /// How long a client tries to take a message.
@@ -132,7 +133,7 @@ impl service::Service for Etcd {
             lease: 0,
             ttl: 0,
             leases: VecDeque::new(),
-            feeds: workload.cast(self.shape.clients).feeds(number),
+            feeds: workload.roles(self.shape.clients).feeds(number),
             queue: match workload {
                 Workload::QueueDeep => "queue/deep".to_owned(),
                 _ => self.queue.clone(),
@@ -214,9 +215,9 @@ impl service::Client for Client {
                 self.open_session(SESSION_TTL).await?;
                 self.close_session().await
             }
-            Workload::Watch => self.write_and_be_told().await,
+            Workload::Watch => self.write_and_await_event().await,
             Workload::WatchRate if self.feeds => self.write_mark(due).await,
-            Workload::WatchRate => self.be_told().await,
+            Workload::WatchRate => self.receive_event().await,
             Workload::QueuePairs if self.feeds => self.send().await,
             Workload::QueuePairs => self.take().await,
             Workload::Queue | Workload::QueueDeep => {
@@ -284,9 +285,9 @@ impl Client {
         Ok(())
     }
 
-    async fn write_and_be_told(&mut self) -> Result<()> {
+    async fn write_and_await_event(&mut self) -> Result<()> {
         self.turn += 1;
-        let mark = told(self.number, self.turn);
+        let mark = watch_marker(self.number, self.turn);
         self.key = watched_key(self.number);
         fill_value(&mut self.value, &mark, self.shape.value_bytes);
         self.put().await?;
@@ -306,7 +307,7 @@ impl Client {
 
     /// Receives a watch event. A response can hold several: the events are in field 11, and each key-value pair is in
     /// field 2.
-    async fn be_told(&mut self) -> Result<()> {
+    async fn receive_event(&mut self) -> Result<()> {
         let stream = self.stream.as_mut().context("no stream")?;
         while !self.deliveries.take()? {
             let answer = stream.receive().await?;

@@ -61,7 +61,7 @@ pub async fn run(options: Flood) -> Result<()> {
     let mut shares = Vec::new();
     for _ in 0..options.pairs {
         let alone = others().await?;
-        let (answers, began) = (Answers::default(), Instant::now());
+        let (answers, began) = (FloodCounts::default(), Instant::now());
         let senders = (0..CONNECTIONS).map(|_| send(&hosts[0], &greedy, pause, &answers));
         let beside = tokio::select! {
             beside = others() => beside?,
@@ -85,13 +85,13 @@ pub async fn run(options: Flood) -> Result<()> {
 }
 
 #[derive(Default)]
-struct Answers {
+struct FloodCounts {
     taken: Cell<u64>,
     refused: Cell<u64>,
 }
 
 /// Puts until it is dropped, and catches up when it is late.
-async fn send(host: &str, access: &Access, pause: Duration, answers: &Answers) -> Result<()> {
+async fn send(host: &str, access: &Access, pause: Duration, answers: &FloodCounts) -> Result<()> {
     let (mut connection, mut turn) = (Connection::dial_with(host, access.clone()).await?, interval(pause));
     loop {
         turn.tick().await;

@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::service::{Client, Service};
-use crate::workload::{Found, Shape, Workload};
+use crate::workload::{InitialData, Shape, Workload};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
@@ -28,7 +28,7 @@ pub struct Plan {
 }
 
 /// The results within the measurement window.
-pub struct Tally {
+pub struct LoadResults {
     /// Microseconds from the moment an operation began, or should have begun.
     pub latencies: Histogram<u64>,
     pub window: Duration,
@@ -37,12 +37,12 @@ pub struct Tally {
 
 pub const LATENCY_US_MAX: u64 = 120_000_000;
 /// How long operations under way at the end may take; the wait for a contended lock is the longest.
-const FAREWELL: Duration = Duration::from_secs(10);
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long clients may take to release their resources.
-const LEAVING: Duration = Duration::from_mins(1);
+const CLEANUP_TIMEOUT: Duration = Duration::from_mins(1);
 const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(10);
 
-struct Scene {
+struct LoadState {
     measuring: Cell<bool>,
     ended: Cell<bool>,
     latencies: RefCell<Histogram<u64>>,
@@ -56,10 +56,10 @@ struct Scene {
 }
 
 /// Runs the plan; `at_edge` is called when the window opens and when it closes. Must run inside a local task set.
-pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut()) -> Result<Tally> {
-    let cast = plan.workload.cast(plan.shape.clients);
+pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut()) -> Result<LoadResults> {
+    let cast = plan.workload.roles(plan.shape.clients);
     let backlog = plan.workload.backlog();
-    let scene = Rc::new(Scene {
+    let scene = Rc::new(LoadState {
         measuring: Cell::new(false),
         ended: Cell::new(false),
         latencies: RefCell::new(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?),
@@ -114,22 +114,22 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
         }
         anyhow::Ok(())
     };
-    if let Ok(ended) = timeout(FAREWELL, farewell).await {
+    if let Ok(ended) = timeout(DRAIN_TIMEOUT, farewell).await {
         ended?;
     } else {
-        scene.count(format!("{} clients were not answered within {FAREWELL:?}", loops.len()));
+        scene.count(format!("{} clients were not answered within {DRAIN_TIMEOUT:?}", loops.len()));
     }
-    drop(timeout(LEAVING, leaving.join_all()).await);
-    if let Err(error) = timeout(LEAVING, service.audit()).await.context("no answer").flatten() {
+    drop(timeout(CLEANUP_TIMEOUT, leaving.join_all()).await);
+    if let Err(error) = timeout(CLEANUP_TIMEOUT, service.audit()).await.context("no answer").flatten() {
         scene.count(format!("afterwards: {error:#}"));
     }
     let latencies = scene.latencies.borrow().clone();
     let errors = scene.errors.take();
-    Ok(Tally { latencies, window, errors })
+    Ok(LoadResults { latencies, window, errors })
 }
 
 /// Creates the data that a workload needs, using all clients.
-pub async fn prepare<S: Service>(service: &S, found: Found, shape: Shape) -> Result<()> {
+pub async fn prepare<S: Service>(service: &S, found: InitialData, shape: Shape) -> Result<()> {
     let mut writers = JoinSet::new();
     let stride = u32::try_from(shape.clients)?;
     for number in 0..shape.clients {
@@ -147,7 +147,7 @@ pub async fn prepare<S: Service>(service: &S, found: Found, shape: Shape) -> Res
     service.audit().await.context("read back what was made")
 }
 
-async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scene>) -> C {
+async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<LoadState>) -> C {
     while !scene.ended.get() {
         let due = due(&mut pace).await;
         match client.step(due).await {
@@ -168,7 +168,7 @@ async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scen
 }
 
 /// Produces items until the last worker has ended, because each worker's final step needs an item.
-async fn feed<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<Scene>) -> C {
+async fn feed<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<LoadState>) -> C {
     while let Ok(place) = scene.room.acquire().await {
         place.forget();
         let due = due(&mut pace).await;
@@ -187,7 +187,7 @@ async fn due(pace: &mut Option<Pace>) -> Instant {
     }
 }
 
-impl Scene {
+impl LoadState {
     async fn fail(&self, client: &mut impl Client, error: &anyhow::Error) {
         self.count(format!("{error:#}"));
         sleep(PAUSE_AFTER_ERROR).await;

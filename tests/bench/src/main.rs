@@ -39,8 +39,8 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::access::{Access, Door};
-use crate::cluster::{Kind, Program};
+use crate::access::{Access, SecurityMode};
+use crate::cluster::{Program, ServiceKind};
 use crate::compare::{Campaign, Stage, alternate};
 use crate::load::Plan;
 use crate::measure::{Subject, publish};
@@ -243,14 +243,14 @@ fn run() -> Result<()> {
         let mut interrupt = signal(SignalKind::interrupt())?;
         let mut terminate = signal(SignalKind::terminate())?;
         tokio::select! {
-            done = obey(cli.command) => done,
+            done = dispatch(cli.command) => done,
             _ = interrupt.recv() => bail!("interrupted"),
             _ = terminate.recv() => bail!("terminated"),
         }
     })
 }
 
-async fn obey(command: Command) -> Result<()> {
+async fn dispatch(command: Command) -> Result<()> {
     match command {
         Command::Run(run) if run.urls.is_empty() => {
             let program = run.programs.program(run.service, &run.load.connections)?;
@@ -337,11 +337,11 @@ async fn run_against(run: Run) -> Result<()> {
     let hosts: Vec<String> = run.urls.iter().map(|url| host(url)).collect::<Result<_>>()?;
     let kind = run.service.kind();
     ensure!(
-        run.service.door() == Door::Plain,
+        run.service.door() == SecurityMode::Plain,
         "--service closed and --service tls cannot be used with --url"
     );
     if let Ok(token) = std::env::var("CORACLE_TOKEN")
-        && kind == Kind::Coracle
+        && kind == ServiceKind::Coracle
         && !token.is_empty()
     {
         Access::token(&token)?.use_at(&hosts);
@@ -428,7 +428,7 @@ impl ProgramOptions {
             ServiceName::Nats => existing(&self.nats).context("Debian's package is nats-server")?,
         };
         let arguments =
-            if service.kind() == Kind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
+            if service.kind() == ServiceKind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };
         let (connections, door) = (connections.to_vec(), service.door());
         Ok(Program {
             kind: service.kind(),
@@ -442,20 +442,20 @@ impl ProgramOptions {
 }
 
 impl ServiceName {
-    const fn kind(self) -> Kind {
+    const fn kind(self) -> ServiceKind {
         match self {
-            Self::Coracle | Self::Closed | Self::Tls => Kind::Coracle,
-            Self::Etcd => Kind::Etcd,
-            Self::ZooKeeper => Kind::ZooKeeper,
-            Self::Nats => Kind::Nats,
+            Self::Coracle | Self::Closed | Self::Tls => ServiceKind::Coracle,
+            Self::Etcd => ServiceKind::Etcd,
+            Self::ZooKeeper => ServiceKind::ZooKeeper,
+            Self::Nats => ServiceKind::Nats,
         }
     }
 
-    const fn door(self) -> Door {
+    const fn door(self) -> SecurityMode {
         match self {
-            Self::Closed => Door::Closed,
-            Self::Tls => Door::Tls,
-            _ => Door::Plain,
+            Self::Closed => SecurityMode::Authenticated,
+            Self::Tls => SecurityMode::Tls,
+            _ => SecurityMode::Plain,
         }
     }
 

@@ -7,7 +7,7 @@ use std::io::Write;
 
 use anyhow::Result;
 
-use crate::cluster::Kind;
+use crate::cluster::ServiceKind;
 use crate::coracle::Coracle;
 use crate::etcd::Etcd;
 use crate::gateway::Gateway;
@@ -17,23 +17,23 @@ use crate::processes::{Reading, Watched};
 use crate::record::{Record, Setting};
 use crate::service::Service;
 use crate::table::grouped;
-use crate::workload::{Connections, Found};
+use crate::workload::{Connections, InitialData};
 use crate::zookeeper::ZooKeeper;
 
 /// A service under test, and what has been prepared in it.
 pub struct Subject {
-    pub kind: Kind,
+    pub kind: ServiceKind,
     pub connections: Connections,
     pub hosts: Vec<String>,
     pub watched: Watched,
     pub setting: Setting,
     /// The data that has been prepared: its kind, item count and value size.
-    made: HashSet<(Found, u32, usize)>,
+    made: HashSet<(InitialData, u32, usize)>,
 }
 
 impl Subject {
     pub fn new(
-        kind: Kind,
+        kind: ServiceKind,
         connections: Connections,
         hosts: Vec<String>,
         watched: Watched,
@@ -44,24 +44,26 @@ impl Subject {
 
     /// Whether the service supports the plan's workload.
     pub fn does(&self, plan: &Plan) -> bool {
-        self.kind.does(plan.workload, self.connections)
+        self.kind.supports(plan.workload, self.connections)
     }
 
     pub async fn measure(&mut self, plan: &Plan, pair: u32) -> Result<Record> {
         load::check(plan)?;
         match self.kind {
-            Kind::Coracle => {
+            ServiceKind::Coracle => {
                 let service = Coracle::new(&self.hosts, plan.shape);
                 self.measure_on(&service, plan, pair).await
             }
-            Kind::Etcd if self.connections == Connections::Gateway => {
+            ServiceKind::Etcd if self.connections == Connections::Gateway => {
                 self.measure_on(&Gateway::new(&self.hosts, plan.shape), plan, pair).await
             }
-            Kind::ZooKeeper => self.measure_on(&ZooKeeper::new(&self.hosts, plan.shape), plan, pair).await,
-            Kind::Nats => {
+            ServiceKind::ZooKeeper => {
+                self.measure_on(&ZooKeeper::new(&self.hosts, plan.shape), plan, pair).await
+            }
+            ServiceKind::Nats => {
                 self.measure_on(&Nats::new(&self.hosts, self.hosts.len(), plan.shape), plan, pair).await
             }
-            Kind::Etcd => {
+            ServiceKind::Etcd => {
                 let service = Etcd::open(&self.hosts, plan.shape, self.connections).await?;
                 self.measure_on(&service, plan, pair).await
             }
@@ -69,7 +71,7 @@ impl Subject {
     }
 
     async fn measure_on(&mut self, service: &impl Service, plan: &Plan, pair: u32) -> Result<Record> {
-        if let Some(found) = plan.workload.finds() {
+        if let Some(found) = plan.workload.initial_data() {
             let made = (found, plan.shape.keys, plan.shape.value_bytes);
             if !self.made.contains(&made) {
                 load::prepare(service, found, plan.shape).await?;
@@ -84,7 +86,7 @@ impl Subject {
         Record::new(
             &self.setting,
             plan,
-            service.connections(plan.workload.cast(plan.shape.clients).total()),
+            service.connections(plan.workload.roles(plan.shape.clients).total()),
             pair,
             tally,
             &self.watched,

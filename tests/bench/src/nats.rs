@@ -61,7 +61,7 @@ impl service::Service for Nats {
             Workload::QueueBatch => "batch",
             _ => TOPIC,
         };
-        let feeds = workload.cast(self.shape.clients).feeds(number);
+        let feeds = workload.roles(self.shape.clients).feeds(number);
         let (value, receipts) = (Vec::new(), Vec::new());
         let mut client = Client { link, workload, shape: self.shape, stream, value, feeds, receipts };
         if number == 0 {

@@ -15,7 +15,7 @@ use crate::http1::{Connection, Request};
 pub const EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Happening {
+pub enum BackgroundWork {
     Checkpoint,
     Segment,
     Compaction,
@@ -25,7 +25,7 @@ pub enum Happening {
 /// From when to when something happened, since a common beginning.
 #[derive(Clone, Copy, Debug)]
 pub struct Span {
-    pub what: Happening,
+    pub what: BackgroundWork,
     pub from: Duration,
     pub to: Duration,
 }
@@ -37,7 +37,7 @@ pub struct Observer {
     tasks: Vec<JoinHandle<Result<()>>>,
 }
 
-impl Happening {
+impl BackgroundWork {
     pub const ALL: [Self; 4] = [Self::Checkpoint, Self::Segment, Self::Compaction, Self::Snapshot];
 
     pub const fn title(self) -> &'static str {
@@ -94,13 +94,13 @@ async fn observe(
         let happened = |what, from| spans.borrow_mut().push(Span { what, from, to });
         if grown("coracle_checkpoints_total") > 0.0 {
             let took = Duration::try_from_secs_f64(grown("coracle_checkpoint_seconds_total"))?;
-            happened(Happening::Checkpoint, asked.saturating_sub(took));
+            happened(BackgroundWork::Checkpoint, asked.saturating_sub(took));
         }
         if grown("coracle_wal_segments_total") > 0.0 {
-            happened(Happening::Segment, asked);
+            happened(BackgroundWork::Segment, asked);
         }
         if grown("coracle_compact_revision") > 0.0 {
-            happened(Happening::Compaction, asked);
+            happened(BackgroundWork::Compaction, asked);
         }
         (before, asked) = (now, to);
     }

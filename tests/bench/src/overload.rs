@@ -55,7 +55,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 /// The responses to one kind of request.
 #[derive(Default)]
-struct Answers {
+struct ResponseStats {
     /// Time from the request to its answer, by status.
     by_status: BTreeMap<u16, Histogram<u64>>,
     /// The number of temporary rejections without `Retry-After`.
@@ -64,16 +64,16 @@ struct Answers {
 }
 
 #[derive(Default)]
-struct Scene {
+struct OverloadState {
     measuring: Cell<bool>,
     ended: Cell<bool>,
     /// Connections that wait for a put to be due, the one that waits longest first.
     free: RefCell<VecDeque<Rc<Notify>>>,
     /// Puts that were due when no connection was free.
     unsent: Cell<u64>,
-    puts: RefCell<Answers>,
-    renewals: RefCell<Answers>,
-    releases: RefCell<Answers>,
+    puts: RefCell<ResponseStats>,
+    renewals: RefCell<ResponseStats>,
+    releases: RefCell<ResponseStats>,
 }
 
 pub async fn run(options: Overload) -> Result<()> {
@@ -98,7 +98,7 @@ pub async fn run(options: Overload) -> Result<()> {
     if options.nice != 0 {
         rustix::process::setpriority_process(None, options.nice).context("change the own priority")?;
     }
-    let scene = Rc::<Scene>::default();
+    let scene = Rc::<OverloadState>::default();
     let mut tasks = JoinSet::new();
     for number in 0..options.connections {
         let connection = Connection::dial(&hosts[number % hosts.len()]).await?;
@@ -129,7 +129,13 @@ pub async fn run(options: Overload) -> Result<()> {
     report(&scene, highest, window, [&before, &after], &watched)
 }
 
-fn report(scene: &Scene, peak: f64, window: Duration, edges: [&Reading; 2], watched: &Watched) -> Result<()> {
+fn report(
+    scene: &OverloadState,
+    peak: f64,
+    window: Duration,
+    edges: [&Reading; 2],
+    watched: &Watched,
+) -> Result<()> {
     let seconds = window.as_secs_f64();
     let puts = scene.puts.borrow();
     let (sent, unsent) = (puts.count(), scene.unsent.get());
@@ -174,7 +180,7 @@ fn report(scene: &Scene, peak: f64, window: Duration, edges: [&Reading; 2], watc
 }
 
 /// Assigns due puts to idle connections. A put that finds no idle connection is only counted.
-async fn offer(rate: f64, scene: Rc<Scene>) -> Result<()> {
+async fn offer(rate: f64, scene: Rc<OverloadState>) -> Result<()> {
     let (began, mut offered) = (Instant::now(), 0.0);
     let mut turn = interval(TURN);
     while !scene.ended.get() {
@@ -196,7 +202,7 @@ async fn put_when_due(
     mut connection: Connection,
     number: usize,
     shape: Shape,
-    scene: Rc<Scene>,
+    scene: Rc<OverloadState>,
 ) -> Result<()> {
     let (mut choice, mut key, mut value) = (KeyChoice::new(number, shape.keys), String::new(), Vec::new());
     let turn = Rc::new(Notify::new());
@@ -213,7 +219,11 @@ async fn put_when_due(
 }
 
 /// Runs a session that repeatedly renews, releases its lock, and tries to acquire it again.
-async fn renew_and_release(mut connection: Connection, number: usize, scene: Rc<Scene>) -> Result<()> {
+async fn renew_and_release(
+    mut connection: Connection,
+    number: usize,
+    scene: Rc<OverloadState>,
+) -> Result<()> {
     let answer = connection.call(post(format_args!("/v1/sessions?ttl=60s"))).await?;
     ensure!(answer.status == 201, "POST /v1/sessions answers {}", answer.status);
     let session: serde_json::Value = serde_json::from_slice(answer.body)?;
@@ -243,8 +253,8 @@ const fn post(path: fmt::Arguments<'_>) -> Request<'_> {
 async fn ask(
     connection: &mut Connection,
     request: Request<'_>,
-    scene: &Scene,
-    answers: &RefCell<Answers>,
+    scene: &OverloadState,
+    answers: &RefCell<ResponseStats>,
 ) -> Result<Option<u16>> {
     let began = Instant::now();
     let Ok(response) = connection.call(request).await else {
@@ -260,7 +270,7 @@ async fn ask(
     Ok(Some(status))
 }
 
-impl Answers {
+impl ResponseStats {
     fn take(&mut self, status: u16, silent: bool, took: Duration) -> Result<()> {
         let latencies = match self.by_status.entry(status) {
             std::collections::btree_map::Entry::Occupied(known) => known.into_mut(),

@@ -7,7 +7,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde::{Deserialize, Serialize};
 
-use crate::load::{Plan, Tally};
+use crate::load::{LoadResults, Plan};
 use crate::processes::{Reading, ThreadCost, ToF64, Watched};
 use crate::workload::Workload;
 
@@ -100,7 +100,7 @@ impl Record {
         plan: &Plan,
         connections: usize,
         pair: u32,
-        tally: Tally,
+        tally: LoadResults,
         watched: &Watched,
         edges: [&Reading; 2],
     ) -> Result<Self> {

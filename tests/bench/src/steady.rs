@@ -9,7 +9,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
 use crate::cluster::Cluster;
 use crate::coracle::Coracle;
-use crate::load::{Plan, Tally, check, offer};
+use crate::load::{LoadResults, Plan, check, offer};
 use crate::processes::{ToF64, rss_kib};
 use crate::table::{grouped, median};
 use crate::workload::{Shape, Workload};
@@ -60,7 +60,7 @@ impl Steady {
             peak.push(done??);
         }
         peak.sort_by_key(|(part, _)| *part);
-        let rate = |tally: &Tally| tally.latencies.len().to_f64() / tally.window.as_secs_f64();
+        let rate = |tally: &LoadResults| tally.latencies.len().to_f64() / tally.window.as_secs_f64();
         let rates: Vec<Option<f64>> = peak.iter().map(|(_, tally)| Some(rate(tally) * SHARE)).collect();
         eprintln!("peak, all at once:{}", parts(&peak));
 
@@ -91,7 +91,7 @@ impl Steady {
         cluster: &Cluster,
         window: Duration,
         rates: &[Option<f64>],
-    ) -> Result<JoinSet<Result<(usize, Tally)>>> {
+    ) -> Result<JoinSet<Result<(usize, LoadResults)>>> {
         let mut running = JoinSet::new();
         for (part, ((workload, clients), rate)) in MIX.into_iter().zip(rates).enumerate() {
             let shape = Shape { clients, keys: self.keys, value_bytes: self.value_bytes, sessions: 1 };
@@ -155,7 +155,7 @@ fn mib(resident: &[u64]) -> String {
     resident.iter().map(|kib| format!("{:>6.0}", kib.to_f64() / 1024.0)).collect::<Vec<_>>().join(" ")
 }
 
-fn parts(tallies: &[(usize, Tally)]) -> String {
+fn parts(tallies: &[(usize, LoadResults)]) -> String {
     let mut text = String::new();
     for (part, tally) in tallies {
         let at = |quantile| tally.latencies.value_at_quantile(quantile).to_f64() / 1000.0;

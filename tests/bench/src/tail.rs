@@ -18,7 +18,7 @@ use crate::cluster::{Cluster, Program};
 use crate::coracle::Coracle;
 use crate::http1::Connection;
 use crate::load::{self, LATENCY_US_MAX, Pace, Plan};
-use crate::observed::{self, Happening, Observer, Span};
+use crate::observed::{self, BackgroundWork, Observer, Span};
 use crate::processes::{Reading, ToF64, Watched};
 use crate::record::Noise;
 use crate::service::{Client, Service};
@@ -78,8 +78,8 @@ pub async fn run(options: Tail) -> Result<()> {
         grouped(peak),
         grouped(rate)
     );
-    everything_happens(&options, &program, &mut cluster, directory.path(), rate).await?;
-    a_follower_stands_still(&options, &cluster, rate).await?;
+    measure_background_work(&options, &program, &mut cluster, directory.path(), rate).await?;
+    measure_paused_follower(&options, &cluster, rate).await?;
     if options.programs.keep {
         println!("data and logs are in {}", directory.path().display());
     }
@@ -97,7 +97,7 @@ pub async fn peak(hosts: &[String], clients: usize, shape: Shape) -> Result<f64>
 }
 
 /// Applies load, and in the second half adds a member that needs a snapshot.
-async fn everything_happens(
+async fn measure_background_work(
     options: &Tail,
     program: &Program,
     cluster: &mut Cluster,
@@ -117,13 +117,13 @@ async fn everything_happens(
     let figures = observed::metrics(&mut Connection::dial(&newcomer).await?).await?;
     let to = load.began.elapsed();
     if figures.get("coracle_snapshots_installed_total").is_some_and(|count| *count > 0.0) {
-        observer.add(Span { what: Happening::Snapshot, from, to });
+        observer.add(Span { what: BackgroundWork::Snapshot, from, to });
     } else {
         println!(
             "the new member needed no snapshot: the log reached back to its beginning; take more --seconds"
         );
     }
-    cluster.dismiss_last().await?;
+    cluster.remove_last().await?;
     let gone = load.began.elapsed();
     println!(
         "a member joined {:.1} s after the load began, served after {:.1} s, and was removed after {:.1} s",
@@ -144,7 +144,7 @@ async fn everything_happens(
 }
 
 /// Load on the other nodes only, before, while and after one follower does not run.
-async fn a_follower_stands_still(options: &Tail, cluster: &Cluster, rate: f64) -> Result<()> {
+async fn measure_paused_follower(options: &Tail, cluster: &Cluster, rate: f64) -> Result<()> {
     let hosts = cluster.hosts();
     let mut follower = None;
     for (number, host) in hosts.iter().enumerate() {
@@ -202,7 +202,7 @@ fn report(samples: &[Sample], spans: &[Span], length: Duration) -> Result<()> {
     );
     println!("| whole run | 100 % | | {}", cells(&whole));
     let mut worst = (whole.value_at_quantile(0.99).to_f64() / p50, "whole run");
-    for what in Happening::ALL {
+    for what in BackgroundWork::ALL {
         let windows: Vec<&Span> = spans.iter().filter(|span| span.what == what).collect();
         let merged = union(windows.iter().map(|span| (span.from, span.to)).collect());
         let covered: Duration = merged.iter().map(|(from, to)| to.saturating_sub(*from)).sum();
@@ -270,12 +270,12 @@ pub fn holds(ranges: &[(Duration, Duration)], moment: Duration) -> bool {
 /// Sends puts at a fixed rate and records each one's latency.
 struct Load {
     began: Instant,
-    scene: Rc<Scene>,
+    scene: Rc<SamplingState>,
     clients: JoinSet<Result<()>>,
 }
 
 #[derive(Default)]
-struct Scene {
+struct SamplingState {
     ended: Cell<bool>,
     samples: RefCell<Vec<Sample>>,
     errors: RefCell<BTreeMap<String, u64>>,
@@ -294,7 +294,7 @@ impl Load {
         for number in 0..options.clients {
             ready.push(service.client(Workload::Put, number).await?);
         }
-        let (began, scene) = (Instant::now(), Rc::<Scene>::default());
+        let (began, scene) = (Instant::now(), Rc::<SamplingState>::default());
         let mut clients = JoinSet::new();
         for (number, client) in ready.into_iter().enumerate() {
             let pace = Pace::new(began, rate, options.clients, number);
@@ -315,7 +315,12 @@ impl Load {
     }
 }
 
-async fn repeat(mut client: impl Client, mut pace: Pace, began: Instant, scene: Rc<Scene>) -> Result<()> {
+async fn repeat(
+    mut client: impl Client,
+    mut pace: Pace,
+    began: Instant,
+    scene: Rc<SamplingState>,
+) -> Result<()> {
     while !scene.ended.get() {
         let due = pace.next().await;
         let done = client.step(due).await;

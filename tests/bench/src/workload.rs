@@ -104,21 +104,21 @@ impl Workload {
     }
 
     /// The data that must exist before the measurement, with one item per key.
-    pub const fn finds(self) -> Option<Found> {
+    pub const fn initial_data(self) -> Option<InitialData> {
         match self {
-            Self::Get | Self::StaleGet | Self::Mixed => Some(Found::Keys),
-            Self::QueueDeep => Some(Found::Messages),
-            Self::Pick => Some(Found::Instances),
+            Self::Get | Self::StaleGet | Self::Mixed => Some(InitialData::Keys),
+            Self::QueueDeep => Some(InitialData::Messages),
+            Self::Pick => Some(InitialData::Instances),
             _ => None,
         }
     }
 
     /// Divides the clients into feeders and workers.
-    pub const fn cast(self, clients: usize) -> Cast {
+    pub const fn roles(self, clients: usize) -> ClientRoles {
         match self {
-            Self::QueuePairs => Cast { feeders: clients / 2, workers: clients.div_ceil(2) },
-            Self::WatchRate => Cast { feeders: WRITERS, workers: clients },
-            _ => Cast { feeders: 0, workers: clients },
+            Self::QueuePairs => ClientRoles { feeders: clients / 2, workers: clients.div_ceil(2) },
+            Self::WatchRate => ClientRoles { feeders: WRITERS, workers: clients },
+            _ => ClientRoles { feeders: 0, workers: clients },
         }
     }
 
@@ -155,13 +155,13 @@ impl Workload {
 
 /// The clients of a workload. The feeders have the first numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cast {
+pub struct ClientRoles {
     /// Clients that only produce items for the workers. Their calls are not counted as operations.
     pub feeders: usize,
     pub workers: usize,
 }
 
-impl Cast {
+impl ClientRoles {
     pub const fn total(self) -> usize {
         self.feeders + self.workers
     }
@@ -173,13 +173,13 @@ impl Cast {
 
 /// The data that a workload needs before it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Found {
+pub enum InitialData {
     Keys,
     Messages,
     Instances,
 }
 
-impl Found {
+impl InitialData {
     /// The workload whose clients make it.
     pub const fn maker(self) -> Workload {
         match self {
@@ -338,7 +338,7 @@ pub const RENEWED_EVERY: Duration = Duration::from_secs(5);
 pub const RENEWED_TTL: Duration = Duration::from_mins(1);
 
 /// The text that a watcher waits for: the writer's number and its sequence number.
-pub fn told(number: usize, turn: u64) -> String {
+pub fn watch_marker(number: usize, turn: u64) -> String {
     format!("watch/{number:04}:{turn:08}")
 }
 

@@ -9,7 +9,7 @@ use coracle_client::Coracle;
 use coracle_client::api::ClusterIdentity;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{fails, json, names, printed, run};
 
@@ -76,7 +76,7 @@ async fn an_upgraded_cluster_rotates_the_backups_of_the_previous_release() {
     cluster.nodes[0].terminate().await;
     cluster.nodes[0].program = None;
     start(&mut cluster).await;
-    wait::until("an incarnation", PATIENCE, || async {
+    wait::until("an incarnation", TIMEOUT, || async {
         ensure!(json(cluster.folder(), &url, "snapshot save probe.snap").await["incarnation"].is_string());
         Ok(())
     })
@@ -91,7 +91,7 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
     let mut cluster = Cluster::prepare(3);
     let dir = cluster.folder().join("backups");
     for node in &mut cluster.nodes {
-        node.add(&[
+        node.add_args(&[
             "--snapshot-dir",
             dir.to_str().unwrap(),
             "--snapshot-every",
@@ -101,18 +101,18 @@ async fn nodes_that_share_a_directory_save_once_a_period_and_keep_the_backups_of
         ]);
     }
     let backup_count = |cluster: &Cluster| -> usize {
-        cluster.nodes.iter().map(|node| node.said().matches("backup saved").count()).sum()
+        cluster.nodes.iter().map(|node| node.log_since_start().matches("backup saved").count()).sum()
     };
     let mut old = Vec::new();
     for is_first in [true, false] {
         start(&mut cluster).await;
-        wait::until("four backups", PATIENCE, || async {
+        wait::until("four backups", TIMEOUT, || async {
             write(&cluster, "x").await;
             ensure!(backup_count(&cluster) >= 4);
             Ok(())
         })
         .await;
-        let has_warned = cluster.nodes.iter().any(|node| node.said().contains(WARNING));
+        let has_warned = cluster.nodes.iter().any(|node| node.log_since_start().contains(WARNING));
         assert_eq!(has_warned, !is_first);
         wipe(&mut cluster);
         let mut new = backups(&dir);
@@ -149,7 +149,7 @@ async fn health_and_the_client_notice_a_second_cluster() {
     // It follows a restore, and a client of one URL also follows a wiped server.
     printed(first.folder(), "", "snapshot restore first.snap --data n1 --name n1").await;
     start(&mut first).await;
-    client.with_deadline(PATIENCE).kv().put("key", "restored").await.unwrap();
+    client.with_deadline(TIMEOUT).kv().put("key", "restored").await.unwrap();
     assert!(client.cluster_identity().unwrap().epoch > before.epoch);
     let client = Coracle::connect([&urls[1]]).await.unwrap();
     wipe(&mut second);
@@ -158,11 +158,11 @@ async fn health_and_the_client_notice_a_second_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn replace_without_a_leader_names_recover() {
+async fn replace_without_a_leader_suggests_recover() {
     let mut cluster = Cluster::start(2).await;
     cluster.nodes[1].kill9();
     let http = cluster.nodes[0].http();
-    wait::until("advice", PATIENCE, || async {
+    wait::until("advice", TIMEOUT, || async {
         ensure!(http.get("/readyz?verbose").send().await?.text().contains("`coracle recover`"));
         Ok(())
     })

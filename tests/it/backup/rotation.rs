@@ -26,7 +26,7 @@ async fn metric(node: &Node, name: &str) -> Option<f64> {
 }
 
 async fn above(node: &Node, name: &str, least: f64) -> f64 {
-    wait::until(name, wait::PATIENCE, || async {
+    wait::until(name, wait::TIMEOUT, || async {
         metric(node, name).await.filter(|value| *value > least).ok_or("not yet")
     })
     .await
@@ -36,7 +36,7 @@ const SUCCESS: &str = "coracle_backup_last_success_timestamp_seconds";
 const FAILURES: &str = "coracle_backup_failures_total";
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_its_own_go_and_only_behind_a_good_one() {
+async fn rotation_deletes_only_its_own_files_after_a_successful_backup() {
     let (mut cluster, other) = (Cluster::start(1).await, Cluster::start(1).await);
     let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[0].url());
     let shelf = folder.join("deep/shelf");
@@ -68,20 +68,20 @@ async fn only_its_own_go_and_only_behind_a_good_one() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_command_goes_on_over_an_outage_until_it_is_stopped() {
+async fn periodic_save_survives_an_outage() {
     let mut cluster = Cluster::start(1).await;
     let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[0].url());
     let mut saving = command(folder, url, "snapshot save shelf --keep 2 --every 1s --timeout 1s");
     let mut saving = saving.stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     let mut saved = BufReader::new(saving.stdout.take().unwrap()).lines();
-    let mut said = BufReader::new(saving.stderr.take().unwrap()).lines();
+    let mut output = BufReader::new(saving.stderr.take().unwrap()).lines();
     let first: Value = serde_json::from_str(&saved.next_line().await.unwrap().unwrap()).unwrap();
     assert_eq!(first["revision"], 0);
     cluster.nodes[0].kill9();
-    while !said.next_line().await.unwrap().unwrap().contains("no node responded") {}
+    while !output.next_line().await.unwrap().unwrap().contains("no node responded") {}
     cluster.nodes[0].restart().await;
     cluster.nodes[0].http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer ones", wait::PATIENCE, || async {
+    wait::until("two newer ones", wait::TIMEOUT, || async {
         ensure!(revisions(&folder.join("shelf")) == [1, 1], "{:?}", names(&folder.join("shelf")));
         Ok(())
     })
@@ -91,19 +91,26 @@ async fn the_command_goes_on_over_an_outage_until_it_is_stopped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_server_keeps_a_directory_and_says_how_that_goes() {
+async fn server_rotates_backups_and_reports_their_status() {
     let mut cluster = Cluster::prepare(1);
     let (shelf, node) = (cluster.folder().join("shelf"), &mut cluster.nodes[0]);
     fs::write(&shelf, "in the way").unwrap();
-    node.add(&["--snapshot-dir", shelf.to_str().unwrap(), "--snapshot-every", "1s", "--snapshot-keep", "2"]);
+    node.add_args(&[
+        "--snapshot-dir",
+        shelf.to_str().unwrap(),
+        "--snapshot-every",
+        "1s",
+        "--snapshot-keep",
+        "2",
+    ]);
     node.restart().await;
     above(node, FAILURES, 0.0).await;
     assert_eq!(metric(node, SUCCESS).await, Some(0.0));
     fs::remove_file(&shelf).unwrap();
     let first = above(node, SUCCESS, 1e9).await;
-    assert!(node.said().contains("backup failed"));
+    assert!(node.log_since_start().contains("backup failed"));
     node.http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer ones", wait::PATIENCE, || async {
+    wait::until("two newer ones", wait::TIMEOUT, || async {
         ensure!(revisions(&shelf) == [1, 1], "{:?}", names(&shelf));
         Ok(())
     })
@@ -117,9 +124,12 @@ async fn the_server_keeps_a_directory_and_says_how_that_goes() {
 
     // A start finds the last one, and waits for its turn.
     node.clear_arguments();
-    node.add(&["--snapshot-dir", shelf.to_str().unwrap(), "--snapshot-keep", "1"]);
+    node.add_args(&["--snapshot-dir", shelf.to_str().unwrap(), "--snapshot-keep", "1"]);
     node.restart().await;
     above(node, SUCCESS, first).await;
     node.terminate().await;
-    assert!(there.iter().all(|name| shelf.join(name).exists()) && !node.said().contains("backup saved"));
+    assert!(
+        there.iter().all(|name| shelf.join(name).exists())
+            && !node.log_since_start().contains("backup saved")
+    );
 }

@@ -59,7 +59,7 @@ const STREAMS: &[(&str, &str)] = &[
 ];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_shows_exports_and_saves_what_it_has() {
+async fn last_node_serves_stale_reads_exports_and_backups() {
     let mut cluster = Cluster::start(3).await;
     let last = cluster.follower().await;
     let (folder, url) = (&cluster.folder().to_owned(), &cluster.nodes[last].url());
@@ -87,7 +87,7 @@ async fn the_last_node_shows_exports_and_saves_what_it_has() {
         let mut following = following.stdout(std::process::Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(following.stdout.take().unwrap()).lines();
         let seen = async { while !lines.next_line().await.unwrap().expect(stream).contains(shows) {} };
-        tokio::time::timeout(wait::PATIENCE, seen).await.expect(stream);
+        tokio::time::timeout(wait::TIMEOUT, seen).await.expect(stream);
     }
     printed(folder, url, "kv export keys --prefix app/ --stale").await;
     assert_eq!(fs::read(folder.join("keys/color")).unwrap(), b"red");

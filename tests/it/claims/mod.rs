@@ -1,20 +1,22 @@
 //! Tests that a claim keeps one identity when a plain HTTP client gives up, retries on another node or reconnects.
 
-mod lines;
+mod abandoned;
+mod lifetime_parameters;
 mod receives;
-mod repeated;
+mod resume;
+mod retries;
 
 use anyhow::ensure;
-use coracle_tests::http::{Http, Reply};
+use coracle_tests::http::{HttpClient, TestResponse};
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
 /// A session that outlives the test.
-async fn open(http: &Http) -> String {
-    http.post("/v1/sessions?ttl=10m", "").expect(201).await.member("id")
+async fn open(http: &HttpClient) -> String {
+    http.post("/v1/sessions?ttl=10m", "").expect(201).await.string("id")
 }
 
 /// A request whose caller goes away when this is dropped.
@@ -36,14 +38,14 @@ async fn give_up_under_way(leader: &Node, node: &Node, path: &str) {
 }
 
 /// A request whose caller stays.
-fn stay(node: &Node, path: &str) -> JoinHandle<Reply> {
-    let call = node.http().post(path, "").patience(PATIENCE);
+fn stay(node: &Node, path: &str) -> JoinHandle<TestResponse> {
+    let call = node.http().post(path, "").timeout(TIMEOUT);
     tokio::spawn(async move { call.send().await.expect("an answer") })
 }
 
 /// Wait until so many requests wait at a node.
 async fn waiting(node: &Node, count: usize) {
-    wait::until("so many requests wait", PATIENCE, || async {
+    wait::until("so many requests wait", TIMEOUT, || async {
         let metrics = node.http().get("/metrics").send().await?.text();
         let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests "));
         ensure!(line == Some(&format!("coracle_parked_requests {count}")), "{line:?}");
@@ -58,7 +60,7 @@ async fn taken_back(node: &Node) {
     let (http, session) = (node.http(), open(node.http()).await);
     let lock = format!("/v1/locks/{session}");
     let in_line = async |count: usize| {
-        wait::until("the line is so long", PATIENCE, || async {
+        wait::until("the line is so long", TIMEOUT, || async {
             let shown = http.get(&lock).send().await?;
             ensure!(shown.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{shown:?}");
             Ok(())

@@ -1,7 +1,7 @@
 //! Tests that messages are delivered only to receivers that are still connected.
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
 use super::{begin, give_up_under_way, open, stay, taken_back, waiting};
@@ -11,7 +11,7 @@ const SOURCES: [(&str, &str); 2] =
     [("/v1/queues/q/messages", "/v1/queues/q"), ("/v1/topics/t/messages", "/v1/topics/t/subscriptions/s")];
 
 #[tokio::test(flavor = "multi_thread")]
-async fn receivers_at_a_node_that_was_killed_hold_nothing_up() {
+async fn receivers_on_a_killed_node_do_not_block_delivery() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let http = cluster.nodes[leader].http().clone();
@@ -25,7 +25,7 @@ async fn receivers_at_a_node_that_was_killed_hold_nothing_up() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_handed_to_a_caller_with_a_key_that_has_gone_goes_back() {
+async fn delivery_to_a_disconnected_idempotent_receiver_is_requeued() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (leader, node) = (&cluster.nodes[leader], &cluster.nodes[follower]);
@@ -40,7 +40,7 @@ async fn what_is_handed_to_a_caller_with_a_key_that_has_gone_goes_back() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_receive_keeps_its_place_and_is_told_only_what_it_still_has() {
+async fn retried_receive_keeps_its_position_and_returns_only_current_deliveries() {
     let cluster = Cluster::start(3).await;
     let (one, two, http) = (&cluster.nodes[0], &cluster.nodes[1], cluster.nodes[2].http());
     http.put(SOURCES[1].1, "{}").expect(201).await;
@@ -71,7 +71,7 @@ async fn a_repeated_receive_keeps_its_place_and_is_told_only_what_it_still_has()
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_stream_gets_again_what_it_had_not_settled() {
+async fn retried_stream_redelivers_unsettled_messages() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     http.put(SOURCES[1].1, "{}").expect(201).await;
@@ -79,7 +79,7 @@ async fn a_repeated_stream_gets_again_what_it_had_not_settled() {
         http.post(send, "x").expect(201).await;
         let path = format!("{from}/receive?hold=true&ttl=10m&idempotency_key={from}");
         for _ in 0..2 {
-            let got = http.stream(Method::POST, &path).await.unwrap().until("delivered", PATIENCE).await;
+            let got = http.stream(Method::POST, &path).await.unwrap().until("delivered", TIMEOUT).await;
             assert_eq!(got["items"][0]["deliveries"], 1, "{got}");
             taken_back(&cluster.nodes[0]).await;
         }
@@ -87,7 +87,7 @@ async fn a_repeated_stream_gets_again_what_it_had_not_settled() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_one_consumer_waits_behind_no_session_that_nobody_knows() {
+async fn single_consumer_does_not_wait_behind_an_orphaned_session() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (http, node) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
@@ -102,7 +102,7 @@ async fn the_one_consumer_waits_behind_no_session_that_nobody_knows() {
     waiting(node, 1).await;
     node.pause();
     http.post("/v1/queues/q/messages", "x").expect(201).await;
-    wait::until("it was not collected", PATIENCE, || async {
+    wait::until("it was not collected", TIMEOUT, || async {
         anyhow::ensure!(http.get("/v1/queues/q").send().await?.json()["ready"] == 1);
         Ok(())
     })

@@ -1,21 +1,21 @@
 //! Tests etcd leases, lock wait queues and membership while nodes are killed and stopped.
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
+use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
 use super::{b64, has_keys, number, put, refused, v3, watch};
 
-fn lock(http: &Http, lease: i64) -> JoinHandle<Value> {
+fn lock(http: &HttpClient, lease: i64) -> JoinHandle<Value> {
     let call = http.post("/v3/lock/lock", json!({"name": b64("l"), "lease": lease}).to_string());
-    tokio::spawn(async move { call.patience(4 * PATIENCE).send().await.unwrap().json() })
+    tokio::spawn(async move { call.timeout(4 * TIMEOUT).send().await.unwrap().json() })
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_new_leader_ends_the_lease_of_a_holder_and_the_next_has_the_lock() {
+async fn new_leader_expires_a_holders_lease_and_grants_the_lock_to_the_next() {
     let mut cluster = Cluster::start(3).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let http = cluster.nodes[follower].http().clone();
@@ -41,7 +41,7 @@ async fn a_new_leader_ends_the_lease_of_a_holder_and_the_next_has_the_lock() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
+async fn disconnected_waiter_leaves_the_queue_and_redirected_waiter_keeps_its_position() {
     let mut cluster = Cluster::start(3).await;
     let stopping = cluster.follower().await;
     let (there, other) =
@@ -68,7 +68,7 @@ async fn who_hangs_up_leaves_the_line_and_who_is_sent_away_keeps_its_place() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stalled_node_takes_no_lock_from_the_call_that_was_repeated_elsewhere() {
+async fn stalled_node_does_not_release_the_lock_of_a_retried_request() {
     let mut cluster = Cluster::start(3).await;
     let (leader, stalled) = (cluster.leader().await, cluster.follower().await);
     let (there, other) = (cluster.nodes[stalled].http().clone(), cluster.nodes[leader].http().clone());
@@ -97,7 +97,7 @@ async fn a_stalled_node_takes_no_lock_from_the_call_that_was_repeated_elsewhere(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_last_node_gives_a_snapshot_and_its_leases() {
+async fn last_node_serves_a_snapshot_and_its_leases() {
     let mut cluster = Cluster::start(3).await;
     let http = cluster.nodes[0].http().clone();
     v3(&http, "lease/grant", json!({"ID": 7, "TTL": 600})).await;
@@ -105,15 +105,14 @@ async fn the_last_node_gives_a_snapshot_and_its_leases() {
     has_keys(&http, "k", "l", 1).await;
     cluster.nodes[1].kill9();
     cluster.nodes[2].kill9();
-    let snapshot =
-        http.post("/v3/maintenance/snapshot", "{}").patience(4 * PATIENCE).expect(200).await.text();
+    let snapshot = http.post("/v3/maintenance/snapshot", "{}").timeout(4 * TIMEOUT).expect(200).await.text();
     assert!(snapshot.contains("blob") && !snapshot.contains("error"), "{snapshot}");
     assert_eq!(v3(&http, "lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
 }
 
 /// A follower answers a write before it has applied it.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_shows_what_it_has_answered() {
+async fn follower_reads_its_own_writes() {
     let mut cluster = Cluster::start(3).await;
     let follower = cluster.follower().await;
     let http = cluster.nodes[follower].http();
@@ -126,11 +125,11 @@ async fn a_follower_shows_what_it_has_answered() {
 
 /// Clients take their endpoints from the first list that they get.
 #[tokio::test(flavor = "multi_thread")]
-async fn founders_that_are_ready_are_listed_with_their_urls() {
+async fn ready_initial_members_are_listed_with_their_urls() {
     let cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;
     let urls: Vec<_> = cluster.nodes.iter().map(Node::url).collect();
     let lists = cluster.nodes.iter().map(async |node| {
-        let machines = node.http().get("/v2/machines").patience(PATIENCE).expect(200);
+        let machines = node.http().get("/v2/machines").timeout(TIMEOUT).expect(200);
         let (listed, machines) = tokio::join!(v3(node.http(), "cluster/member/list", json!({})), machines);
         for (place, url) in urls.iter().enumerate() {
             assert_eq!(listed["members"][place]["clientURLs"], json!([url]), "{listed}");
@@ -141,10 +140,10 @@ async fn founders_that_are_ready_are_listed_with_their_urls() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_list_waits_for_a_founder_that_has_not_come() {
+async fn member_list_does_not_wait_for_an_absent_initial_member() {
     let mut cluster = Cluster::prepare(3);
     for node in &mut cluster.nodes[..2] {
-        node.add(&["--request-timeout", "10m"]);
+        node.add_args(&["--request-timeout", "10m"]);
         node.start();
     }
     cluster.ready().await;
@@ -155,7 +154,7 @@ async fn no_list_waits_for_a_founder_that_has_not_come() {
 
 /// The leader's clock learns of leases ten times a second.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lease_that_is_granted_again_has_its_own_time() {
+async fn regranted_lease_has_its_own_ttl() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     for ttl in [1_000, 2_000].repeat(10) {
@@ -171,13 +170,13 @@ async fn a_lease_that_is_granted_again_has_its_own_time() {
 async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
     let cluster = Cluster::start(1).await;
     let (http, url) = (cluster.nodes[0].http(), cluster.nodes[0].url());
-    let mut new = Node::new("late", cluster.folder()).with(&["--join", &url]);
+    let mut new = Node::new("late", cluster.folder()).with_args(&["--join", &url]);
     let urls = json!({"peerURLs": [format!("http://{}", new.peer_address())]});
     let added = v3(http, "cluster/member/add", urls.clone()).await["member"].clone();
     assert_eq!((&added["name"], &added["isLearner"]), (&Value::Null, &json!(true)));
     assert_eq!(refused(http, "cluster/member/add", urls, 400).await, "etcdserver: Peer URLs already exists");
     new.restart().await;
-    wait::until("its vote", PATIENCE, || async {
+    wait::until("its vote", TIMEOUT, || async {
         let member = &v3(http, "cluster/member/list", json!({})).await["members"][1];
         anyhow::ensure!(
             member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(),

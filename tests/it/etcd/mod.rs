@@ -1,16 +1,18 @@
 //! Tests the etcd v3 API from Rust. `tests/etcd` runs etcd's own programs, and compares responses with etcd's.
 
-mod access;
-mod bounds;
-mod door;
+mod auth;
+mod edge_cases;
 mod faults;
-mod odd;
-mod one_state;
+mod limits;
+mod migration;
+mod protocol;
+mod shared_state;
+mod v2;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coracle_tests::http::{Frames, Http};
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::http::{FrameReader, HttpClient};
+use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::{Value, json};
 
@@ -19,16 +21,16 @@ fn b64(text: &str) -> String {
 }
 
 /// One call that succeeds.
-async fn v3(http: &Http, path: &str, body: Value) -> Value {
-    http.post(&format!("/v3/{path}"), body.to_string()).patience(PATIENCE).expect(200).await.json()
+async fn v3(http: &HttpClient, path: &str, body: Value) -> Value {
+    http.post(&format!("/v3/{path}"), body.to_string()).timeout(TIMEOUT).expect(200).await.json()
 }
 
 /// The text of the error of one that does not.
-async fn refused(http: &Http, path: &str, body: Value, status: u16) -> String {
+async fn refused(http: &HttpClient, path: &str, body: Value, status: u16) -> String {
     let reply = http.post(&format!("/v3/{path}"), body.to_string()).send().await.unwrap();
     assert_eq!(reply.status, status, "{reply:?}");
-    assert_eq!(reply.member("error"), reply.member("message"));
-    reply.member("message")
+    assert_eq!(reply.string("error"), reply.string("message"));
+    reply.string("message")
 }
 
 fn framed(message: &[u8]) -> Vec<u8> {
@@ -36,14 +38,14 @@ fn framed(message: &[u8]) -> Vec<u8> {
 }
 
 /// One call of gRPC: the status if the head has one, and the first message.
-async fn grpc(http: &Http, method: &str, message: &[u8]) -> (String, Vec<u8>) {
+async fn grpc(http: &HttpClient, method: &str, message: &[u8]) -> (String, Vec<u8>) {
     let call = http.post(&format!("/etcdserverpb.{method}"), framed(message));
     let reply = call.header("content-type", "application/grpc").expect(200).await;
     (reply.header("grpc-status").to_owned(), reply.body.get(5..).unwrap_or_default().to_vec())
 }
 
 /// Answers the revision.
-async fn put(http: &Http, key: &str, value: &str, lease: i64) -> u64 {
+async fn put(http: &HttpClient, key: &str, value: &str, lease: i64) -> u64 {
     number(
         &v3(http, "kv/put", json!({"key": b64(key), "value": b64(value), "lease": lease})).await["header"]["revision"],
     )
@@ -54,9 +56,9 @@ fn number(text: &Value) -> u64 {
     text.as_str().map_or(0, |text| text.parse().unwrap())
 }
 
-async fn has_keys(http: &Http, start: &str, end: &str, count: u64) {
+async fn has_keys(http: &HttpClient, start: &str, end: &str, count: u64) {
     let range = json!({"key": b64(start), "range_end": b64(end), "count_only": true}).to_string();
-    wait::until("the number of keys", PATIENCE, || async {
+    wait::until("the number of keys", TIMEOUT, || async {
         let reply = http.post("/v3/kv/range", range.clone()).send().await?;
         anyhow::ensure!(reply.status == 200 && number(&reply.json()["count"]) == count, "{reply:?}");
         Ok(())
@@ -65,9 +67,9 @@ async fn has_keys(http: &Http, start: &str, end: &str, count: u64) {
 }
 
 /// A stream with these requests, behind its first answer.
-async fn watch(http: &Http, requests: &[Value]) -> Frames {
+async fn watch(http: &HttpClient, requests: &[Value]) -> FrameReader {
     let body: String = requests.iter().map(Value::to_string).collect();
-    let mut frames = http.stream_of(Method::POST, "/v3/watch", body).await.unwrap();
+    let mut frames = http.stream_with_body(Method::POST, "/v3/watch", body).await.unwrap();
     assert_eq!(frames.next().await.unwrap()["result"]["created"], true);
     frames
 }

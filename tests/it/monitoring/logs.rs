@@ -5,7 +5,7 @@ use std::process::Command;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 use super::Samples;
@@ -27,51 +27,51 @@ fn has(line: &Value, words: &[&str]) -> bool {
 }
 
 /// The first line since its start whose message has all these.
-async fn says(node: &Node, words: &[&str]) -> Value {
-    wait::until(&format!("{} says {words:?}", node.name), PATIENCE, || async {
-        objects(&node.said()).into_iter().find(|line| has(line, words)).ok_or("not yet")
+async fn wait_for_log(node: &Node, words: &[&str]) -> Value {
+    wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
+        objects(&node.log_since_start()).into_iter().find(|line| has(line, words)).ok_or("not yet")
     })
     .await
 }
 
 #[tokio::test]
-async fn members_come_and_go_and_the_missing_one_is_why_nobody_leads() {
+async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     let mut cluster = Cluster::start_with(1, &["--log-format", "json", "--log-level", "debug"]).await;
     let first = &mut cluster.nodes[0];
     let folder = first.data().parent().expect("a folder").to_owned();
-    let mut second = Node::new("n2", &folder).with(&["--log-format", "json", "--join", &first.url()]);
+    let mut second = Node::new("n2", &folder).with_args(&["--log-format", "json", "--join", &first.url()]);
     // Who is there at the first roll call, a second after the start, has not joined.
     Samples::until(first.http(), "the roll was called", |it| it.value("uptime_seconds") > 3.0).await;
     second.restart().await;
-    says(first, &["member n2", &second.peer_address(), "has joined"]).await;
-    wait::until("it votes", PATIENCE, || async {
-        let said = objects(&first.said());
+    wait_for_log(first, &["member n2", &second.peer_address(), "has joined"]).await;
+    wait::until("it votes", TIMEOUT, || async {
+        let output = objects(&first.log_since_start());
         let votes = |line: &Value| has(line, &["n2 votes"]) || line["fields"]["voter"] == true;
-        said.iter().any(votes).then_some(()).ok_or("not yet")
+        output.iter().any(votes).then_some(()).ok_or("not yet")
     })
     .await;
 
     second.kill9();
-    assert_eq!(says(first, &["member n2", "cannot be reached", "refused"]).await["level"], "WARN");
-    says(first, &["no leader: 1 of 2 voters", "n2 at", "refused"]).await;
+    assert_eq!(wait_for_log(first, &["member n2", "cannot be reached", "refused"]).await["level"], "WARN");
+    wait_for_log(first, &["no leader: 1 of 2 voters", "n2 at", "refused"]).await;
     second.restart().await;
-    says(first, &["member n2", "is back"]).await;
+    wait_for_log(first, &["member n2", "is back"]).await;
 
     let id = second.status().await.expect("a status")["member_id"].as_str().expect("an id").to_owned();
-    wait::until("it is taken out", PATIENCE, || async {
+    wait::until("it is taken out", TIMEOUT, || async {
         let reply = first.http().delete(&format!("/v1/members/{id}")).send().await?;
         anyhow::ensure!(reply.status < 300 || reply.status == 404, "{reply:?}");
         Ok(())
     })
     .await;
-    says(first, &["member n2 was removed"]).await;
+    wait_for_log(first, &["member n2 was removed"]).await;
     first.terminate().await;
-    says(first, &["stopped"]).await;
+    wait_for_log(first, &["stopped"]).await;
     assert!(!objects(&second.log()).is_empty());
 }
 
 #[test]
-fn what_keeps_a_node_from_starting_is_json_wherever_that_was_asked_for() {
+fn startup_errors_use_the_json_log_format() {
     let cluster = Cluster::prepare(1);
     let (node, folder) = (&cluster.nodes[0], cluster.folder());
     let _taken = std::net::TcpListener::bind(node.address()).expect("a free port");
@@ -110,7 +110,7 @@ fn what_keeps_a_node_from_starting_is_json_wherever_that_was_asked_for() {
 
 #[cfg(target_os = "linux")]
 #[tokio::test]
-async fn slow_fsyncs_are_all_counted_and_said_once_a_minute() {
+async fn slow_fsyncs_are_counted_and_logged_once_a_minute() {
     let mut cluster = Cluster::prepare(1);
     let [source, library, slow, log] =
         ["slow.c", "slow.so", "slow", "log"].map(|it| cluster.folder().join(it));
@@ -126,12 +126,12 @@ async fn slow_fsyncs_are_all_counted_and_said_once_a_minute() {
 
     std::fs::write(&slow, "").expect("written");
     for n in 0..4 {
-        node.http().put(&format!("/v1/kv/{n}"), "x").patience(PATIENCE).expect(201).await;
+        node.http().put(&format!("/v1/kv/{n}"), "x").timeout(TIMEOUT).expect(201).await;
     }
     let samples = Samples::of(node.http()).await;
     let fast = samples.value(r#"wal_fsync_duration_seconds_bucket{le="0.262144"}"#);
     assert!(samples.value("wal_fsync_duration_seconds_count") - fast >= 4.0, "{samples:?}");
-    let lines = wait::until("the log says it", PATIENCE, || async {
+    let lines = wait::until("the log says it", TIMEOUT, || async {
         let mut lines = objects(&std::fs::read_to_string(&log).expect("the log"));
         lines.retain(|line| has(line, &["an fsync of the log was slow"]));
         if lines.is_empty() { Err("not yet") } else { Ok(lines) }

@@ -1,20 +1,20 @@
 //! Tests that metrics reflect changes in the cluster.
 
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::http::HttpClient;
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::json;
 
 use super::Samples;
 
-async fn send(http: &Http, queue: &str, query: &str) {
+async fn send(http: &HttpClient, queue: &str, query: &str) {
     let reply =
         http.post(&format!("/v1/queues/{queue}/messages{query}"), "x").send().await.expect("an answer");
     assert!(reply.status < 300, "{reply:?}");
 }
 
 #[tokio::test]
-async fn a_member_that_is_away_is_down_silent_and_behind() {
+async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
     let mut cluster = Cluster::start(3).await;
     let away = cluster.follower().await;
     let name = cluster.nodes[away].name.clone();
@@ -23,7 +23,7 @@ async fn a_member_that_is_away_is_down_silent_and_behind() {
     cluster.nodes[away].kill9();
     let others = [1, 2].map(|step| cluster.nodes[(away + step) % 3].http().clone());
     for _ in 0..20 {
-        wait::until("a put", PATIENCE, || async {
+        wait::until("a put", TIMEOUT, || async {
             let reply = others[0].put("/v1/kv/a", "x").send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -40,12 +40,12 @@ async fn a_member_that_is_away_is_down_silent_and_behind() {
 
     cluster.nodes[away].restart().await;
     Samples::until(&others[0], "it is back", |it| it.is(&up, 1) && it.value(&silence) < 2.0).await;
-    lags(&cluster.https(), &lag, |entries| entries < 1.0).await;
+    lags(&cluster.clients(), &lag, |entries| entries < 1.0).await;
 }
 
 /// Until the leader alone tells a lag, and it is such a one.
-async fn lags(nodes: &[Http], lag: &str, is_so: impl Fn(f64) -> bool) {
-    wait::until(lag, PATIENCE, || async {
+async fn lags(nodes: &[HttpClient], lag: &str, is_so: impl Fn(f64) -> bool) {
+    wait::until(lag, TIMEOUT, || async {
         let mut told = Vec::new();
         for http in nodes {
             let samples = Samples::of(http).await;
@@ -81,7 +81,7 @@ async fn a_checkpoint_is_old_only_while_changes_wait_for_it() {
 
     node.terminate().await;
     node.clear_arguments();
-    node.add(&["--checkpoint-interval", "100ms"]);
+    node.add_args(&["--checkpoint-interval", "100ms"]);
     node.restart().await;
     node.http().put("/v1/kv/more", "x").expect(201).await;
     let is_written = |it: &Samples| it.value("checkpoint_duration_seconds_count") >= 1.0;
@@ -128,7 +128,7 @@ async fn the_oldest_queues_are_named_and_the_others_counted() {
 }
 
 #[tokio::test]
-async fn no_queue_is_named_if_none_shall_be() {
+async fn queue_names_can_be_disabled() {
     let cluster = Cluster::start_with(1, &["--metrics-queues", "0"]).await;
     let http = cluster.nodes[0].http();
     send(http, "secret", "").await;
@@ -138,7 +138,7 @@ async fn no_queue_is_named_if_none_shall_be() {
 }
 
 #[tokio::test]
-async fn more_locks_than_one_scrape_counts_are_counted_by_two() {
+async fn large_lock_count_is_spread_over_two_scrapes() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     for batch in 0..320 {
@@ -170,7 +170,7 @@ async fn events_are_counted_for_each_stream_that_gets_them() {
     let mut streams = Vec::new();
     for _ in 0..2 {
         let mut frames = http.watch("/v1/kv?prefix=a/&watch=true").await;
-        frames.until("synced", PATIENCE).await;
+        frames.until("synced", TIMEOUT).await;
         streams.push(frames);
     }
     // The frame of a large one is made once for both.
@@ -178,8 +178,8 @@ async fn events_are_counted_for_each_stream_that_gets_them() {
         http.put(&format!("/v1/kv/{key}"), vec![b'x'; bytes]).expect(201).await;
     }
     for frames in &mut streams {
-        frames.until("change", PATIENCE).await;
-        frames.until("change", PATIENCE).await;
+        frames.until("change", TIMEOUT).await;
+        frames.until("change", TIMEOUT).await;
     }
     Samples::of(http).await.expect(&[("events_total", 4), ("watch_streams", 2)]);
 }

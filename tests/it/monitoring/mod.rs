@@ -8,20 +8,20 @@ mod replicas;
 
 use std::collections::BTreeMap;
 
-use coracle_tests::http::Http;
+use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::ports;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 
 /// Give a node a port for metrics from its next start on; `HOST:PORT` of that.
 fn open_port(node: &mut Node) -> String {
     let address = format!("127.0.0.1:{}", ports::reserve());
-    node.add(&["--metrics-listen", &address]);
+    node.add_args(&["--metrics-listen", &address]);
     address
 }
 
-fn at(address: &str) -> Http {
-    Http::new(&format!("http://{address}"))
+fn at(address: &str) -> HttpClient {
+    HttpClient::new(&format!("http://{address}"))
 }
 
 /// Values by name and labels, without `coracle_`.
@@ -29,8 +29,8 @@ fn at(address: &str) -> Http {
 struct Samples(BTreeMap<String, f64>);
 
 impl Samples {
-    async fn of(http: &Http) -> Self {
-        let text = http.get("/metrics").patience(PATIENCE).expect(200).await.text();
+    async fn of(http: &HttpClient) -> Self {
+        let text = http.get("/metrics").timeout(TIMEOUT).expect(200).await.text();
         let sample = |line: &str| {
             let (name, value) = line.strip_prefix("coracle_")?.rsplit_once(' ')?;
             Some((name.to_owned(), value.parse().expect("a number")))
@@ -39,8 +39,8 @@ impl Samples {
     }
 
     /// The first of which this is true.
-    async fn until(http: &Http, what: &str, is_so: impl Fn(&Self) -> bool) -> Self {
-        wait::until(what, PATIENCE, || async {
+    async fn until(http: &HttpClient, what: &str, is_so: impl Fn(&Self) -> bool) -> Self {
+        wait::until(what, TIMEOUT, || async {
             let samples = Self::of(http).await;
             if is_so(&samples) { Ok(samples) } else { Err(format!("{samples:?}")) }
         })

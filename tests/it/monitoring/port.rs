@@ -2,20 +2,20 @@
 //! serve the API.
 
 use anyhow::ensure;
-use coracle_tests::certificates::Authority;
+use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
+use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::raw;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::Signal;
 use tokio::net::TcpStream;
 
 use super::{Samples, at, open_port};
 
 /// The text of the first answer with this status.
-async fn until(http: &Http, path: &str, status: u16) -> String {
-    wait::until(&format!("{path} says {status}"), PATIENCE, || async {
+async fn until(http: &HttpClient, path: &str, status: u16) -> String {
+    wait::until(&format!("{path} says {status}"), TIMEOUT, || async {
         let reply = http.get(path).send().await?;
         ensure!(reply.status == status, "{reply:?}");
         Ok(reply.text())
@@ -25,18 +25,18 @@ async fn until(http: &Http, path: &str, status: u16) -> String {
 
 async fn ask(address: &str, line: &str) -> raw::Exchange {
     let request = format!("{line} HTTP/1.1\r\nHost: pod.cluster.test:7072\r\n\r\n");
-    raw::exchange(address, request.as_bytes(), PATIENCE).await
+    raw::exchange(address, request.as_bytes(), TIMEOUT).await
 }
 
 #[tokio::test]
-async fn it_needs_no_certificate_and_has_nothing_of_the_api() {
+async fn metrics_port_needs_no_certificate_and_does_not_serve_the_api() {
     let mut cluster = Cluster::prepare(1);
-    let ca = Authority::new(&cluster.folder().join("ca"), "ours");
+    let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
     let (identity, node) = (ca.issue("node"), &mut cluster.nodes[0]);
     for (flag, file) in [("cert", identity.certificate), ("key", identity.key), ("client-ca", ca.file())] {
-        node.add(&[format!("--tls-{flag}={}", file.display())]);
+        node.add_args(&[format!("--tls-{flag}={}", file.display())]);
     }
-    node.add(&["--tls-client-auth", "required"]);
+    node.add_args(&["--tls-client-auth", "required"]);
     let address = open_port(node);
     node.start();
     until(&at(&address), "/readyz", 200).await;
@@ -65,10 +65,10 @@ async fn it_needs_no_certificate_and_has_nothing_of_the_api() {
 }
 
 #[tokio::test]
-async fn it_answers_when_both_ports_are_full_of_silent_connections() {
+async fn metrics_port_responds_when_other_ports_are_saturated() {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
-    node.add(&["--max-connections", "2", "--header-timeout", "10m"]);
+    node.add_args(&["--max-connections", "2", "--header-timeout", "10m"]);
     let address = open_port(node);
     node.start();
     until(&at(&address), "/readyz", 200).await;
@@ -90,7 +90,7 @@ async fn it_answers_when_both_ports_are_full_of_silent_connections() {
 async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leaves() {
     let mut cluster = Cluster::prepare(1);
     let mut newcomer = Node::new("n2", cluster.folder());
-    newcomer.add(&["--join", &cluster.nodes[0].url(), "--shutdown-delay", "10m"]);
+    newcomer.add_args(&["--join", &cluster.nodes[0].url(), "--shutdown-delay", "10m"]);
     let http = at(&open_port(&mut newcomer));
     newcomer.start();
     until(&http, "/livez", 200).await;
@@ -104,7 +104,7 @@ async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leave
     until(&http, "/metrics", 200).await;
 
     newcomer.signal(Signal::TERM);
-    wait::until("it says that it leaves", PATIENCE, || async {
+    wait::until("it says that it leaves", TIMEOUT, || async {
         let text = until(&http, "/readyz", 503).await;
         if text.contains("[-]draining") { Ok(()) } else { Err(text) }
     })
@@ -113,17 +113,17 @@ async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leave
 }
 
 #[tokio::test]
-async fn a_port_that_is_not_free_is_named_before_anything_is_written() {
+async fn occupied_port_is_reported_before_anything_is_written() {
     let mut cluster = Cluster::prepare(1);
     let node = &mut cluster.nodes[0];
     let address = open_port(node);
     let _taken = std::net::TcpListener::bind(&address).expect("a free port");
-    let said = node.refuses_to_start().await;
-    assert!(said.contains(&format!("cannot listen for metrics on {address}")), "{said}");
+    let output = node.expect_start_failure().await;
+    assert!(output.contains(&format!("cannot listen for metrics on {address}")), "{output}");
 
     node.clear_arguments();
-    node.add(&["--metrics-listen", &node.address()]);
-    let said = node.refuses_to_start().await;
-    assert!(said.contains("metrics_listen needs its own port"), "{said}");
+    node.add_args(&["--metrics-listen", &node.address()]);
+    let output = node.expect_start_failure().await;
+    assert!(output.contains("metrics_listen needs its own port"), "{output}");
     assert!(!node.data().exists());
 }

@@ -5,12 +5,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use anyhow::{Result, ensure};
-use coracle_tests::certificates::Authority;
+use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
+use coracle_tests::http::HttpClient;
 use coracle_tests::ports;
 use coracle_tests::skip;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 use super::{Samples, at, open_port};
@@ -56,22 +56,22 @@ fn alerts() -> Vec<&'static str> {
 /// Nodes that have something to show of everything, and the addresses of their ports for metrics.
 async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(count);
-    let ca = Authority::new(&cluster.folder().join("ca"), "ours");
+    let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
     let (list, mut addresses) = (ca.revoke(&[]), Vec::new());
     for node in &mut cluster.nodes {
         let identity = ca.issue(&node.name);
         for (flag, file) in [("cert", identity.certificate), ("key", identity.key), ("ca", ca.file())] {
-            node.add(&[format!("--peer-tls-{flag}={}", file.display())]);
+            node.add_args(&[format!("--peer-tls-{flag}={}", file.display())]);
         }
-        node.add(&[format!("--peer-tls-crl={}", list.display())]);
-        node.add(&["--checkpoint-interval", "1s"]);
-        node.add(&[format!("--snapshot-dir={}-backups", node.data().display())]);
+        node.add_args(&[format!("--peer-tls-crl={}", list.display())]);
+        node.add_args(&["--checkpoint-interval", "1s"]);
+        node.add_args(&[format!("--snapshot-dir={}-backups", node.data().display())]);
         addresses.push(open_port(node));
         node.start();
     }
     cluster.ready().await;
     for path in ["/v1/queues/a%22%7D%5C%20%C3%A9/messages", "/v1/locks/a/acquire?ttl=10m"] {
-        wait::until(path, PATIENCE, || async {
+        wait::until(path, TIMEOUT, || async {
             let reply = cluster.nodes[0].http().post(path, "").send().await?;
             ensure!(reply.status < 300 || reply.status == 409, "{reply:?}");
             Ok(())
@@ -82,7 +82,7 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
 }
 
 #[tokio::test]
-async fn the_page_has_a_row_for_each_metric_and_no_file_names_another() {
+async fn every_metric_is_documented_and_every_cited_metric_exists() {
     let (cluster, _) = in_use(1).await;
     let reply = cluster.nodes[0].http().get("/metrics").header("accept", "text/plain").expect(200).await;
     assert!(reply.header("content-type").starts_with("text/plain; version=0.0.4"));
@@ -126,7 +126,7 @@ fn each_alert_has_its_section_and_is_tested_quiet_and_firing() {
 }
 
 #[test]
-fn promtool_finds_the_alerts_to_fire_when_they_shall() {
+fn promtool_accepts_the_config_and_alert_tests() {
     if is_installed("promtool") {
         promtool(&["check", "config", "prometheus.yml"], Stdio::null());
         promtool(&["test", "rules", "alerts.test.yml"], Stdio::null());
@@ -134,7 +134,7 @@ fn promtool_finds_the_alerts_to_fire_when_they_shall() {
 }
 
 /// Prometheus with our configuration, but for its targets and its pace.
-fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, Http) {
+fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, HttpClient) {
     let (before, _) = CONFIGURATION.split_once("targets: ").expect("targets");
     let configuration = format!("{}targets: {targets:?}\n", before.replace("15s", "2s"));
     std::fs::write(folder.join("prometheus.yml"), configuration).expect("written");
@@ -147,7 +147,7 @@ fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, Http) {
 }
 
 /// The series that answer a query: at least one, and each with a number.
-async fn answer(prometheus: &Http, query: &str) -> Result<Vec<Value>> {
+async fn answer(prometheus: &HttpClient, query: &str) -> Result<Vec<Value>> {
     let mut url = reqwest::Url::parse(prometheus.base())?;
     url.query_pairs_mut().append_pair("query", query);
     let reply = prometheus.get(&format!("/api/v1/query?{}", url.query().unwrap_or_default())).send().await?;
@@ -183,7 +183,7 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
     let queries = queries();
     assert_eq!(queries.len(), DASHBOARD.matches("\"expr\"").count());
     for (query, legend) in [("count(up == 1) == 3".to_owned(), Vec::new())].into_iter().chain(queries) {
-        let series = wait::until(&query, PATIENCE, || async {
+        let series = wait::until(&query, TIMEOUT, || async {
             // Rates and quantiles need something to happen.
             http.put("/v1/kv/a", "x").send().await?;
             answer(&prometheus, &query).await
@@ -209,9 +209,9 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
         ("CoracleNodeDown", "instance", &addresses[dead]),
     ] {
         let query = format!("ALERTS{{alertname=\"{alert}\", {label}=\"{value}\"}}");
-        wait::until(&query, PATIENCE, || answer(&prometheus, &query)).await;
+        wait::until(&query, TIMEOUT, || answer(&prometheus, &query)).await;
     }
-    wait::until("each rule is loaded and was evaluated", PATIENCE, || async {
+    wait::until("each rule is loaded and was evaluated", TIMEOUT, || async {
         let groups = prometheus.get("/api/v1/rules").send().await?.json()["data"]["groups"].take();
         let rules =
             groups.as_array().into_iter().flatten().filter_map(|group| group["rules"].as_array()).flatten();

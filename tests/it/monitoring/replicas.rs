@@ -2,22 +2,22 @@
 
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use futures::StreamExt;
 
 /// All three were unready, so a balancer had nobody left.
 #[tokio::test(flavor = "multi_thread")]
-async fn all_raise_the_alarm_and_only_the_odd_one_is_unready() {
+async fn all_nodes_raise_the_alarm_and_only_the_diverged_one_is_unready() {
     let mut cluster = Cluster::prepare(3);
     let refused: Vec<_> = (200..210).map(|index| index.to_string()).collect();
     cluster.nodes[..2].iter_mut().for_each(Node::start);
     cluster.ready().await;
-    cluster.nodes[2].add(&["--refuse-entry", &refused.join(",")]);
+    cluster.nodes[2].add_args(&["--refuse-entry", &refused.join(",")]);
     cluster.nodes[2].restart().await;
     // Hashes are remembered at each 1024th revision.
     let http = cluster.nodes[0].http();
     let put = |n| async move {
-        wait::until("a put", PATIENCE, || async {
+        wait::until("a put", TIMEOUT, || async {
             anyhow::ensure!(http.put(&format!("/v1/kv/{n}"), "x").send().await?.status < 300);
             Ok(())
         })
@@ -25,7 +25,7 @@ async fn all_raise_the_alarm_and_only_the_odd_one_is_unready() {
     };
     futures::stream::iter(0..1100).for_each_concurrent(32, put).await;
     for (node, check) in cluster.nodes.iter().zip(["[+]hash ok", "[+]hash ok", "[-]hash failed"]) {
-        wait::until("it knows where it stands", PATIENCE, || async {
+        wait::until("it knows where it stands", TIMEOUT, || async {
             let hash = node.http().get("/v1/maintenance/hash").send().await?.json();
             let checks = node.http().get("/readyz?verbose").send().await?.text();
             anyhow::ensure!(hash["diverged"] == true && checks.contains(check), "{hash} {checks}");

@@ -6,13 +6,13 @@ use coracle_client::{Coracle, MessageUpdate, Update};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
 use coracle_tests::ports;
-use coracle_tests::wait::PATIENCE;
+use coracle_tests::wait::TIMEOUT;
 use futures::StreamExt;
 
 use super::{Protocol, becomes, waiters};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_proxy_without_its_node_is_left() {
+async fn client_fails_over_from_a_proxy_whose_node_is_down() {
     let cluster = Cluster::start(1).await;
     let proxy = Forwarder::to(format!("127.0.0.1:{}", ports::reserve())).await;
     Protocol::Http1.http(&proxy.address).get("/version").expect(502).await;
@@ -22,10 +22,10 @@ async fn a_proxy_without_its_node_is_left() {
 
 /// An HTTP/2 connection of older nodes, and of many proxies, has no more than 256 streams.
 #[tokio::test(flavor = "multi_thread")]
-async fn renewals_pass_a_connection_that_is_full() {
+async fn renewals_bypass_a_saturated_connection() {
     let mut cluster = Cluster::prepare(1);
     let client = Protocol::start(&mut cluster, true).await.client(&cluster.nodes[0].address());
-    let session = cluster.nodes[0].http().post("/v1/sessions?ttl=1h", "").expect(201).await.member("id");
+    let session = cluster.nodes[0].http().post("/v1/sessions?ttl=1h", "").expect(201).await.string("id");
     let mut watches = Vec::new();
     for _ in 0..256 {
         let mut watch = client.events(None).from_now();
@@ -52,7 +52,7 @@ async fn a_wait_that_is_repeated_late_does_not_give_up_on_a_healthy_node() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn readers_from_a_former_cluster_are_told_a_gap_and_all_that_is_there() {
+async fn readers_of_a_replaced_cluster_get_a_gap_and_the_current_state() {
     let cluster = Cluster::start(1).await;
     let (http, client) = (cluster.nodes[0].http(), Protocol::Http1.client(&cluster.nodes[0].address()));
     http.put("/v1/kv/k", "new").expect(201).await;
@@ -60,9 +60,9 @@ async fn readers_from_a_former_cluster_are_told_a_gap_and_all_that_is_there() {
     for query in ["after=50", "after=50&consistency=stale", "after=999999&initial=false"] {
         let mut frames = http.watch(&format!("/v1/kv/k?watch=true&{query}")).await;
         assert_eq!(frames.next().await.unwrap()["type"], "gap", "{query}");
-        assert_eq!(frames.until("snapshot", PATIENCE).await["items"][0]["value"], "new");
+        assert_eq!(frames.until("snapshot", TIMEOUT).await["items"][0]["value"], "new");
     }
-    http.get("/v1/kv/k?watch=true&after=50&on_gap=error").refused(410, "compacted").await;
+    http.get("/v1/kv/k?watch=true&after=50&on_gap=error").expect_error(410, "compacted").await;
     for query in ["after=50&wait=100ms", "after=999999&wait=10m"] {
         assert_eq!(http.get(&format!("/v1/kv/k?{query}")).expect(200).await.text(), "new");
     }

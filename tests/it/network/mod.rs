@@ -1,31 +1,31 @@
 //! Tests network failures, load balancers and proxies, between clients and nodes and among nodes.
 
 mod clients;
-mod gone;
+mod disconnects;
 mod partition;
 
 use coracle_client::{Coracle, TlsOptions};
-use coracle_tests::certificates::Authority;
+use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::http::HttpClient;
+use coracle_tests::wait::{self, TIMEOUT};
 
 /// How callers talk to nodes.
 enum Protocol {
     Http1,
-    Http2OverTls(Box<Authority>),
+    Http2OverTls(Box<TestCa>),
 }
 
 impl Protocol {
     /// Start the nodes of a cluster that is prepared.
     async fn start(cluster: &mut Cluster, is_secure: bool) -> Self {
-        let authority = is_secure.then(|| Box::new(Authority::new(&cluster.folder().join("ca"), "ours")));
+        let authority = is_secure.then(|| Box::new(TestCa::new(&cluster.folder().join("ca"), "ours")));
         let protocol = authority.map_or(Self::Http1, Self::Http2OverTls);
         for node in &mut cluster.nodes {
             if let Self::Http2OverTls(authority) = &protocol {
                 let identity = authority.issue(&node.name);
-                node.add(&["--tls-cert", &identity.certificate.to_string_lossy()]);
-                node.add(&["--tls-key", &identity.key.to_string_lossy()]);
+                node.add_args(&["--tls-cert", &identity.certificate.to_string_lossy()]);
+                node.add_args(&["--tls-key", &identity.key.to_string_lossy()]);
             }
             node.set_http(protocol.http(&node.address()));
             node.start();
@@ -34,10 +34,12 @@ impl Protocol {
         protocol
     }
 
-    fn http(&self, address: &str) -> Http {
-        let Self::Http2OverTls(authority) = self else { return Http::new(&format!("http://{address}")) };
+    fn http(&self, address: &str) -> HttpClient {
+        let Self::Http2OverTls(authority) = self else {
+            return HttpClient::new(&format!("http://{address}"));
+        };
         let root = reqwest::Certificate::from_pem(&std::fs::read(authority.file()).unwrap()).unwrap();
-        Http::with(&format!("https://{address}"), |builder| {
+        HttpClient::with(&format!("https://{address}"), |builder| {
             builder.tls_certs_only([root]).http2_prior_knowledge()
         })
     }
@@ -53,8 +55,8 @@ impl Protocol {
 }
 
 /// Wait until so many requests wait at a node.
-async fn waiters(http: &Http, count: usize) {
-    wait::until(&format!("{count} requests wait"), PATIENCE, || async {
+async fn waiters(http: &HttpClient, count: usize) {
+    wait::until(&format!("{count} requests wait"), TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let line =
             metrics.lines().find(|line| line.starts_with("coracle_parked_requests ")).unwrap_or_default();
@@ -65,8 +67,8 @@ async fn waiters(http: &Http, count: usize) {
 }
 
 /// Wait until a read is answered with a status.
-async fn becomes(http: &Http, path: &str, status: u16) {
-    wait::until(&format!("{path} is {status}"), PATIENCE, || async {
+async fn becomes(http: &HttpClient, path: &str, status: u16) {
+    wait::until(&format!("{path} is {status}"), TIMEOUT, || async {
         let reply = http.get(path).send().await?;
         anyhow::ensure!(reply.status == status, "{reply:?}");
         Ok(())

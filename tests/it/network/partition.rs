@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use coracle_client::Update;
-use coracle_tests::cables::Cables;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::forwarder::Forwarder;
-use coracle_tests::wait::PATIENCE;
+use coracle_tests::peer_links::PeerLinks;
+use coracle_tests::wait::TIMEOUT;
 use futures::StreamExt;
 use reqwest::Method;
 
@@ -16,32 +16,32 @@ use super::{Protocol, becomes, waiters};
 struct Wired {
     cluster: Cluster,
     protocol: Protocol,
-    cables: Cables,
+    cables: PeerLinks,
 }
 
 impl Wired {
     async fn start(is_secure: bool) -> Self {
         let mut cluster = Cluster::prepare(3);
-        let cables = Cables::lay(&mut cluster).await;
+        let cables = PeerLinks::install(&mut cluster).await;
         let protocol = Protocol::start(&mut cluster, is_secure).await;
         Self { cluster, protocol, cables }
     }
 
     async fn cut_off(&self, alone: usize) {
         let reply = self.cluster.nodes[alone].http().get("/livez").expect(200).await;
-        self.cables.cut_off(alone, reply.header("coracle-member").parse().unwrap());
+        self.cables.isolate(alone, reply.header("coracle-member").parse().unwrap());
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_that_is_cut_off_sends_everybody_away() {
+async fn partitioned_leader_redirects_all_clients() {
     let mut wired = Wired::start(false).await;
     let alone = wired.cluster.leader().await;
     let (http, other) = (wired.cluster.nodes[alone].http(), wired.cluster.nodes[(alone + 1) % 3].http());
     http.put("/v1/kv/k", "old").expect(201).await;
     let hold = || http.stream(Method::POST, "/v1/locks/l/acquire?hold=true&ttl=15s");
     let mut streams = vec![hold().await.unwrap(), hold().await.unwrap()];
-    let session = streams[0].until("acquired", PATIENCE).await["session"].as_str().unwrap().to_owned();
+    let session = streams[0].until("acquired", TIMEOUT).await["session"].as_str().unwrap().to_owned();
     for path in ["/v1/kv/k", "/v1/locks/l", "/v1/events", "/v1/topics/t/messages"] {
         streams.push(http.watch(&format!("{path}?watch=true")).await);
     }
@@ -51,23 +51,24 @@ async fn a_leader_that_is_cut_off_sends_everybody_away() {
         http.post("/v1/locks/l/acquire?ttl=1m&wait=10m", ""),
         http.post("/v1/queues/q/receive?wait=10m", ""),
     ];
-    let waits = waits.map(|call| tokio::spawn(call.patience(PATIENCE).refused(503, "no_leader")));
+    let waits = waits.map(|call| tokio::spawn(call.timeout(TIMEOUT).expect_error(503, "no_leader")));
     waiters(http, waits.len()).await;
     wired.cut_off(alone).await;
     for wait in waits {
         assert_eq!(wait.await.unwrap().header("connection"), "close");
     }
-    let bounded = tokio::spawn(http.get("/v1/kv/k?consistency=stale&max_stale=1s").refused(503, "no_leader"));
+    let bounded =
+        tokio::spawn(http.get("/v1/kv/k?consistency=stale&max_stale=1s").expect_error(503, "no_leader"));
     let mut stale = http.watch("/v1/kv/k?watch=true&consistency=stale&heartbeat=2s").await;
     for frames in &mut streams {
-        assert_eq!(frames.until("bye", PATIENCE).await["reason"], "no_leader");
+        assert_eq!(frames.until("bye", TIMEOUT).await["reason"], "no_leader");
     }
     // In time to go on elsewhere.
     becomes(other, "/readyz", 200).await;
     other.post(&format!("/v1/locks/l/renew?session={session}"), "").expect(200).await;
-    stale.until("progress", PATIENCE).await;
+    stale.until("progress", TIMEOUT).await;
     bounded.await.unwrap();
-    wired.cables.mend();
+    wired.cables.heal();
     becomes(http, "/v1/kv/k?wait=2s", 304).await;
 }
 
@@ -91,14 +92,14 @@ async fn behind_one_url(is_secure: bool) {
     let mut frames = watcher.watch("/v1/events").await;
     wired.cut_off(alone).await;
     nodes[leader].http().put("/v1/kv/clock?ttl=10s", "").expect(201).await;
-    frames.until("bye", PATIENCE).await;
-    assert_eq!(frames.next_within(PATIENCE).await, None);
+    frames.until("bye", TIMEOUT).await;
+    assert_eq!(frames.next_within(TIMEOUT).await, None);
     // As a balancer does when a node is not ready.
-    balancer.turn_to(nodes[leader].address());
+    balancer.set_target(nodes[leader].address());
     becomes(&watcher, "/readyz", 200).await;
     becomes(&reader, "/v1/kv/clock", 404).await;
     let changed = async { while !matches!(watch.next().await.unwrap().unwrap(), Update::Change { .. }) {} };
-    tokio::time::timeout(PATIENCE, changed).await.expect("the change");
+    tokio::time::timeout(TIMEOUT, changed).await.expect("the change");
     guard.check().expect("the lock is still ours, more than a ttl later");
     nodes[leader].http().get("/v1/locks/l").expect(200).await;
 }

@@ -1,10 +1,10 @@
 //! Tests the commands that create a new cluster from a snapshot or from a surviving member's data directory.
 
-mod founding;
-mod promises;
+mod bootstrap;
+mod guarantees;
+mod recover;
 mod repeated;
 mod succession;
-mod survivor;
 mod unfinished;
 
 use std::ffi::OsStr;
@@ -13,7 +13,7 @@ use std::process::{Output, Stdio};
 
 use coracle_tests::node::Node;
 use coracle_tests::program;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
 fn coracle<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Output {
@@ -58,7 +58,7 @@ fn founders(nodes: &[Node]) -> String {
 
 /// Writes a key as soon as the node's cluster has a leader.
 async fn put(node: &Node, key: &str) {
-    wait::until("a write succeeds", PATIENCE, || async {
+    wait::until("a write succeeds", TIMEOUT, || async {
         let reply = node.http().put(&format!("/v1/kv/{key}"), "yes").send().await?;
         anyhow::ensure!([200, 201].contains(&reply.status), "{reply:?}");
         Ok(())
@@ -67,8 +67,8 @@ async fn put(node: &Node, key: &str) {
 }
 
 async fn logs(node: &Node, line: &str) {
-    wait::until(line, PATIENCE, || async {
-        anyhow::ensure!(node.said().contains(line), "{}", node.said());
+    wait::until(line, TIMEOUT, || async {
+        anyhow::ensure!(node.log_since_start().contains(line), "{}", node.log_since_start());
         Ok(())
     })
     .await;

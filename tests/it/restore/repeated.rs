@@ -45,8 +45,8 @@ async fn a_second_attempt_has_greater_tokens_and_stops_a_member_of_the_first() {
     let back = &mut cluster.nodes[2];
     lose(back);
     fs::rename(back.data().with_extension("first"), back.data()).unwrap();
-    let said = back.refuses_to_start().await;
-    assert!(said.contains("this cluster was replaced"), "{said}");
+    let output = back.expect_start_failure().await;
+    assert!(output.contains("this cluster was replaced"), "{output}");
     for node in &cluster.nodes[..2] {
         logs(node, "a member of the cluster that this one replaces is running").await;
         put(node, "healthy").await;
@@ -87,13 +87,13 @@ async fn an_initial_member_with_a_new_disk_can_follow_the_advice() {
         lose(&mut cluster.nodes[2]);
         put(&cluster.nodes[0], "without").await;
         let node = &mut cluster.nodes[2];
-        let said = node.refuses_to_start().await;
-        assert!(said.contains("coracle cluster replace") && said.contains("--join"), "{said}");
+        let output = node.expect_start_failure().await;
+        assert!(output.contains("coracle cluster replace") && output.contains("--join"), "{output}");
         // What `cluster replace` does before it waits for the new member.
         let removed = coracle(["-u", &url, "cluster", "remove", "n3"]);
         assert!(removed.status.success(), "{removed:?}");
         node.clear_arguments();
-        node.add(&["--join", &url]);
+        node.add_args(&["--join", &url]);
         node.restart().await;
         node.http().get("/v1/kv/kept").expect(200).await;
     }

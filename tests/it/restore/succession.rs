@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 
 use super::{coracle, founders, logs, lose, put, restore, result, save, text};
 
@@ -17,10 +17,10 @@ async fn recover(node: &mut Node, extension: &str, more: &[&str]) -> String {
     let old = node.data().with_extension(extension);
     fs::rename(node.data(), &old).unwrap();
     let line = ["recover", "--from", text(&old), "--data", text(node.data())];
-    let (_, said) = result(&coracle(line.iter().chain(more)));
+    let (_, output) = result(&coracle(line.iter().chain(more)));
     node.clear_arguments();
     node.restart().await;
-    said
+    output
 }
 
 async fn started_with_a_key(mut cluster: Cluster) -> Cluster {
@@ -32,8 +32,8 @@ async fn started_with_a_key(mut cluster: Cluster) -> Cluster {
 }
 
 async fn stops_as_replaced(node: &mut Node) {
-    assert!(!node.ended(PATIENCE).await.success());
-    assert!(node.said().contains(REPLACED), "{}", node.said());
+    assert!(!node.wait_for_exit(TIMEOUT).await.success());
+    assert!(node.log_since_start().contains(REPLACED), "{}", node.log_since_start());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -41,14 +41,14 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
     let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
     cluster.nodes.iter_mut().for_each(Node::kill9);
     let [old @ .., survivor] = &mut cluster.nodes[..] else { unreachable!() };
-    let said = recover(survivor, "first", &[]).await;
-    assert!(said.contains("disable n1 and n2") && said.contains("they can form a majority"), "{said}");
+    let output = recover(survivor, "first", &[]).await;
+    assert!(output.contains("disable n1 and n2") && output.contains("they can form a majority"), "{output}");
     survivor.kill9();
     recover(survivor, "second", &[]).await;
 
     old.iter_mut().for_each(Node::start);
-    let deadline = Instant::now() + PATIENCE;
-    while old.iter_mut().any(Node::runs) && Instant::now() < deadline {
+    let deadline = Instant::now() + TIMEOUT;
+    while old.iter_mut().any(Node::is_running) && Instant::now() < deadline {
         for node in &*old {
             let reply = node.http().post("/v1/locks/deploy/acquire?ttl=1m", "").send().await;
             assert!(!reply.is_ok_and(|reply| reply.status == 200), "{} granted the lock", node.name);
@@ -63,8 +63,8 @@ async fn the_lost_majority_stops_for_good_after_repeated_recoveries() {
 
     survivor.kill9();
     for node in &mut *old {
-        let (said, marker) = (node.refuses_to_start().await, node.data().join("REPLACED"));
-        assert!(said.contains(REPLACED) && said.contains(text(&marker)), "{said}");
+        let (output, marker) = (node.expect_start_failure().await, node.data().join("REPLACED"));
+        assert!(output.contains(REPLACED) && output.contains(text(&marker)), "{output}");
         // The recovery was a mistake.
         fs::remove_file(marker).unwrap();
         node.start();
@@ -87,7 +87,7 @@ async fn a_serving_majority_stops_when_one_member_meets_the_successor() {
     let informed = &mut cluster.nodes[0];
     informed.kill9();
     informed.clear_arguments();
-    informed.add(&["--initial-cluster", &list]);
+    informed.add_args(&["--initial-cluster", &list]);
     informed.start();
     for node in &mut cluster.nodes[..2] {
         stops_as_replaced(node).await;
@@ -102,12 +102,12 @@ async fn a_majority_that_was_down_during_a_restore_stops() {
     let [old @ .., new] = &mut cluster.nodes[..] else { unreachable!() };
     // The member at the old address only joins the restored cluster.
     let mut first = Node::new("first", file.parent().unwrap());
-    let (_, said) = result(&restore(&file, &first, &[]));
-    assert!(said.contains("disable the old members"), "{said}");
+    let (_, output) = result(&restore(&file, &first, &[]));
+    assert!(output.contains("disable the old members"), "{output}");
     first.restart().await;
     lose(new);
     new.clear_arguments();
-    new.add(&["--join", &first.url()]);
+    new.add_args(&["--join", &first.url()]);
     new.restart().await;
 
     old.iter_mut().for_each(Node::start);
@@ -139,7 +139,7 @@ async fn a_trial_at_the_address_of_a_stopped_member_does_not_stop_a_live_cluster
         let count = metrics.lines().find_map(|line| line.strip_prefix("coracle_restore_conflicts_total "));
         assert_ne!(count.unwrap(), "0");
     }
-    wait::until("both have recorded the trial", PATIENCE, || async {
+    wait::until("both have recorded the trial", TIMEOUT, || async {
         anyhow::ensure!(live.iter().all(|node| node.data().join("TRIALS").exists()));
         Ok(())
     })
@@ -168,7 +168,7 @@ async fn a_declared_replacement_stops_only_restores_that_began_before_it() {
     for node in [&mut *joined, &mut *last] {
         lose(node);
         node.clear_arguments();
-        node.add(&["--join", &first.url()]);
+        node.add_args(&["--join", &first.url()]);
         node.restart().await;
     }
 
@@ -201,7 +201,7 @@ async fn lost_members_of_the_previous_release_stop_as_removed() {
     survivor.program = None;
     recover(survivor, "old", &[]).await;
     for node in old {
-        let (_, said) = node.ends_by_itself().await;
-        assert!(said.contains("this node was removed from the cluster"), "{said}");
+        let (_, output) = node.run_to_exit().await;
+        assert!(output.contains("this node was removed from the cluster"), "{output}");
     }
 }

@@ -5,17 +5,17 @@ use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use coracle_tests::backup::Backup;
+use coracle_tests::backup::BackupBenchmark;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program;
 use coracle_tests::small_disk::SmallDisk;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::{Pid, Signal, kill_process};
 
 use super::{coracle, refusal, restore, result, save, text};
 
-const DATA: Backup = Backup { bytes: 8 << 20, size: 4096 };
+const DATA: BackupBenchmark = BackupBenchmark { bytes: 8 << 20, size: 4096 };
 
 fn names(data: &Path) -> Vec<OsString> {
     fs::read_dir(data).unwrap().map(|entry| entry.unwrap().file_name()).collect()
@@ -29,7 +29,7 @@ async fn has_all(node: &mut Node) {
 
 /// The second try was refused as "not empty", and `serve` called the directory none of Coracle's.
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
+async fn killed_restore_is_reported_by_serve_and_can_be_repeated() {
     let mut cluster = Cluster::start(1).await;
     DATA.load(cluster.nodes[0].http()).await.unwrap();
     let file = save(&cluster.nodes[0], "all.snapshot");
@@ -42,7 +42,7 @@ async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
         let mut new = Node::new("n1", &folder);
         let data = new.data().to_owned();
         let line = [words, &["--data", text(&data)]].concat();
-        let mut first = wait::until("one is stopped in the middle", PATIENCE, || async {
+        let mut first = wait::until("one is stopped in the middle", TIMEOUT, || async {
             let mut child = Command::new(program::path()).args(&line).stdout(Stdio::null()).spawn()?;
             while !data.join("state").exists() && child.try_wait()?.is_none() {
                 tokio::time::sleep(std::time::Duration::from_millis(1)).await;
@@ -64,10 +64,10 @@ async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
         first.wait().unwrap();
         assert!(refusal(&second).contains("another restore or recovery is writing"), "{second:?}");
 
-        let said = new.refuses_to_start().await;
-        assert!(said.contains("has not finished") && said.contains("run it again"), "{said}");
-        let said = refusal(&coracle(["recover", "--from", text(&data), "--data", text(&spare)]));
-        assert!(said.contains("has not finished"), "{said}");
+        let output = new.expect_start_failure().await;
+        assert!(output.contains("has not finished") && output.contains("run it again"), "{output}");
+        let output = refusal(&coracle(["recover", "--from", text(&data), "--data", text(&spare)]));
+        assert!(output.contains("has not finished"), "{output}");
         // Only what a restore makes is removed.
         fs::write(data.join("notes"), "mine").unwrap();
         assert!(refusal(&coracle(&line)).contains("it contains notes"));
@@ -89,14 +89,14 @@ async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn one_that_fills_the_disk_leaves_nothing_and_goes_through_with_more_room() {
+async fn restore_on_a_full_disk_cleans_up_and_succeeds_with_more_space() {
     let cluster = Cluster::start(1).await;
     let mut new = Node::new("new", cluster.folder());
     let Some(disk) = SmallDisk::in_memory(new.data(), 4) else { return };
     DATA.load(cluster.nodes[0].http()).await.unwrap();
     let file = save(&cluster.nodes[0], "all.snapshot");
-    let said = refusal(&restore(&file, &new, &[]));
-    assert!(said.contains("no space left"), "{said}");
+    let output = refusal(&restore(&file, &new, &[]));
+    assert!(output.contains("no space left"), "{output}");
     assert_eq!(names(new.data()), [] as [OsString; 0]);
     disk.resize(128);
     result(&restore(&file, &new, &[]));

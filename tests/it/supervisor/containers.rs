@@ -4,7 +4,7 @@ use coracle_tests::node::Node;
 use coracle_tests::skip;
 use rustix::process::Signal;
 
-use super::scene::{Process, Scene, children, eventually, parent, send, status};
+use super::fixture::{Process, Scene, children, eventually, parent, send, status};
 
 const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mount-proc";
 
@@ -50,7 +50,7 @@ async fn the_first_process_can_be_stopped() {
         node.peer_address(),
         silent.local_addr().expect("an address")
     ));
-    let _asked = tokio::time::timeout(coracle_tests::wait::PATIENCE, silent.accept()).await.expect("it asks");
+    let _asked = tokio::time::timeout(coracle_tests::wait::TIMEOUT, silent.accept()).await.expect("it asks");
     send(first(&container).await, Signal::TERM);
     assert_eq!(container.code().await, Some(0));
 }

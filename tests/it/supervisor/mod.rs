@@ -1,14 +1,14 @@
 //! Tests the commands that run other programs, with real processes, signals and terminals. The tests read `/proc`.
 #![cfg(target_os = "linux")]
 
+mod child_processes;
 mod containers;
-mod deaths;
-mod leftovers;
-mod losses;
-pub mod scene;
+pub mod fixture;
+mod kill;
+mod lost_claims;
 mod services;
 pub mod shell;
+mod shell_usage;
 mod signals;
 mod terminals;
-mod typed;
 mod workers;

@@ -1,9 +1,9 @@
 //! Tests `service register` and `service config` from a shell.
 
-use super::scene::Scene;
+use super::fixture::Scene;
 
 #[tokio::test]
-async fn two_addresses_are_two_instances_and_looking_changes_no_setting() {
+async fn two_addresses_register_two_instances_and_reads_change_no_setting() {
     let scene = Scene::new().await;
     for host in ["db1.example", "db2.example"] {
         scene.run(&format!("coracle service register db --address {host} --port 5432 --permanent")).await;

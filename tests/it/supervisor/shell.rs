@@ -7,7 +7,7 @@ use coracle_tests::skip;
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
 
-use super::scene::{Process, Scene, eventually};
+use super::fixture::{Process, Scene, eventually};
 
 pub const CTRL_C: &str = "\x03";
 pub const CTRL_Z: &str = "\x1a";

@@ -4,7 +4,7 @@ use std::os::unix::process::ExitStatusExt;
 
 use rustix::process::Signal;
 
-use super::scene::{Scene, children, is_gone, namesakes, send};
+use super::fixture::{Scene, children, is_gone, namesakes, send};
 
 /// Writes down its signals. After SIGTERM it drains for a second.
 const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
@@ -13,7 +13,7 @@ const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; 
 
 /// Many servers take a second SIGTERM for "give up".
 #[tokio::test]
-async fn sigterm_arrives_once_whoever_it_is_sent_to() {
+async fn sigterm_is_delivered_once_whichever_process_gets_it() {
     let once = async |verb: &str, to_all: bool| {
         let scene = Scene::new().await;
         scene.script("server", SERVER);
@@ -35,7 +35,7 @@ async fn sigterm_arrives_once_whoever_it_is_sent_to() {
 }
 
 #[tokio::test]
-async fn sigterm_for_all_that_run_our_file_reaches_the_command() {
+async fn sigterm_to_all_coracle_processes_reaches_the_command() {
     let scene = Scene::new().await;
     let (mut lock, _) = scene.start_job("coracle lock x -- ./job").await;
     for pid in namesakes(lock.pid()) {

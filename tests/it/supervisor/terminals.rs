@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 
-use super::scene::{Scene, children, eventually, gone, is_stopped, parent, send, status};
+use super::fixture::{Scene, children, eventually, gone, is_stopped, parent, send, status};
 use super::shell::{CTRL_C, CTRL_Z, Shell};
 
 const ASK: &str = "echo asking; read answer </dev/tty; echo got-$answer";
@@ -73,7 +73,7 @@ async fn ctrl_z_suspends_all_and_ctrl_c_ends_all() {
 }
 
 #[tokio::test]
-async fn what_was_suspended_beyond_its_ttl_does_not_go_on() {
+async fn command_suspended_beyond_its_ttl_does_not_resume() {
     let scene = Scene::new().await;
     let Some(mut shell) = Shell::open(&scene).await else { return };
     scene.script("ask", "trap 'echo >continued' CONT; echo asking; read answer");
@@ -100,7 +100,7 @@ async fn a_suspended_job_can_be_killed() {
 }
 
 #[tokio::test]
-async fn in_a_pipeline_the_terminal_goes_to_who_reads_it() {
+async fn terminal_goes_to_the_pipeline_process_that_reads_it() {
     let scene = Scene::new().await;
     let Some(mut shell) = Shell::open(&scene).await else { return };
     scene.script("first", "read answer; echo $answer; ./job");

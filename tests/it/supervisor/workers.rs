@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use rustix::process::Signal;
 
-use super::scene::{Scene, children, gone, is_gone, send};
+use super::fixture::{Scene, children, gone, is_gone, send};
 
 /// With one message in `q`, which is a dead letter after its first failure.
 async fn scene() -> Scene {

@@ -5,8 +5,8 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use anyhow::{Context, Result, ensure};
-use coracle_tests::certificates::{Identity, install_crypto};
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::certificates::{TestCertificate, install_crypto};
+use coracle_tests::wait::{self, TIMEOUT};
 use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
@@ -69,7 +69,7 @@ impl Call {
 
 impl Collector {
     /// Until the runtime of the test ends.
-    pub async fn start(tls: Option<&Identity>) -> Self {
+    pub async fn start(tls: Option<&TestCertificate>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url =
             format!("{}://{}", if tls.is_some() { "https" } else { "http" }, listener.local_addr().unwrap());
@@ -99,7 +99,7 @@ impl Collector {
     /// Waits for the call of a trace.
     pub async fn call(&self, trace_id: &str) -> Call {
         let found = || async { self.find(trace_id).context("not there") };
-        wait::until(&format!("the span of the trace {trace_id}"), PATIENCE, found).await
+        wait::until(&format!("the span of the trace {trace_id}"), TIMEOUT, found).await
     }
 
     pub fn find(&self, trace_id: &str) -> Option<Call> {
@@ -166,7 +166,7 @@ impl Collector {
     }
 }
 
-fn acceptor(identity: &Identity) -> TlsAcceptor {
+fn acceptor(identity: &TestCertificate) -> TlsAcceptor {
     install_crypto();
     let chain = vec![CertificateDer::from_pem_file(&identity.certificate).unwrap()];
     let key = PrivateKeyDer::from_pem_file(&identity.key).unwrap();

@@ -3,22 +3,22 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use coracle_tests::certificates::Authority;
+use coracle_tests::certificates::TestCa;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::http::HttpClient;
+use coracle_tests::wait::{self, TIMEOUT};
 
 use super::collector::{Collector, Mishap};
 use super::{lines_with, trace_id, traceparent};
 
-pub async fn metric(http: &Http, name: &str) -> Result<u64> {
+pub async fn metric(http: &HttpClient, name: &str) -> Result<u64> {
     let text = http.get("/metrics").send().await?.text();
     let value = text.lines().find_map(|line| line.strip_prefix(&format!("coracle_{name} ")));
     Ok(value.with_context(|| format!("no metric {name}"))?.parse()?)
 }
 
-async fn counted(http: &Http, sent: u64, dropped: u64) {
-    wait::until("spans are counted", PATIENCE, || async {
+async fn counted(http: &HttpClient, sent: u64, dropped: u64) {
+    wait::until("spans are counted", TIMEOUT, || async {
         let counts = (metric(http, "spans_sent_total").await?, metric(http, "spans_dropped_total").await?);
         ensure!(counts == (sent, dropped), "{counts:?}");
         Ok(())
@@ -27,14 +27,14 @@ async fn counted(http: &Http, sent: u64, dropped: u64) {
 }
 
 /// A call that is one span.
-async fn call(http: &Http, number: u32) {
+async fn call(http: &HttpClient, number: u32) {
     http.get("/v1/limits").header("traceparent", &traceparent(number)).expect(200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hosted_collector_is_reached_over_tls_with_its_headers() {
     let folder = tempfile::tempdir().unwrap();
-    let authority = Authority::new(folder.path(), "ca");
+    let authority = TestCa::new(folder.path(), "ca");
     let collector = Collector::start(Some(&authority.issue("collector"))).await;
     let (url, ca) = (format!("{}/otlp", collector.url), authority.file().display().to_string());
     let headers = ["--otlp-headers", "Authorization=Bearer%20s3cret,x-team=a", "--log-level", "debug"];
@@ -53,7 +53,7 @@ async fn a_hosted_collector_is_reached_over_tls_with_its_headers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_may_pass_is_sent_again_and_the_rest_is_counted() {
+async fn transient_export_failures_are_retried_and_others_counted() {
     let collector = Collector::start(None).await;
     let arguments = ["--otlp", &collector.url, "--otlp-sample", "0", "--log-format", "json"];
     let mut cluster = Cluster::start_with(1, &arguments).await;

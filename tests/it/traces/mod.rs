@@ -2,7 +2,7 @@
 
 mod collector;
 mod export;
-mod kept;
+mod propagation;
 mod spans;
 
 use coracle_tests::node::Node;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
-use coracle_tests::http::Http;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::http::HttpClient;
+use coracle_tests::wait::{self, TIMEOUT};
 use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{Span, SpanFlags};
 use serde_json::json;
@@ -25,8 +25,8 @@ async fn start(nodes: usize) -> (Cluster, Collector) {
     (Cluster::start_with(nodes, &arguments).await, collector)
 }
 
-pub async fn somebody_waits(http: &Http) {
-    wait::until("a request waits", PATIENCE, || async {
+pub async fn somebody_waits(http: &HttpClient) {
+    wait::until("a request waits", TIMEOUT, || async {
         ensure!(metric(http, "parked_requests").await? == 1);
         Ok(())
     })
@@ -81,14 +81,14 @@ async fn a_call_is_a_span_of_its_callers_trace() {
     let own = format!("00-{}-{}-01", trace_id(1), hex(&span.span_id));
     assert_eq!(added.header("traceparent"), own);
     assert_eq!(
-        http.watch("/v1/events?after=0").await.until("change", PATIENCE).await["events"][0]["traceparent"],
+        http.watch("/v1/events?after=0").await.until("change", TIMEOUT).await["events"][0]["traceparent"],
         own
     );
 
-    let ask = |number, path| http.get(path).header("traceparent", &traceparent(number)).patience(PATIENCE);
-    ask(2, "/v1/kv/secret").header("tracestate", "NOT one").refused(404, "key_not_found").await;
-    ask(3, "/v1/kv/secret?min_revision=1000").refused(503, "not_ready").await;
-    ask(4, "/secret").refused(404, "route_not_found").await;
+    let ask = |number, path| http.get(path).header("traceparent", &traceparent(number)).timeout(TIMEOUT);
+    ask(2, "/v1/kv/secret").header("tracestate", "NOT one").expect_error(404, "key_not_found").await;
+    ask(3, "/v1/kv/secret?min_revision=1000").expect_error(503, "not_ready").await;
+    ask(4, "/secret").expect_error(404, "route_not_found").await;
     let missing = collector.call(&trace_id(2)).await;
     assert_eq!(
         (&*missing.span.name, &missing.span.status, &*missing.span.trace_state),
@@ -108,14 +108,14 @@ async fn a_call_is_a_span_of_its_callers_trace() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_follower_tells_where_the_time_went_at_the_leader() {
+async fn follower_span_includes_the_leaders_timings() {
     let (mut cluster, collector) = start(3).await;
-    let (end, mut seen) = (Instant::now() + PATIENCE, BTreeSet::new());
+    let (end, mut seen) = (Instant::now() + TIMEOUT, BTreeSet::new());
     // The lead may change on the way.
     for number in (1..).take_while(|_| Instant::now() < end) {
         let node = if seen.contains("forward") { cluster.leader().await } else { cluster.follower().await };
         let put = cluster.nodes[node].http().put("/v1/kv/a", "1").header("traceparent", &traceparent(number));
-        let is_done = put.patience(PATIENCE).send().await.unwrap().status < 300;
+        let is_done = put.timeout(TIMEOUT).send().await.unwrap().status < 300;
         let call = collector.call(&trace_id(number)).await;
         if let (true, [whole]) = (is_done, &call.children(&call.span)[..]) {
             let mut parts = stages(&call, whole);
@@ -132,9 +132,9 @@ async fn a_follower_tells_where_the_time_went_at_the_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn followers_that_are_slow_are_time_in_quorum() {
+async fn slow_followers_count_as_quorum_time() {
     let (mut cluster, collector) = start(3).await;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + TIMEOUT;
     // A leader that hears nobody for too long gives up: then once more.
     for number in 1.. {
         let leader = cluster.leader().await;
@@ -142,7 +142,7 @@ async fn followers_that_are_slow_are_time_in_quorum() {
         let others = || cluster.nodes.iter().filter(|node| node.name != cluster.nodes[leader].name);
         others().for_each(coracle_tests::node::Node::pause);
         let put = http.put("/v1/kv/a", "1").header("traceparent", &traceparent(number));
-        let put = tokio::spawn(put.patience(PATIENCE).send());
+        let put = tokio::spawn(put.timeout(TIMEOUT).send());
         tokio::time::sleep(2 * HELD).await;
         others().for_each(coracle_tests::node::Node::resume);
         put.await.unwrap().unwrap();
@@ -156,13 +156,13 @@ async fn followers_that_are_slow_are_time_in_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_for_a_lock_is_time_in_wait_also_for_who_leaves() {
+async fn lock_wait_counts_as_wait_time_even_after_a_disconnect() {
     let (cluster, collector) = start(1).await;
     let http = cluster.nodes[0].http();
-    let holder = http.post("/v1/locks/l/acquire?ttl=10m", "").expect(200).await.member("session");
+    let holder = http.post("/v1/locks/l/acquire?ttl=10m", "").expect(200).await.string("session");
     let acquire = |number| {
         let call = http.post("/v1/locks/l/acquire?ttl=10m&wait=10m", "");
-        tokio::spawn(call.header("traceparent", &traceparent(number)).patience(PATIENCE).send())
+        tokio::spawn(call.header("traceparent", &traceparent(number)).timeout(TIMEOUT).send())
     };
     let granted = acquire(1);
     somebody_waits(http).await;
@@ -180,7 +180,7 @@ async fn a_wait_for_a_lock_is_time_in_wait_also_for_who_leaves() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_caller_decides_what_is_recorded_or_else_the_ratio() {
+async fn sampling_follows_the_caller_or_else_the_ratio() {
     for (ratio, expected) in [("0", 0..=0), ("0.5", 1..=59), ("1", 60..=60)] {
         let collector = Collector::start(None).await;
         let mut cluster = Cluster::start_with(1, &["--otlp", &collector.url, "--otlp-sample", ratio]).await;
@@ -209,13 +209,14 @@ async fn no_secret_is_in_a_span() {
     let collector = Collector::start(None).await;
     let cluster = Cluster::start_with(1, &["--otlp", &collector.url, "--otlp-sample", "1"]).await;
     let http = cluster.nodes[0].http();
-    let by_admin = |call: coracle_tests::http::Call| call.header("Authorization", &format!("Bearer {TOKEN}"));
+    let by_admin =
+        |call: coracle_tests::http::TestRequest| call.header("Authorization", &format!("Bearer {TOKEN}"));
     http.post("/v1/auth/init", json!({ "token": TOKEN }).to_string()).expect(201).await;
     by_admin(http.put("/v1/auth/users/ann", r#"{"password":"PLANTED"}"#)).expect(201).await;
     http.post("/v1/auth/login", r#"{"user":"PLANTED","password":"PLANTED"}"#).expect(401).await;
     by_admin(http.get(&format!("/v1/kv/a?token={TOKEN}"))).expect(400).await;
     by_admin(http.delete(&format!("/v1/auth/tokens/{TOKEN}"))).expect(400).await;
-    let spans = wait::until("the last call is exported", PATIENCE, || async {
+    let spans = wait::until("the last call is exported", TIMEOUT, || async {
         let spans = format!("{:?}", collector.seen().spans);
         ensure!(spans.contains("/v1/auth/tokens/"));
         Ok(spans)
@@ -227,7 +228,7 @@ async fn no_secret_is_in_a_span() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_grpc_call_has_rpc_attributes_and_the_http_status_that_was_sent() {
     let (cluster, collector) = start(1).await;
-    let http = Http::with(&cluster.nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
+    let http = HttpClient::with(&cluster.nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
     let revoke = http.post("/etcdserverpb.Lease/LeaseRevoke", b"\0\0\0\0\x02\x08\x07".to_vec());
     revoke
         .header("content-type", "application/grpc")

@@ -21,10 +21,10 @@ macro_rules! for_each_release {
     };
 }
 
-mod conversations;
+mod golden_requests;
 mod stored;
 mod transfer;
-mod users;
+mod workload;
 
 use std::path::{Path, PathBuf};
 
@@ -32,10 +32,10 @@ use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::{self, Release};
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use rustix::process::Signal;
 
-use self::users::Users;
+use self::workload::Users;
 
 const HOLD: &str = "--hold-level";
 /// What the leader says of a member that keeps the level from rising.
@@ -56,11 +56,11 @@ enum Version<'a> {
 impl Version<'_> {
     /// From the next start on.
     fn install(self, node: &mut Node) {
-        node.remove(HOLD);
+        node.remove_flag(HOLD);
         node.program = None;
         match self {
             Self::Old(program) => node.program = Some(PathBuf::from(program)),
-            Self::Holding => node.add(&[HOLD]),
+            Self::Holding => node.add_args(&[HOLD]),
             Self::New => {}
         }
     }
@@ -76,7 +76,7 @@ impl Version<'_> {
 /// The old program waits for its last checkpoint however long that takes, and writes it when the machine has nothing else to do.
 async fn stop(node: &mut Node) {
     node.signal(Signal::TERM);
-    let status = node.ended(3 * PATIENCE).await;
+    let status = node.wait_for_exit(3 * TIMEOUT).await;
     assert!(status.success(), "{} ended with {status}", node.name);
 }
 
@@ -84,8 +84,8 @@ async fn found(versions: &[Version<'_>], arguments: &[&str]) -> Cluster {
     let mut cluster = Cluster::prepare(versions.len());
     for (node, version) in cluster.nodes.iter_mut().zip(versions) {
         version.install(node);
-        node.add(&["--segment-bytes=1MiB"]);
-        node.add(arguments);
+        node.add_args(&["--segment-bytes=1MiB"]);
+        node.add_args(arguments);
         node.start();
     }
     cluster.ready().await;
@@ -96,7 +96,7 @@ async fn found(versions: &[Version<'_>], arguments: &[&str]) -> Cluster {
 async fn start_release(release: Release, old: Version<'_>, size: usize, arguments: &[&str]) -> Cluster {
     let cluster = found(&vec![old; size], arguments).await;
     for node in &cluster.nodes {
-        wait::until(&format!("{} is at level {}", node.name, release.level), PATIENCE, || async {
+        wait::until(&format!("{} is at level {}", node.name, release.level), TIMEOUT, || async {
             let status = node.status().await?;
             ensure!(status["feature_level"] == release.level, "{status}");
             Ok(())
@@ -113,7 +113,7 @@ async fn has_newer_level(node: &Node, release: Release) -> bool {
 
 /// Asserts that `node`, which is stopped and has `release` installed, does not run on data of a higher feature level.
 async fn rejects_newer_data(node: &mut Node, release: Release) {
-    let output = node.refuses_to_start().await;
+    let output = node.expect_start_failure().await;
     // A release that knows feature levels may only find the higher one while it replays the log.
     let found_in_log = release != Release::V0_1_0 && output.contains("start the newer version");
     assert!(found_in_log || output.contains("written by a newer version"), "{output}");
@@ -127,7 +127,7 @@ async fn roll(cluster: &mut Cluster, version: Version<'_>, users: &Users) {
 }
 
 async fn let_lead(node: &Node) {
-    wait::until(&format!("{} leads", node.name), PATIENCE, || async {
+    wait::until(&format!("{} leads", node.name), TIMEOUT, || async {
         let status = node.status().await?;
         let id = status["member_id"].as_str().unwrap();
         if status["leader"] != id {
@@ -144,7 +144,7 @@ async fn level(node: &Node) -> u64 {
 }
 
 async fn level_rises(node: &Node) {
-    wait::until("the newest level is in force", PATIENCE, || async {
+    wait::until("the newest level is in force", TIMEOUT, || async {
         let status = node.status().await?;
         ensure!(status["feature_level"] == status["newest_level"], "{status}");
         Ok(())
@@ -153,9 +153,9 @@ async fn level_rises(node: &Node) {
 }
 
 /// Until the node has said this since its last start.
-async fn says(node: &Node, words: &str) {
-    wait::until(&format!("{} says {words:?}", node.name), PATIENCE, || async {
-        if node.said().contains(words) { Ok(()) } else { Err("it has not") }
+async fn wait_for_log(node: &Node, words: &str) {
+    wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
+        if node.log_since_start().contains(words) { Ok(()) } else { Err("it has not") }
     })
     .await;
 }
@@ -182,7 +182,7 @@ async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release,
     users.were_served(&mut cluster).await;
 
     let state = cluster.converged().await;
-    let mut late = Node::new("late", cluster.folder()).with(&["--join", &cluster.nodes[1].url()]);
+    let mut late = Node::new("late", cluster.folder()).with_args(&["--join", &cluster.nodes[1].url()]);
     old.install(&mut late);
     let node = &mut cluster.nodes[0];
     if !has_newer_level(node, release).await {
@@ -204,10 +204,10 @@ async fn a_rolling_upgrade_fails_no_call_and_ends_the_way_back(release: Release,
     late.start();
     if release == Release::V0_1_0 {
         let leader = cluster.leader().await;
-        says(&cluster.nodes[leader], "supports only an older peer protocol").await;
+        wait_for_log(&cluster.nodes[leader], "supports only an older peer protocol").await;
         assert_eq!(late.state().await.map_or(0, |(revision, _)| revision), 0);
     } else {
-        says(&late, "newer version").await;
+        wait_for_log(&late, "newer version").await;
     }
 }
 
@@ -241,7 +241,7 @@ async fn while_the_level_is_held_one_goes_back_and_all_do(release: Release, old:
     }
     let_lead(&cluster.nodes[1]).await;
     if has_newer_level(&cluster.nodes[1], release).await {
-        says(&cluster.nodes[1], WAITS).await;
+        wait_for_log(&cluster.nodes[1], WAITS).await;
     }
     users.go_on().await;
     roll(&mut cluster, old, &users).await;
@@ -255,8 +255,8 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
     Version::New.replace(&mut cluster.nodes[0]).await;
     for (node, shown) in cluster.nodes.iter().zip(["waits for another member", "held by this member"]) {
         let_lead(node).await;
-        says(node, WAITS).await;
-        node.http().delete("/v1/counters?prefix=a").refused(501, "not_implemented").await;
+        wait_for_log(node, WAITS).await;
+        node.http().delete("/v1/counters?prefix=a").expect_error(501, "not_implemented").await;
         let mut status = std::process::Command::new(program::path());
         let status = status
             .args(["cluster", "status", "--output=table"])
@@ -275,14 +275,14 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
 /// applied the entries of the new level by the rules that it knew. This concerns only 0.1.0: later releases stop at a level
 /// that they do not support.
 #[tokio::test(flavor = "multi_thread")]
-async fn an_old_member_that_stands_still_is_waited_for_by_a_cluster_without_data() {
+async fn empty_cluster_waits_for_a_paused_old_member_before_raising_the_level() {
     let Some(old) = Release::V0_1_0.binary() else { return };
     let mut cluster = found(&[Version::Old(&old); 3], &[]).await;
     for node in &mut cluster.nodes[..2] {
         Version::New.replace(node).await;
     }
     let_lead(&cluster.nodes[0]).await;
-    says(&cluster.nodes[0], WAITS).await;
+    wait_for_log(&cluster.nodes[0], WAITS).await;
     cluster.nodes[2].pause();
     // The leader asks it once a second, and waits for a second.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;

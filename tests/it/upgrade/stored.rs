@@ -7,11 +7,13 @@ use anyhow::ensure;
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::program::Release;
-use coracle_tests::wait::{self, PATIENCE};
+use coracle_tests::wait::{self, TIMEOUT};
 use serde_json::Value;
 
-use super::{Version, has_newer_level, level, level_rises, rejects_newer_data, says, start_release, stop};
-use crate::formats::{fixtures, missing, query, recorded};
+use super::{
+    Version, has_newer_level, level, level_rises, rejects_newer_data, start_release, stop, wait_for_log,
+};
+use crate::storage::formats::{fixtures, missing, query, recorded};
 
 /// So little log that who joins needs a snapshot.
 const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200ms"];
@@ -103,7 +105,7 @@ async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises(
 async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     let leader = &cluster.nodes[0];
     // It forgets log after a checkpoint.
-    wait::until("the leader has written some checkpoints", PATIENCE, || async {
+    wait::until("the leader has written some checkpoints", TIMEOUT, || async {
         leader.http().put("/v1/kv/filler", "x").send().await?;
         let metrics = leader.http().get("/metrics").send().await?.text();
         let written = metrics.lines().find_map(|line| line.strip_prefix("coracle_checkpoints_total "));
@@ -111,10 +113,10 @@ async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
         Ok(())
     })
     .await;
-    let mut node = Node::new("n2", cluster.folder()).with(&["--join", &leader.url()]);
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &leader.url()]);
     version.install(&mut node);
     node.restart().await;
-    says(&node, "snapshot installed").await;
+    wait_for_log(&node, "snapshot installed").await;
     cluster.nodes.push(node);
     cluster.converged().await;
 }

@@ -42,7 +42,7 @@ async fn attempt(cluster: &mut Cluster, from: usize, trigger: Trigger) -> Result
         (term(&cluster.nodes[from]).await, votes(&cluster.nodes[from], TRANSFER_VOTE));
     match trigger {
         Trigger::Request(to) => {
-            let id = cluster.nodes[to].http().get("/v1/cluster").expect(200).await.member("member_id");
+            let id = cluster.nodes[to].http().get("/v1/cluster").expect(200).await.string("member_id");
             let reply =
                 cluster.nodes[from].http().post(&format!("/v1/members/{id}/transfer"), "").send().await?;
             ensure!(reply.status == 200, "{reply:?}");
@@ -67,7 +67,7 @@ async fn transfers(cluster: &mut Cluster, from: usize, trigger: Trigger, directi
     let mut failures = Vec::new();
     while failures.len() < ATTEMPTS {
         let result = attempt(cluster, from, trigger).await;
-        if !cluster.nodes[from].runs() {
+        if !cluster.nodes[from].is_running() {
             cluster.nodes[from].restart().await;
         }
         let Err(error) = result else { return };

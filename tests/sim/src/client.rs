@@ -9,23 +9,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_api::{Effect, Retry};
-use coracle_app::soon::Soon;
-use coracle_app::{App, Caller, Fault};
-use coracle_store::{Idempotency, Principal};
+use coracle_app::wait::deferred::Deferred;
+use coracle_app::{ApiError, App, Caller};
+use coracle_store::{IdempotencyKey, Principal};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cluster::Cluster;
-use crate::dice::Dice;
-use crate::story::{self, Time};
+use crate::rng::SeededRng;
+use crate::trace::{self, Time};
 
 /// A simulated client that sends requests to the nodes of a cluster.
 pub struct Client {
     pub name: String,
-    pub dice: Dice,
+    pub rng: SeededRng,
     /// The number of retries that were rejected while an earlier attempt could still arrive. An idempotency key does
     /// not record rejections, so that attempt may still take effect.
-    pub strays: Cell<u32>,
+    pub stray_requests: Cell<u32>,
     cluster: Rc<Cluster>,
     /// Selects the node to call. It advances after a failure, and sometimes at random.
     turn: Cell<usize>,
@@ -34,54 +34,60 @@ pub struct Client {
 /// One call, as the client observed it.
 #[derive(Debug, Clone)]
 pub struct Call<T> {
-    pub asked: Time,
-    pub answered: Time,
-    pub told: Told<T>,
+    pub sent_at: Time,
+    pub answered_at: Time,
+    pub result: CallResult<T>,
 }
 
 /// The outcome of a call, as far as the client knows.
 #[derive(Debug, Clone)]
-pub enum Told<T> {
-    Yes(T),
+pub enum CallResult<T> {
+    Success(T),
     /// The node reported that the call had no effect.
-    No(Fault),
+    Failure(ApiError),
     /// There was no response, or an error that leaves the outcome unknown. The call may still take effect.
     Unknown,
 }
 
 impl<T> Call<T> {
-    pub fn yes(&self) -> Option<&T> {
-        if let Told::Yes(answer) = &self.told { Some(answer) } else { None }
+    pub fn success(&self) -> Option<&T> {
+        if let CallResult::Success(answer) = &self.result { Some(answer) } else { None }
     }
 
-    pub fn no(&self) -> Option<&Fault> {
-        if let Told::No(fault) = &self.told { Some(fault) } else { None }
+    pub fn failure(&self) -> Option<&ApiError> {
+        if let CallResult::Failure(fault) = &self.result { Some(fault) } else { None }
     }
 
     /// Whether a client would retry the call.
-    pub fn is_open(&self) -> bool {
-        let passes = |fault: &Fault| matches!(fault.retry(), Retry::SameRequest | Retry::OtherNode);
-        self.yes().is_none() && self.no().is_none_or(passes)
+    pub fn is_retryable(&self) -> bool {
+        let passes = |fault: &ApiError| matches!(fault.retry(), Retry::SameRequest | Retry::OtherNode);
+        self.success().is_none() && self.failure().is_none_or(passes)
     }
 }
 
 impl Client {
-    pub fn new(cluster: Rc<Cluster>, name: &str, dice: Dice) -> Self {
-        Self { name: name.into(), strays: Cell::new(0), turn: Cell::new(dice.draw(0..60)), dice, cluster }
+    pub fn new(cluster: Rc<Cluster>, name: &str, rng: SeededRng) -> Self {
+        Self {
+            name: name.into(),
+            stray_requests: Cell::new(0),
+            turn: Cell::new(rng.draw(0..60)),
+            rng,
+            cluster,
+        }
     }
 
     /// Adds a line to the trace.
-    pub fn tell(&self, subject: &str, what: impl Display) {
-        story::tell(&self.name, subject, what);
+    pub fn trace(&self, subject: &str, what: impl Display) {
+        trace::record(&self.name, subject, what);
     }
 
     /// A new idempotency key.
-    pub fn key(&self) -> Idempotency {
-        Idempotency { key: format!("{}-{:x}", self.name, self.dice.any()).into(), fingerprint: 0 }
+    pub fn key(&self) -> IdempotencyKey {
+        IdempotencyKey { key: format!("{}-{:x}", self.name, self.rng.any()).into(), fingerprint: 0 }
     }
 
     /// Sends later requests to the next node.
-    pub fn move_on(&self) {
+    pub fn switch_node(&self) {
         self.turn.update(|turn| turn + 1);
     }
 
@@ -90,46 +96,48 @@ impl Client {
         &self,
         subject: &str,
         what: impl Display,
-        patience: Duration,
-        request: impl AsyncFnOnce(App, Caller) -> Result<T, Fault> + 'static,
+        time_limit: Duration,
+        request: impl AsyncFnOnce(App, Caller) -> Result<T, ApiError> + 'static,
     ) -> Call<T> {
-        let asked = story::now();
-        let once =
-            async move |app, caller, out: Out<T>| request(app, caller).await.map(|answer| out.say(answer));
-        let told = match timeout(patience, self.stream(subject, what, once).next()).await {
-            Ok(Some(Ok(answer))) => Told::Yes(answer),
-            Ok(Some(Err(fault))) if fault.effect == Effect::None => Told::No(fault),
-            Ok(_) => Told::Unknown,
+        let asked = trace::now();
+        let once = async move |app, caller, out: ResponseSender<T>| {
+            request(app, caller).await.map(|answer| out.respond(answer))
+        };
+        let told = match timeout(time_limit, self.stream(subject, what, once).next()).await {
+            Ok(Some(Ok(answer))) => CallResult::Success(answer),
+            Ok(Some(Err(fault))) if fault.effect == Effect::None => CallResult::Failure(fault),
+            Ok(_) => CallResult::Unknown,
             Err(_) => {
-                self.tell(subject, "times out");
-                self.move_on();
-                Told::Unknown
+                self.trace(subject, "times out");
+                self.switch_node();
+                CallResult::Unknown
             }
         };
-        Call { asked, answered: story::now(), told }
+        Call { sent_at: asked, answered_at: trace::now(), result: told }
     }
 
     /// Retries a request with one idempotency key on one node after another until its outcome is known.
-    pub async fn insist<T: Debug + 'static>(
+    pub async fn call_until_decided<T: Debug + 'static>(
         &self,
         subject: &str,
         what: impl Display,
-        patience: Duration,
-        request: impl AsyncFn(App, Caller) -> Result<T, Fault> + 'static,
+        time_limit: Duration,
+        request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
     ) -> Call<T> {
-        let (asked, key, request) = (story::now(), self.key(), Rc::new(request));
-        let (mut patience, mut is_in_doubt) = (patience, false);
+        let (asked, key, request) = (trace::now(), self.key(), Rc::new(request));
+        let (mut time_limit, mut is_in_doubt) = (time_limit, false);
         loop {
             let (idempotency, request) = (Some(key.clone()), request.clone());
             let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
-            let call = self.call(subject, &what, patience, keyed).await;
-            is_in_doubt |= matches!(call.told, Told::Unknown);
-            if !call.is_open() {
-                self.strays.update(|strays| strays + u32::from(is_in_doubt && call.no().is_some()));
-                return Call { asked, ..call };
+            let call = self.call(subject, &what, time_limit, keyed).await;
+            is_in_doubt |= matches!(call.result, CallResult::Unknown);
+            if !call.is_retryable() {
+                self.stray_requests
+                    .update(|strays| strays + u32::from(is_in_doubt && call.failure().is_some()));
+                return Call { sent_at: asked, ..call };
             }
-            patience += Duration::from_millis(100);
-            self.dice.rest(10..=200).await;
+            time_limit += Duration::from_millis(100);
+            self.rng.sleep_millis(10..=200).await;
         }
     }
 
@@ -138,22 +146,23 @@ impl Client {
         &self,
         subject: &str,
         what: impl Display,
-        request: impl AsyncFnOnce(App, Caller, Out<T>) -> Result<(), Fault> + 'static,
+        request: impl AsyncFnOnce(App, Caller, ResponseSender<T>) -> Result<(), ApiError> + 'static,
     ) -> Stream<'_, T> {
-        if self.dice.chance(0.2) {
-            self.move_on();
+        if self.rng.chance(0.2) {
+            self.switch_node();
         }
-        let machine = self.cluster.door(self.turn.get());
-        self.tell(subject, format_args!("sends to {}: {what}", machine.host.name));
+        let machine = self.cluster.machine_at(self.turn.get());
+        self.trace(subject, format_args!("sends to {}: {what}", machine.host.name));
         let (answers, inbox) = unbounded_channel();
-        let (cluster, out) = (self.cluster.clone(), Out { answers, cluster: self.cluster.clone() });
+        let (cluster, out) =
+            (self.cluster.clone(), ResponseSender { answers, cluster: self.cluster.clone() });
         machine.run(async move |app| {
-            sleep(cluster.weather.way()).await;
+            sleep(cluster.conditions.client_latency()).await;
             let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());
-            let last = Out { answers: out.answers.clone(), cluster };
+            let last = ResponseSender { answers: out.answers.clone(), cluster };
             let is_gone = async {
                 last.answers.closed().await;
-                sleep(last.cluster.weather.way()).await;
+                sleep(last.cluster.conditions.client_latency()).await;
             };
             tokio::select! {
                 biased;
@@ -166,22 +175,22 @@ impl Client {
 }
 
 /// A response and its arrival time.
-type Answer<T> = (Instant, Result<T, Fault>);
+type TimedResponse<T> = (Instant, Result<T, ApiError>);
 
 /// The node's end of a stream.
-pub struct Out<T> {
-    answers: UnboundedSender<Answer<T>>,
+pub struct ResponseSender<T> {
+    answers: UnboundedSender<TimedResponse<T>>,
     cluster: Rc<Cluster>,
 }
 
-impl<T> Out<T> {
+impl<T> ResponseSender<T> {
     /// Sends a response. It must be plain data, because it leaves the simulated process.
-    pub fn say(&self, answer: T) {
+    pub fn respond(&self, answer: T) {
         self.send(Ok(answer));
     }
 
-    fn send(&self, answer: Result<T, Fault>) {
-        let _ = self.answers.send((Instant::now() + self.cluster.weather.way(), answer));
+    fn send(&self, answer: Result<T, ApiError>) {
+        let _ = self.answers.send((Instant::now() + self.cluster.conditions.client_latency(), answer));
     }
 }
 
@@ -189,13 +198,13 @@ impl<T> Out<T> {
 pub struct Stream<'a, T> {
     client: &'a Client,
     subject: String,
-    inbox: UnboundedReceiver<Answer<T>>,
-    next: Option<Answer<T>>,
+    inbox: UnboundedReceiver<TimedResponse<T>>,
+    next: Option<TimedResponse<T>>,
 }
 
 impl<T: Debug> Stream<'_, T> {
     /// Returns the next response, or `None` once the connection is closed. This is cancel-safe.
-    pub async fn next(&mut self) -> Option<Result<T, Fault>> {
+    pub async fn next(&mut self) -> Option<Result<T, ApiError>> {
         let Self { client, subject, inbox, next } = self;
         if next.is_none() {
             *next = inbox.recv().await;
@@ -205,23 +214,23 @@ impl<T: Debug> Stream<'_, T> {
             .await;
         let answer = next.take().map(|(_, answer)| answer);
         match &answer {
-            Some(Ok(answer)) => client.tell(subject, format_args!("receives {answer:?}")),
+            Some(Ok(answer)) => client.trace(subject, format_args!("receives {answer:?}")),
             Some(Err(fault)) => {
-                client.tell(subject, format_args!("receives {}: {}", fault.code, fault.detail));
+                client.trace(subject, format_args!("receives {}: {}", fault.code, fault.detail));
             }
-            None => client.tell(subject, "has no connection"),
+            None => client.trace(subject, "has no connection"),
         }
         if !matches!(answer, Some(Ok(_))) {
-            client.move_on();
+            client.switch_node();
         }
         answer
     }
 }
 
 /// Waits for a response that may be deferred.
-pub async fn awaited<T>(soon: Soon<T>) -> Result<T, Fault> {
+pub async fn awaited<T>(soon: Deferred<T>) -> Result<T, ApiError> {
     match soon {
-        Soon::Now(answer) => Ok(answer),
-        Soon::Later(answer) => answer.await,
+        Deferred::Ready(answer) => Ok(answer),
+        Deferred::Pending(answer) => answer.await,
     }
 }

@@ -1,8 +1,8 @@
 //! The simulated machines of one run, and the cluster-wide checks on them.
 
 mod checks;
+mod conditions;
 mod machine;
-mod weather;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,27 +10,27 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::Start;
-use coracle_raft::files::sim::SimDisk;
+use coracle_raft::StartMode;
+use coracle_raft::storage::files::sim::SimDisk;
 use coracle_raft::types::NodeId;
-use coracle_store::Level;
+use coracle_store::FeatureLevel;
 use tokio::time::{Instant, sleep};
 
+use conditions::Conditions;
 pub use machine::{DATA, Machine};
-use weather::Weather;
 
-use crate::dice::Dice;
 use crate::plan::Plan;
+use crate::rng::SeededRng;
 use crate::world::{Host, Network, Scheduler, World};
 
 /// The machines of one run and the world that they share.
 pub struct Cluster {
     pub plan: Plan,
     pub world: Rc<World>,
-    pub weather: Weather,
+    pub conditions: Conditions,
     /// Held while changing members or their data directories, because an operator makes one such change at a time.
     pub operator: tokio::sync::Mutex<()>,
-    dice: Dice,
+    rng: SeededRng,
     machines: RefCell<Vec<Rc<Machine>>>,
     addresses: Cell<u8>,
     /// The leader of each term, as far as it was observed.
@@ -39,20 +39,22 @@ pub struct Cluster {
 
 impl Cluster {
     /// Starts the initial members.
-    pub fn found(plan: Plan) -> Rc<Self> {
-        let dice = Dice::new(plan.luck);
+    pub fn bootstrap(plan: Plan) -> Rc<Self> {
+        let rng = SeededRng::new(plan.timing_seed);
         let world = Rc::new(World {
-            scheduler: Scheduler::new(dice.of("scheduler")),
-            network: Network::new(dice.of("network"), plan.setup.network_millis),
+            scheduler: Scheduler::new(rng.derive("scheduler")),
+            network: Network::new(rng.derive("network"), plan.setup.network_millis),
             ledger: RefCell::default(),
             flaw: plan.flaw,
         });
-        let weather = Weather::new(dice.of("callers"));
+        let weather = Conditions::new(rng.derive("callers"));
         let (operator, machines, addresses, leaders) = Default::default();
-        let cluster = Rc::new(Self { plan, world, weather, operator, dice, machines, addresses, leaders });
-        let hosts: Vec<_> = (0..cluster.plan.founders).map(|_| cluster.host(cluster.plan.build)).collect();
+        let cluster =
+            Rc::new(Self { plan, world, conditions: weather, operator, rng, machines, addresses, leaders });
+        let hosts: Vec<_> =
+            (0..cluster.plan.initial_members).map(|_| cluster.host(cluster.plan.build)).collect();
         let members = hosts.iter().map(|host| machine::member(&host.name, host.address.get())).collect();
-        let start = Start::Found { members, token: String::new() };
+        let start = StartMode::Bootstrap { members, token: String::new() };
         for host in hosts {
             cluster.switch_on(Machine::new(host.name.clone(), host, Some(start.clone())));
         }
@@ -66,12 +68,12 @@ impl Cluster {
     }
 
     /// New hardware with an empty disk.
-    pub fn host(&self, build: Level) -> Host {
+    pub fn host(&self, build: FeatureLevel) -> Host {
         let address = Cell::new(self.address());
         Host {
             name: format!("n{}", self.addresses.get()),
             address,
-            disk: RefCell::new(SimDisk::new(self.dice.any())),
+            disk: RefCell::new(SimDisk::new(self.rng.any())),
             disk_millis: self.plan.setup.disk_millis,
             disk_stalls: Cell::new(Instant::now()),
             disk_slowdown: Cell::new((Duration::ZERO, Instant::now())),
@@ -98,7 +100,7 @@ impl Cluster {
     }
 
     /// The machine at `turn`, modulo the number of machines. It may be down or not a member.
-    pub fn door(&self, turn: usize) -> Rc<Machine> {
+    pub fn machine_at(&self, turn: usize) -> Rc<Machine> {
         let machines = self.machines.borrow();
         machines[turn % machines.len()].clone()
     }

@@ -17,22 +17,22 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 
 use crate::cluster::{Cluster, Machine};
-use crate::dice::Dice;
-use crate::story;
+use crate::rng::SeededRng;
+use crate::trace;
 use crate::verdict::Violation;
 
 /// A kind of fault.
 #[derive(Debug)]
-pub struct Kind {
+pub struct FaultKind {
     pub name: &'static str,
     /// The name of its counter in the statistics.
     pub counted: &'static str,
-    pub run: for<'a> fn(&'a Blow) -> LocalBoxFuture<'a, ()>,
+    pub run: for<'a> fn(&'a FaultContext) -> LocalBoxFuture<'a, ()>,
 }
 
 macro_rules! kinds {
     ($($room:ident::$name:ident,)*) => {
-        &[$(Kind {
+        &[$(FaultKind {
             name: stringify!($name),
             counted: concat!("faults: ", stringify!($name)),
             run: |blow| $room::$name(blow).boxed_local(),
@@ -40,7 +40,7 @@ macro_rules! kinds {
     };
 }
 
-pub const ALL: &[Kind] = kinds! {
+pub const ALL: &[FaultKind] = kinds! {
     network::loss,
     network::delay,
     network::slow_links,
@@ -77,19 +77,19 @@ pub const ALL: &[Kind] = kinds! {
 };
 
 /// The context of one fault while it is being injected.
-pub struct Blow {
+pub struct FaultContext {
     pub cluster: Rc<Cluster>,
-    pub dice: Dice,
+    pub rng: SeededRng,
     pub lasts: Duration,
     /// The machine to affect, or `None` to choose one at random.
-    pub aim: Option<Rc<Machine>>,
+    pub target: Option<Rc<Machine>>,
 }
 
-impl Blow {
+impl FaultContext {
     /// Chooses the machine to affect, favoring the leader.
     fn victim(&self) -> Rc<Machine> {
-        let (hits_leader, anybody) = (self.dice.chance(0.4), self.dice.pick(&self.cluster.machines()));
-        self.aim.clone().or_else(|| self.cluster.leader().filter(|_| hits_leader)).unwrap_or(anybody)
+        let (hits_leader, anybody) = (self.rng.chance(0.4), self.rng.pick(&self.cluster.machines()));
+        self.target.clone().or_else(|| self.cluster.leader().filter(|_| hits_leader)).unwrap_or(anybody)
     }
 
     fn others(&self, than: &Rc<Machine>) -> Vec<Rc<Machine>> {
@@ -100,33 +100,37 @@ impl Blow {
     fn part(&self, lasts: RangeInclusive<u64>) -> Self {
         Self {
             cluster: self.cluster.clone(),
-            dice: Dice::new(self.dice.any()),
-            lasts: self.dice.millis(lasts),
-            aim: None,
+            rng: SeededRng::new(self.rng.any()),
+            lasts: self.rng.millis(lasts),
+            target: None,
         }
     }
 
     /// Like [`Self::announce_and_wait`], for a fault that must not cause an election. That is checked if no other fault
     /// has started.
-    async fn last_without_election(&self, what: impl Display) {
-        let (weather, began) = (&self.cluster.weather, story::now());
+    async fn wait_without_election(&self, what: impl Display) {
+        let (weather, began) = (&self.cluster.conditions, trace::now());
         let term = || self.cluster.machines().iter().filter_map(|it| Some(it.status()?.term)).max();
         let before = term();
-        self.last(&what).await;
+        self.announce_and_wait(&what).await;
         let just_before = began.saturating_sub(Duration::from_millis(1));
         if weather.faults_begun.get() == 1 && weather.was_quiet(just_before, just_before) && term() != before
         {
-            story::broken(Violation::new("C14", "", format!("an election began only because {what}")));
+            trace::report_violation(Violation::new(
+                "C14",
+                "",
+                format!("an election began only because {what}"),
+            ));
         }
     }
 
     /// Records the fault in the trace and waits for its duration.
-    async fn last(&self, what: impl Display) {
-        tell(format_args!("{what} for {:?}", self.lasts));
+    async fn announce_and_wait(&self, what: impl Display) {
+        trace_fault(format_args!("{what} for {:?}", self.lasts));
         tokio::time::sleep(self.lasts).await;
     }
 }
 
-fn tell(what: impl Display) {
-    story::tell("FAULT", "", what);
+fn trace_fault(what: impl Display) {
+    trace::record("FAULT", "", what);
 }

@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use coracle_raft::types::{self, EntryPayload, Membership};
 use coracle_store::{
-    Action, Change, Command, Level, Operation, Reply, Revision, SessionId, Store, Timestamp, session,
+    Action, Change, Command, FeatureLevel, Operation, Reply, Revision, SessionId, Store, Timestamp, session,
 };
 
-use crate::story::{self, Time};
+use crate::trace::{self, Time};
 use crate::verdict::{Verdict, ensure};
-use crate::world::BIRTH;
+use crate::world::START_TIME;
 
 /// How far log time may be ahead of the true time (T1). A majority of wall clocks is always correct.
 const AHEAD: Time = Time::from_millis(100);
@@ -39,7 +39,7 @@ pub struct Entry {
     pub change: Option<Arc<Change>>,
     /// The log time after the entry. The next three fields also describe the state after the entry.
     pub time: Timestamp,
-    pub level: Level,
+    pub level: FeatureLevel,
     pub revision: Revision,
     pub compacted: Revision,
     /// The live leases, which appear in neither the changes nor the state hash.
@@ -63,7 +63,13 @@ impl Entry {
 
 impl Ledger {
     /// Records that a node applied an entry, or compares the result with the first application.
-    pub fn note(&mut self, node: &str, entry: &types::Entry, reply: &Reply, store: &Store) -> Verdict {
+    pub fn record_applied(
+        &mut self,
+        node: &str,
+        entry: &types::Entry,
+        reply: &Reply,
+        store: &Store,
+    ) -> Verdict {
         let index = usize::try_from(entry.log_id.index).expect("runs are short");
         let term = entry.log_id.leader_id.term;
         if let Some(first) = self.entries.get(index) {
@@ -97,7 +103,8 @@ impl Ledger {
             "",
             "{node} applies entry {index}, but no node has applied the previous entry"
         );
-        let ahead = Time::from_millis(store.now().0.saturating_sub(BIRTH.0)).saturating_sub(story::now());
+        let ahead =
+            Time::from_millis(store.now().0.saturating_sub(START_TIME.0)).saturating_sub(trace::now());
         ensure!(ahead < AHEAD, "T1", "", "log time is {ahead:?} ahead of most clocks at entry {index}");
         let mut command = None;
         match &entry.payload {
@@ -106,7 +113,7 @@ impl Ledger {
             EntryPayload::Blank => {}
         }
         self.entries.push(Entry {
-            at: story::now(),
+            at: trace::now(),
             term,
             command,
             reply: reply.clone(),
@@ -127,7 +134,7 @@ impl Ledger {
     }
 
     /// The entry that made a revision.
-    pub fn made(&self, revision: Revision) -> Option<&Entry> {
+    pub fn entry_of_revision(&self, revision: Revision) -> Option<&Entry> {
         self.entries.get(self.entries.partition_point(|entry| entry.revision < revision))
     }
 

@@ -6,23 +6,23 @@
 
 mod client;
 mod cluster;
-mod dice;
 mod fault;
 mod ledger;
-mod life;
 mod load;
+mod load_context;
+pub mod minimize;
 mod plan;
-mod scene;
+mod rng;
+mod run;
 #[cfg(test)]
 mod scripted;
 mod search;
-mod shorten;
-mod story;
+mod trace;
 mod verdict;
 mod world;
 
-pub use life::{Life, live, tell};
-pub use plan::{Plan, Wishes};
+pub use minimize::minimize;
+pub use plan::{Plan, PlanOverrides};
+pub use run::{RunResult, simulate, simulate_with_trace};
 pub use search::{Search, Totals};
-pub use shorten::shorten;
 pub use verdict::Violation;

@@ -3,7 +3,6 @@
 //! A workload runs its clients during the faults and finishes its remaining work afterwards. It then compares all
 //! responses with a simple model and with the ledger. Workloads share a cluster but use distinct names.
 
-mod asking;
 mod barrier_queues;
 mod barriers;
 mod claims;
@@ -13,27 +12,28 @@ mod etcd;
 mod groups;
 mod keys;
 mod latches;
-mod lines;
 mod locks;
 pub(crate) mod messaging;
 mod queues;
+mod requests;
 mod semaphores;
 mod services;
 mod sessions;
 mod topics;
+mod wait_queues;
 mod watches;
 
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::Verdict;
 
 /// A named workload.
 #[derive(Debug)]
 pub struct Load {
     pub name: &'static str,
-    pub run: fn(Scene) -> LocalBoxFuture<'static, Verdict>,
+    pub run: fn(LoadContext) -> LocalBoxFuture<'static, Verdict>,
 }
 
 macro_rules! loads {

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Parser};
 use coracle_api::Span;
-use coracle_sim::{Plan, Search, Totals, Wishes, live, shorten, tell};
-use coracle_store::Flaw;
+use coracle_sim::{Plan, PlanOverrides, Search, Totals, minimize, simulate, simulate_with_trace};
+use coracle_store::InjectedBug;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -29,7 +29,7 @@ enum Command {
         #[arg(long)]
         whole: bool,
         #[command(flatten)]
-        wishes: Wishes,
+        wishes: PlanOverrides,
     },
     /// Inject each known bug in turn and check that the simulator detects it
     Mutations {
@@ -59,7 +59,7 @@ struct Run {
     #[arg(long)]
     twice: bool,
     #[command(flatten)]
-    wishes: Wishes,
+    wishes: PlanOverrides,
 }
 
 fn cores() -> NonZeroUsize {
@@ -69,7 +69,9 @@ fn cores() -> NonZeroUsize {
 fn main() -> ExitCode {
     let holds = match Command::parse() {
         Command::Run(options) => run(&options),
-        Command::Tell { seed, whole, wishes } => print_story(Plan::draw(seed, &wishes), whole),
+        Command::Tell { seed, whole, wishes: overrides } => {
+            print_trace(Plan::generate(seed, &overrides), whole)
+        }
         Command::Mutations { runs } => check_mutations(runs),
     };
     if holds { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -81,7 +83,7 @@ fn run(options: &Run) -> bool {
     let threads = options.threads.get();
     println!("seeds from {from}, threads: {threads}");
     let (began, mut said) = (Instant::now(), Instant::now());
-    let search = Search { seeds, wishes: options.wishes.clone(), threads, is_twice: options.twice };
+    let search = Search { seeds, overrides: options.wishes.clone(), threads, is_twice: options.twice };
     let totals = search.run(|seed, totals| {
         if let Some(violation) = totals.violations.get(&seed) {
             println!("seed {seed}: {violation}");
@@ -97,12 +99,12 @@ fn run(options: &Run) -> bool {
     print_rate(&totals, began);
     if let Some(seed) = totals.violations.keys().next().filter(|_| !options.keep_going) {
         println!("\nminimizing seed {seed}; `cargo sim tell {seed}` with the same options reproduces this\n");
-        print_story(Plan::draw(*seed, &options.wishes), false);
+        print_trace(Plan::generate(*seed, &options.wishes), false);
     }
     totals.violations.is_empty()
 }
 
-fn print_rate(Totals { lives, simulated, violations, .. }: &Totals, began: Instant) {
+fn print_rate(Totals { runs: lives, simulated, violations, .. }: &Totals, began: Instant) {
     let (simulated, real) = (simulated.as_secs_f64(), began.elapsed().as_secs_f64());
     let (broken, rate) = (violations.len(), simulated / real);
     println!(
@@ -110,31 +112,31 @@ fn print_rate(Totals { lives, simulated, violations, .. }: &Totals, began: Insta
     );
 }
 
-fn print_story(plan: Plan, is_whole: bool) -> bool {
-    let plan = if is_whole { plan } else { shorten(plan) };
-    let life = tell(&plan);
+fn print_trace(plan: Plan, is_whole: bool) -> bool {
+    let plan = if is_whole { plan } else { minimize(plan) };
+    let life = simulate_with_trace(&plan);
     // Ignore a closed pipe, as with `head`.
-    let _ = writeln!(std::io::stdout(), "{plan}\n{}", life.story(is_whole));
+    let _ = writeln!(std::io::stdout(), "{plan}\n{}", life.trace(is_whole));
     life.violation().is_none()
 }
 
 fn check_mutations(runs: u64) -> bool {
-    let is_found = |flaw: &&Flaw| {
-        let mut wishes = Wishes::default();
-        wishes.flaw = Some(**flaw);
+    let is_found = |flaw: &&InjectedBug| {
+        let mut overrides = PlanOverrides::default();
+        overrides.flaw = Some(**flaw);
         let search =
-            Search { seeds: 1..runs.saturating_add(1), wishes, threads: cores().get(), is_twice: false };
+            Search { seeds: 1..runs.saturating_add(1), overrides, threads: cores().get(), is_twice: false };
         let first = search.run(|_, totals| stop_if(!totals.violations.is_empty())).violations.pop_first();
         let Some((seed, violation)) = first else {
             println!("{flaw:?}: NOT FOUND in {runs} runs");
             return false;
         };
-        let is_its_own = live(&Plan::draw(seed, &Wishes::default())).violation().is_none();
+        let is_its_own = simulate(&Plan::generate(seed, &PlanOverrides::default())).violation().is_none();
         let but = if is_its_own { "" } else { ", BUT ALSO FAILS WITHOUT THE BUG" };
         println!("{flaw:?}: seed {seed} violates {}{but}", violation.rule);
         is_its_own
     };
-    Flaw::ALL.iter().filter(is_found).count() == Flaw::ALL.len()
+    InjectedBug::ALL.iter().filter(is_found).count() == InjectedBug::ALL.len()
 }
 
 fn stop_if(is_over: bool) -> ControlFlow<()> {

@@ -7,28 +7,28 @@ use std::fmt;
 use std::time::Duration;
 
 use coracle_raft::Options;
-use coracle_store::{Flaw, Level};
+use coracle_store::{FeatureLevel, InjectedBug};
 
-use crate::dice::Dice;
-use crate::fault::{self, Kind};
+use crate::fault::{self, FaultKind};
 use crate::load::{self, Load};
-use crate::story::Time;
+use crate::rng::SeededRng;
+use crate::trace::Time;
 
 /// Faults start within this many milliseconds of the start of the run.
-const STORM: u64 = 14_000;
+const FAULT_WINDOW_MILLIS: u64 = 14_000;
 
 /// Options that override what the seed would choose.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub struct Wishes {
+pub struct PlanOverrides {
     /// Run only these workloads
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(load::ALL, name, |it| it.name.into()))]
     pub(crate) loads: Vec<&'static Load>,
     /// Inject only these fault kinds. A cluster that starts on an older build is still upgraded
     #[arg(long, value_delimiter = ',', value_parser = |name: &str| named(fault::ALL, name, |it| it.name.into()))]
-    pub(crate) faults: Vec<&'static Kind>,
+    pub(crate) faults: Vec<&'static FaultKind>,
     /// Inject this bug
-    #[arg(long, value_parser = |name: &str| named(Flaw::ALL, name, |it| format!("{it:?}")).copied())]
-    pub flaw: Option<Flaw>,
+    #[arg(long, value_parser = |name: &str| named(InjectedBug::ALL, name, |it| format!("{it:?}")).copied())]
+    pub flaw: Option<InjectedBug>,
 }
 
 fn named<T>(all: &'static [T], name: &str, name_of: impl Fn(&T) -> String) -> Result<&'static T, String> {
@@ -41,22 +41,22 @@ fn named<T>(all: &'static [T], name: &str, name_of: impl Fn(&T) -> String) -> Re
 pub struct Plan {
     pub(crate) seed: u64,
     /// The seed for latencies, task order and the nodes' own random numbers.
-    pub(crate) luck: u64,
-    pub(crate) founders: usize,
+    pub(crate) timing_seed: u64,
+    pub(crate) initial_members: usize,
     /// The highest feature level that the initial members' build supports.
-    pub(crate) build: Level,
+    pub(crate) build: FeatureLevel,
     pub(crate) setup: Setup,
     pub(crate) loads: Vec<&'static Load>,
     pub(crate) has_few_callers: bool,
     /// Sorted by start time.
-    pub(crate) faults: Vec<Fault>,
-    pub(crate) flaw: Option<Flaw>,
+    pub(crate) faults: Vec<PlannedFault>,
+    pub(crate) flaw: Option<InjectedBug>,
 }
 
 /// A scheduled fault.
 #[derive(Debug, Clone)]
-pub struct Fault {
-    pub kind: &'static Kind,
+pub struct PlannedFault {
+    pub kind: &'static FaultKind,
     pub at: Time,
     pub lasts: Duration,
     pub seed: u64,
@@ -78,65 +78,75 @@ impl Setup {
         options.checkpoint_interval = self.checkpoint_interval;
         options.segment_bytes = Some(self.segment_bytes);
         options.keep_entries = self.keep_entries;
-        options.wishes.history_count = self.history_count;
+        options.settings_flags.history_count = self.history_count;
         options
     }
 }
 
 impl Plan {
     #[must_use]
-    pub fn draw(seed: u64, wishes: &Wishes) -> Self {
-        let dice = Dice::new(seed).of("plan");
-        let is_upgrade = |kind: &&Kind| kind.name == "upgrade";
-        let is_older = dice.chance(0.2) || wishes.faults.iter().any(is_upgrade);
-        let build = if is_older { Level(dice.draw(1..Level::NEWEST.0)) } else { Level::NEWEST };
-        let kinds =
-            some(&dice, fault::ALL.iter().filter(|kind| !is_upgrade(kind)), dice.draw(2..=8), &wishes.faults);
-        let upgrade = fault::ALL.iter().find(is_upgrade).filter(|_| build < Level::NEWEST);
+    pub fn generate(seed: u64, overrides: &PlanOverrides) -> Self {
+        let rng = SeededRng::new(seed).derive("plan");
+        let is_upgrade = |kind: &&FaultKind| kind.name == "upgrade";
+        let is_older = rng.chance(0.2) || overrides.faults.iter().any(is_upgrade);
+        let build =
+            if is_older { FeatureLevel(rng.draw(1..FeatureLevel::NEWEST.0)) } else { FeatureLevel::NEWEST };
+        let kinds = some(
+            &rng,
+            fault::ALL.iter().filter(|kind| !is_upgrade(kind)),
+            rng.draw(2..=8),
+            &overrides.faults,
+        );
+        let upgrade = fault::ALL.iter().find(is_upgrade).filter(|_| build < FeatureLevel::NEWEST);
         // Some clusters get faults during bootstrap; others have a quiet period first.
-        let first = dice.pick(&[0, 2000, 2000, 6000]);
+        let first = rng.pick(&[0, 2000, 2000, 6000]);
         let mut at = Time::ZERO;
-        let kinds = (0..dice.draw(3..=12)).map(|_| dice.pick(&kinds)).chain(upgrade);
+        let kinds = (0..rng.draw(3..=12)).map(|_| rng.pick(&kinds)).chain(upgrade);
         let plan = |kind| {
-            let follows = !at.is_zero() && dice.chance(0.4);
-            at = if follows { at + dice.millis(0..=1200) } else { dice.millis(first..=STORM) };
-            Fault { kind, at, lasts: dice.millis(10..=dice.pick(&[300, 2000, 3000, 6000])), seed: dice.any() }
+            let follows = !at.is_zero() && rng.chance(0.4);
+            at = if follows { at + rng.millis(0..=1200) } else { rng.millis(first..=FAULT_WINDOW_MILLIS) };
+            PlannedFault {
+                kind,
+                at,
+                lasts: rng.millis(10..=rng.pick(&[300, 2000, 3000, 6000])),
+                seed: rng.any(),
+            }
         };
-        let mut faults: Vec<Fault> = kinds.map(plan).collect();
+        let mut faults: Vec<PlannedFault> = kinds.map(plan).collect();
         faults.sort_by_key(|fault| fault.at);
         Self {
             seed,
-            luck: dice.any(),
-            founders: dice.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
+            timing_seed: rng.any(),
+            initial_members: rng.pick(&[1, 2, 3, 3, 3, 3, 3, 3, 3, 4, 5]),
             build,
             setup: Setup {
-                network_millis: dice.pick(&[0, 1, 3, 15]),
-                disk_millis: dice.pick(&[1, 4, 20]),
-                checkpoint_interval: Duration::from_millis(dice.pick(&[400, 1000, 1500, 4000, 30_000])),
-                segment_bytes: dice.pick(&[8 << 10, 32 << 10, 256 << 10]),
-                keep_entries: dice.pick(&[1, 1, 10, 50, 100_000]),
-                history_count: dice.pick(&[Some(10), Some(100), None]),
+                network_millis: rng.pick(&[0, 1, 3, 15]),
+                disk_millis: rng.pick(&[1, 4, 20]),
+                checkpoint_interval: Duration::from_millis(rng.pick(&[400, 1000, 1500, 4000, 30_000])),
+                segment_bytes: rng.pick(&[8 << 10, 32 << 10, 256 << 10]),
+                keep_entries: rng.pick(&[1, 1, 10, 50, 100_000]),
+                history_count: rng.pick(&[Some(10), Some(100), None]),
             },
-            loads: some(&dice, load::ALL.iter(), dice.draw(1..=3), &wishes.loads),
+            loads: some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads),
             has_few_callers: false,
             faults,
-            flaw: wishes.flaw,
+            flaw: overrides.flaw,
         }
     }
 }
 
 /// Picks `count` random items, or returns `wished` if it is not empty.
-fn some<T: Clone>(dice: &Dice, all: impl Iterator<Item = T>, count: usize, wished: &[T]) -> Vec<T> {
+fn some<T: Clone>(rng: &SeededRng, all: impl Iterator<Item = T>, count: usize, wished: &[T]) -> Vec<T> {
     let mut all: Vec<T> = all.collect();
     while all.len() > count {
-        all.remove(dice.draw(0..all.len()));
+        all.remove(rng.draw(0..all.len()));
     }
     if wished.is_empty() { all } else { wished.to_vec() }
 }
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, founders, build, setup, .. } = self;
+        let Self { seed, initial_members: founders, build, setup, .. } = self;
         let loads: Vec<_> = self.loads.iter().map(|load| load.name).collect();
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.kind.name).collect();
         writeln!(f, "seed {seed}: {founders} initial members at feature level {}, {setup:?}", build.0)?;

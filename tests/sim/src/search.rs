@@ -7,8 +7,8 @@ use std::sync::{Mutex, mpsc};
 use std::thread;
 use std::time::Duration;
 
-use crate::life::{Life, live, tell};
-use crate::plan::{Plan, Wishes};
+use crate::plan::{Plan, PlanOverrides};
+use crate::run::{RunResult, simulate, simulate_with_trace};
 use crate::verdict::Violation;
 
 /// Futures of a build without optimisation are large.
@@ -17,7 +17,7 @@ const STACK: usize = 32 << 20;
 /// The seeds to run, and how to run them.
 pub struct Search {
     pub seeds: Range<u64>,
-    pub wishes: Wishes,
+    pub overrides: PlanOverrides,
     pub threads: usize,
     /// Run each seed twice and require identical results.
     pub is_twice: bool,
@@ -26,7 +26,7 @@ pub struct Search {
 /// The accumulated results of the runs so far.
 #[derive(Debug, Default)]
 pub struct Totals {
-    pub lives: u64,
+    pub runs: u64,
     pub simulated: Duration,
     pub counts: BTreeMap<&'static str, u64>,
     /// By seed.
@@ -46,12 +46,13 @@ impl Search {
         thread::scope(|scope| {
             let (ended, lives) = mpsc::channel();
             for ended in vec![ended; self.threads] {
-                let work =
-                    move || std::iter::from_fn(next).for_each(|seed| _ = ended.send((seed, self.live(seed))));
+                let work = move || {
+                    std::iter::from_fn(next).for_each(|seed| _ = ended.send((seed, self.run_seed(seed))))
+                };
                 thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
             }
-            for (seed, Life { lasted, story }) in lives {
-                totals.lives += 1;
+            for (seed, RunResult { lasted, trace: story }) in lives {
+                totals.runs += 1;
                 totals.simulated += lasted;
                 totals.violations.extend(story.violation.map(|violation| (seed, violation)));
                 for (what, count) in story.counts {
@@ -63,16 +64,16 @@ impl Search {
         totals
     }
 
-    fn live(&self, seed: u64) -> Life {
-        let plan = Plan::draw(seed, &self.wishes);
+    fn run_seed(&self, seed: u64) -> RunResult {
+        let plan = Plan::generate(seed, &self.overrides);
         if !self.is_twice {
-            return live(&plan);
+            return simulate(&plan);
         }
-        let (mut one, other) = (tell(&plan), tell(&plan));
+        let (mut one, other) = (simulate_with_trace(&plan), simulate_with_trace(&plan));
         if one != other {
-            let (ours, theirs) = (one.story(true), other.story(true));
+            let (ours, theirs) = (one.trace(true), other.trace(true));
             let (ours, theirs) = ours.lines().zip(theirs.lines()).find(|(a, b)| a != b).unwrap_or_default();
-            one.story.violation =
+            one.trace.violation =
                 Some(Violation::new("twice", "", format!("two runs differ:\n{ours}\n{theirs}")));
         }
         one

@@ -6,10 +6,10 @@ mod scheduler;
 
 use std::cell::RefCell;
 
-use coracle_store::Flaw;
+use coracle_store::InjectedBug;
 
-pub use network::{Harm, Network};
-pub use process::{BIRTH, Host, Process};
+pub use network::{Impairment, Network};
+pub use process::{Host, Process, START_TIME};
 pub use scheduler::Scheduler;
 
 use crate::ledger::Ledger;
@@ -20,5 +20,5 @@ pub struct World {
     pub network: Network,
     pub ledger: RefCell<Ledger>,
     /// The injected bug, if any.
-    pub flaw: Option<Flaw>,
+    pub flaw: Option<InjectedBug>,
 }

@@ -13,9 +13,9 @@
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use coracle_tests::backup::Backup;
-use coracle_tests::mass::Mass;
-use coracle_tests::volume::Volume;
+use coracle_tests::backup::BackupBenchmark;
+use coracle_tests::key_dataset::KeyDataset;
+use coracle_tests::mass_expiry::MassExpiry;
 use coracle_tests::{failover, sizing};
 
 const USAGE: &str = "usage: scale keys [--count N] [--size BYTES]\n       scale sessions [--count N] [--within SECONDS]\n       \
@@ -26,9 +26,9 @@ const USAGE: &str = "usage: scale keys [--count N] [--size BYTES]\n       scale 
 async fn main() -> Result<()> {
     let mut arguments = std::env::args().skip(1);
     let what = arguments.next().unwrap_or_default();
-    let mut volume = Volume { keys: 1_000_000, bytes: 256 };
-    let mut mass = Mass { sessions: 100_000, within: Duration::from_mins(2) };
-    let mut backup = Backup { bytes: 1 << 30, size: 1024 };
+    let mut volume = KeyDataset { keys: 1_000_000, bytes: 256 };
+    let mut mass = MassExpiry { sessions: 100_000, within: Duration::from_mins(2) };
+    let mut backup = BackupBenchmark { bytes: 1 << 30, size: 1024 };
     let mut count = None;
     while let Some(name) = arguments.next() {
         let Some(value) = arguments.next().and_then(|value| value.parse().ok()) else { bail!(USAGE) };

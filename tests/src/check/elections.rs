@@ -4,61 +4,61 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::log::{Change, Event, Log};
+use crate::event_log::{Change, Event, EventLog};
 
 /// A term as its leader observed it. All times come from one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Term {
+pub struct ObservedTerm {
     pub session: String,
     pub token: u64,
     /// When the winning campaign request was sent. `ret` is when it returned.
     pub call: Duration,
     pub ret: Duration,
     /// The end of guaranteed leadership: the leader resigned then, or its session could have expired.
-    pub sure: Duration,
+    pub guaranteed_until: Duration,
 }
 
 /// An accepted write that was guarded by a fencing token.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spoke {
+pub struct GuardedWrite {
     pub token: u64,
     pub revision: u64,
 }
 
 /// A leadership event that an observer received: its revision, its operation, and the leader's token, if any.
-pub type News = (u64, String, Option<u64>);
+pub type LeadershipEvent = (u64, String, Option<u64>);
 
 /// The unordered history of one election.
 #[derive(Clone, Debug, Default)]
 pub struct ElectionHistory {
-    pub terms: Vec<Term>,
-    pub spoke: Vec<Spoke>,
+    pub terms: Vec<ObservedTerm>,
+    pub guarded_writes: Vec<GuardedWrite>,
     /// Writes that were rejected although their token was certainly current.
-    pub silenced: Vec<String>,
+    pub wrongly_rejected: Vec<String>,
     /// Number of writes that were rejected because their token was stale.
-    pub late: usize,
-    pub observers: Vec<Vec<News>>,
+    pub stale_writes: usize,
+    pub observers: Vec<Vec<LeadershipEvent>>,
 }
 
 /// A term as the log shows it.
 #[derive(Debug)]
-struct Led {
+struct LoggedTerm {
     session: String,
     until: Option<u64>,
 }
 
 #[derive(Default)]
-struct Replay {
-    terms: BTreeMap<u64, Led>,
+struct ElectionReplay {
+    terms: BTreeMap<u64, LoggedTerm>,
     leader: Option<u64>,
     candidates: BTreeSet<String>,
     dead: BTreeSet<String>,
-    news: Vec<News>,
-    wrong: Vec<String>,
+    news: Vec<LeadershipEvent>,
+    violations: Vec<String>,
 }
 
-impl Replay {
-    fn of(log: &Log, election: &str) -> Self {
+impl ElectionReplay {
+    fn of(log: &EventLog, election: &str) -> Self {
         let mut replay = Self::default();
         for change in &log.changes {
             replay.change(change, election);
@@ -81,7 +81,7 @@ impl Replay {
             match (event.op.as_str(), event.token) {
                 ("resigned" | "expired", Some(token)) => {
                     if self.leader.take() != Some(token) {
-                        self.wrong.push(format!("E1: {token} ended at {at} and did not lead"));
+                        self.violations.push(format!("E1: {token} ended at {at} and did not lead"));
                     }
                     if let Some(led) = self.terms.get_mut(&token) {
                         led.until = Some(at);
@@ -98,13 +98,13 @@ impl Replay {
                 ("waiting", _) => drop(self.candidates.insert(session)),
                 ("leading", Some(token)) => {
                     if let Some(other) = self.leader.replace(token) {
-                        self.wrong.push(format!("E1: {token} leads at {at} beside {other}"));
+                        self.violations.push(format!("E1: {token} leads at {at} beside {other}"));
                     }
                     let newest = self.terms.last_key_value().map_or(0, |(token, _)| *token);
                     if token != at || token <= newest {
-                        self.wrong.push(format!("E1: token {token} at {at} after {newest}"));
+                        self.violations.push(format!("E1: token {token} at {at} after {newest}"));
                     }
-                    self.terms.insert(token, Led { session, until: None });
+                    self.terms.insert(token, LoggedTerm { session, until: None });
                 }
                 _ => {}
             }
@@ -116,7 +116,8 @@ impl Replay {
                 _ => continue,
             };
             if told != self.leader {
-                self.wrong.push(format!("E2: {} of {told:?} at {at}, and {:?} leads", event.op, self.leader));
+                self.violations
+                    .push(format!("E2: {} of {told:?} at {at}, and {:?} leads", event.op, self.leader));
             }
             self.news.push((at, event.op.clone(), told));
         }
@@ -128,17 +129,17 @@ impl Replay {
         let ended =
             events.iter().any(|event| event.token.is_some() && matches!(&*event.op, "resigned" | "expired"));
         if ended && self.leader.is_none() && !told("vacant") {
-            self.wrong.push(format!("E2: nobody leads from {at}, and nobody was told"));
+            self.violations.push(format!("E2: nobody leads from {at}, and nobody was told"));
         }
         if was_vacant && self.leader.is_some() && !told("elected") && told("leading") {
-            self.wrong.push(format!("E2: {:?} leads from {at}, and nobody was told", self.leader));
+            self.violations.push(format!("E2: {:?} leads from {at}, and nobody was told", self.leader));
         }
         if self.leader.is_none() && !self.candidates.is_empty() {
-            self.wrong.push(format!("E3: {:?} would lead at {at}, and nobody does", self.candidates));
+            self.violations.push(format!("E3: {:?} would lead at {at}, and nobody does", self.candidates));
         }
         let leader = self.leader.and_then(|token| self.terms.get(&token)).map(|led| &led.session);
         for dead in self.candidates.iter().chain(leader).filter(|session| self.dead.contains(*session)) {
-            self.wrong.push(format!("E1: {dead} is dead and there at {at}"));
+            self.violations.push(format!("E1: {dead} is dead and there at {at}"));
         }
     }
 }
@@ -146,32 +147,33 @@ impl Replay {
 impl ElectionHistory {
     pub fn extend(&mut self, other: Self) {
         self.terms.extend(other.terms);
-        self.spoke.extend(other.spoke);
-        self.silenced.extend(other.silenced);
-        self.late += other.late;
+        self.guarded_writes.extend(other.guarded_writes);
+        self.wrongly_rejected.extend(other.wrongly_rejected);
+        self.stale_writes += other.stale_writes;
         self.observers.extend(other.observers);
     }
 
     #[must_use]
     pub fn summary(&self) -> String {
-        let (terms, spoke, late) = (self.terms.len(), self.spoke.len(), self.late);
+        let (terms, spoke, late) = (self.terms.len(), self.guarded_writes.len(), self.stale_writes);
         format!("{terms} terms, {spoke} words of leaders, {late} too late")
     }
 
     /// Returns all violations. The log must begin with the first revision.
     #[must_use]
-    pub fn violations(&self, log: &Log, election: &str) -> Vec<String> {
-        let replay = Replay::of(log, election);
-        let mut wrong = replay.wrong;
-        wrong.extend(self.silenced.iter().map(|what| format!("E1: {what}")));
+    pub fn violations(&self, log: &EventLog, election: &str) -> Vec<String> {
+        let replay = ElectionReplay::of(log, election);
+        let mut wrong = replay.violations;
+        wrong.extend(self.wrongly_rejected.iter().map(|what| format!("E1: {what}")));
         for term in &self.terms {
             if replay.terms.get(&term.token).is_none_or(|led| led.session != term.session) {
                 wrong.push(format!("E1: never won: {term:?}"));
             }
         }
-        for spoke in &self.spoke {
-            let fits =
-                |led: &Led| spoke.token < spoke.revision && led.until.is_none_or(|end| spoke.revision < end);
+        for spoke in &self.guarded_writes {
+            let fits = |led: &LoggedTerm| {
+                spoke.token < spoke.revision && led.until.is_none_or(|end| spoke.revision < end)
+            };
             if !replay.terms.get(&spoke.token).is_some_and(fits) {
                 wrong.push(format!("E3: with an old token: {spoke:?} {:?}", replay.terms.get(&spoke.token)));
             }
@@ -180,7 +182,7 @@ impl ElectionHistory {
         for seen in &self.observers {
             let from = seen.first().map_or(0, |(revision, ..)| *revision);
             let to = seen.last().map_or(0, |(revision, ..)| *revision);
-            let all: Vec<&News> =
+            let all: Vec<&LeadershipEvent> =
                 replay.news.iter().filter(|(revision, ..)| (from..=to).contains(revision)).collect();
             if all != seen.iter().collect::<Vec<_>>() {
                 wrong.push(format!("E2: an observer was told something else from {from} to {to}"));
@@ -191,7 +193,7 @@ impl ElectionHistory {
 
     /// Checks that guaranteed terms do not overlap, and are in token order.
     fn disjoint(&self, wrong: &mut Vec<String>) {
-        let mut terms: Vec<&Term> = self.terms.iter().collect();
+        let mut terms: Vec<&ObservedTerm> = self.terms.iter().collect();
         terms.sort_by_key(|term| term.token);
         terms.dedup_by_key(|term| term.token);
         for (position, term) in terms.iter().enumerate() {
@@ -199,7 +201,7 @@ impl ElectionHistory {
                 if later.ret < term.call {
                     wrong.push(format!("E1: {} was won before {} was asked for", later.token, term.token));
                 }
-                if later.ret < term.sure && term.ret < later.sure {
+                if later.ret < term.guaranteed_until && term.ret < later.guaranteed_until {
                     wrong.push(format!("E1: both are sure to lead: {term:?} {later:?}"));
                 }
             }
@@ -222,9 +224,9 @@ mod tests {
     }
 
     /// Ann leads and Bob waits. Ann's session expires. Bob leads, proclaims a value and resigns.
-    fn log() -> Log {
+    fn log() -> EventLog {
         let change = |revision, events| Change { revision, events };
-        Log {
+        EventLog {
             changes: vec![
                 change(5, vec![of("leading", "ann", Some(5)), of("elected", "ann", Some(5))]),
                 change(6, vec![of("waiting", "bob", None)]),
@@ -246,29 +248,29 @@ mod tests {
 
     fn history() -> ElectionHistory {
         let at = Duration::from_millis;
-        let term = |session: &str, token, call, ret, sure| Term {
+        let term = |session: &str, token, call, ret, sure| ObservedTerm {
             session: session.into(),
             token,
             call: at(call),
             ret: at(ret),
-            sure: at(sure),
+            guaranteed_until: at(sure),
         };
         ElectionHistory {
             terms: vec![term("ann", 5, 0, 10, 100), term("bob", 8, 20, 150, 200)],
-            spoke: vec![Spoke { token: 8, revision: 9 }],
+            guarded_writes: vec![GuardedWrite { token: 8, revision: 9 }],
             observers: vec![vec![(8, "elected".into(), Some(8)), (9, "proclaimed".into(), Some(8))]],
             ..ElectionHistory::default()
         }
     }
 
     #[test]
-    fn a_sound_history_is_sound() {
+    fn valid_history_has_no_violations() {
         assert_eq!(history().violations(&log(), "e"), Vec::<String>::new());
     }
 
     #[test]
-    fn whatever_breaks_is_found() {
-        type Break = fn(&mut ElectionHistory, &mut Log);
+    fn each_violation_is_detected() {
+        type Break = fn(&mut ElectionHistory, &mut EventLog);
         let cases: [(&str, Break); 13] = [
             ("E1: 8 leads at 8 beside", |_, log| drop(log.changes[2].events.remove(3))),
             ("E1: token", |_, log| log.changes[2].revision = 7),
@@ -279,7 +281,9 @@ mod tests {
                 log.changes[0].events.push(event("sessions", "closed", "bob", None));
             }),
             ("E1: never won", |history, _| history.terms[0].session = "cid".into()),
-            ("E1: both are sure", |history, _| history.terms[0].sure = Duration::from_millis(170)),
+            ("E1: both are sure", |history, _| {
+                history.terms[0].guaranteed_until = Duration::from_millis(170)
+            }),
             ("E1: 8 was won before 5", |history, _| history.terms[0].call = Duration::from_millis(160)),
             ("E2: nobody leads from 10", |_, log| drop(log.changes[4].events.pop())),
             ("E2: Some(8) leads from 8", |_, log| drop(log.changes[2].events.remove(2))),
@@ -291,7 +295,9 @@ mod tests {
             ("E3: {\"bob\"} would lead", |_, log| {
                 log.changes[2].events = vec![of("expired", "ann", Some(5)), of("vacant", "", None)];
             }),
-            ("E3: with an old token", |history, _| history.spoke[0] = Spoke { token: 5, revision: 9 }),
+            ("E3: with an old token", |history, _| {
+                history.guarded_writes[0] = GuardedWrite { token: 5, revision: 9 }
+            }),
         ];
         for (expected, break_it) in cases {
             let (mut history, mut log) = (history(), log());

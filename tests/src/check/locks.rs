@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::history::{Action, Answer, History, Outcome};
-use crate::log::Log;
+use crate::event_log::EventLog;
+use crate::history::{Action, ActionResult, History, Outcome};
 
 /// One grant as the log shows it.
 struct Grant {
@@ -15,12 +15,12 @@ struct Grant {
 }
 
 /// L7: grants follow arrival order. These histories contain no lock transfers.
-fn in_turn(log: &Log, wrong: &mut Vec<String>) {
+fn check_grant_order(log: &EventLog, wrong: &mut Vec<String>) {
     let mut lines: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for change in &log.changes {
         let events: Vec<_> = change.events.iter().filter(|event| event.family == "locks").collect();
         let granted = |name: &str, session: &str| {
-            let is_it = |event: &&&crate::log::Event| {
+            let is_it = |event: &&&crate::event_log::Event| {
                 event.op == "acquired" && event.name == name && event.session.as_deref() == Some(session)
             };
             events.iter().any(|event| is_it(&event))
@@ -45,8 +45,8 @@ fn in_turn(log: &Log, wrong: &mut Vec<String>) {
     }
 }
 
-pub fn check(history: &History, log: &Log, wrong: &mut Vec<String>) {
-    in_turn(log, wrong);
+pub fn check(history: &History, log: &EventLog, wrong: &mut Vec<String>) {
+    check_grant_order(log, wrong);
     let mut grants: BTreeMap<(&str, u64), Grant> = BTreeMap::new();
     let mut holders: BTreeMap<&str, u64> = BTreeMap::new();
     let mut newest: BTreeMap<&str, u64> = BTreeMap::new();
@@ -80,14 +80,14 @@ pub fn check(history: &History, log: &Log, wrong: &mut Vec<String>) {
     for op in &history.ops {
         let Outcome::Ok { revision, answer } = &op.outcome else { continue };
         match (&op.action, answer) {
-            (Action::Acquire { lock, session }, Answer::Granted { token }) => {
+            (Action::Acquire { lock, session }, ActionResult::Granted { token }) => {
                 let grant = grants.get(&(lock.as_str(), *token));
                 if grant.is_none_or(|grant| grant.session != *session || grant.from > *revision) {
                     wrong.push(format!("L4: never granted so: {op:?}"));
                 }
                 certain.entry(lock).or_default().push((*token, op.call, op.ret));
             }
-            (Action::Release { lock, token, .. }, Answer::Released) => {
+            (Action::Release { lock, token, .. }, ActionResult::Released) => {
                 let grant = grants.get(&(lock.as_str(), *token));
                 if grant.is_none_or(|grant| grant.until.is_none_or(|until| until > *revision)) {
                     wrong.push(format!("L4: not released so: {op:?}"));
@@ -104,12 +104,12 @@ pub fn check(history: &History, log: &Log, wrong: &mut Vec<String>) {
                 wrong.push(format!("L1: {lock} token {after} was asked for after {before} was given"));
             }
         }
-        disjoint(lock, &mut acquired, history, wrong);
+        check_disjoint_holds(lock, &mut acquired, history, wrong);
     }
 }
 
 /// L3: guaranteed holds do not overlap. One lasts from the acquire response until the release request is sent.
-fn disjoint(
+fn check_disjoint_holds(
     lock: &str,
     acquired: &mut [(u64, Duration, Duration)],
     history: &History,

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{History, Sample};
+use crate::history::{History, LeaderSample};
 
 pub fn check(history: &History, wrong: &mut Vec<String>) {
     let mut leaders: BTreeMap<u64, &str> = BTreeMap::new();
     let mut terms: BTreeMap<usize, u64> = BTreeMap::new();
-    for Sample { node, term, leader } in &history.samples {
+    for LeaderSample { node, term, leader } in &history.samples {
         if let Some(leader) = leader
             && leaders.insert(*term, leader).is_some_and(|other| other != leader)
         {

@@ -16,13 +16,13 @@ mod writes;
 #[cfg(test)]
 mod tests;
 
+use crate::event_log::EventLog;
 use crate::history::History;
-use crate::log::Log;
 use crate::replay::Replay;
 
 /// Returns all violations. The log must begin with the first revision.
 #[must_use]
-pub fn violations(history: &History, log: &Log) -> Vec<String> {
+pub fn violations(history: &History, log: &EventLog) -> Vec<String> {
     let (replay, mut wrong) = Replay::of(log);
     writes::check(history, log, &replay, &mut wrong);
     reads::check(history, &replay, &mut wrong);
@@ -37,7 +37,7 @@ pub fn violations(history: &History, log: &Log) -> Vec<String> {
 ///
 /// # Panics
 /// If it has any. The message lists the first 20.
-pub fn holds(history: &History, log: &Log) {
+pub fn assert_valid(history: &History, log: &EventLog) {
     let wrong = violations(history, log);
     let shown = wrong.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
     assert!(wrong.is_empty(), "{} violations:\n{shown}", wrong.len());
@@ -47,7 +47,7 @@ pub fn holds(history: &History, log: &Log) {
 ///
 /// # Panics
 /// If fewer actions of some kind succeeded, or more than a quarter of all have an unknown outcome.
-pub fn did_enough(history: &History, each: usize) {
+pub fn assert_enough_work(history: &History, each: usize) {
     for kind in ["put", "cas", "delete", "txn", "get", "stale", "list", "acquire", "release"] {
         assert!(history.ok(kind) >= each, "only {} of {kind}: {}", history.ok(kind), history.summary());
     }

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::log::{Event, Log};
+use crate::event_log::{Event, EventLog};
 
 /// One message as its sender observed it. Values are unique. All times come from one monotonic clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sent {
+pub struct SendRecord {
     pub value: String,
     /// `None` if it is unknown whether the message was accepted.
     pub id: Option<String>,
@@ -31,19 +31,19 @@ pub struct Delivery {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub enum SettleKind {
     Ack,
     Nack,
 }
 
 /// An ack or nack of a receipt, and its result.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Settled {
+pub struct SettleRecord {
     pub id: String,
     pub receipt: String,
-    pub verb: Verb,
+    pub verb: SettleKind,
     /// Whether it was accepted. `Some(false)` means that the receipt was stale, and `None` that the result is unknown.
-    pub good: Option<bool>,
+    pub accepted: Option<bool>,
     pub call: Duration,
     pub ret: Duration,
 }
@@ -53,9 +53,9 @@ pub struct Settled {
 pub struct QueueHistory {
     /// The visibility timeout, during which a message is not delivered again.
     pub visibility: Duration,
-    pub sends: Vec<Sent>,
+    pub sends: Vec<SendRecord>,
     pub deliveries: Vec<Delivery>,
-    pub settled: Vec<Settled>,
+    pub settled: Vec<SettleRecord>,
     /// Pairs of a revision and the length that the queue reported at it.
     pub lengths: Vec<(u64, u64)>,
 }
@@ -73,7 +73,7 @@ impl QueueHistory {
 
     /// Returns the mismatches between this history and the log, which must begin with the first revision.
     #[must_use]
-    pub fn against(&self, log: &Log, queue: &str) -> Vec<String> {
+    pub fn log_mismatches(&self, log: &EventLog, queue: &str) -> Vec<String> {
         let mut wrong = Vec::new();
         let mut newest = (0, 0);
         let (mut seen, mut there) = (BTreeSet::new(), BTreeSet::new());
@@ -100,10 +100,10 @@ impl QueueHistory {
             }
             lengths.insert(change.revision, there.len() as u64);
         }
-        for (revision, said) in &self.lengths {
+        for (revision, output) in &self.lengths {
             let length = lengths.range(..=revision).next_back().map_or(0, |(_, length)| *length);
-            if length != *said {
-                wrong.push(format!("Q8: {said} messages at {revision}, and {length} in the log"));
+            if length != *output {
+                wrong.push(format!("Q8: {output} messages at {revision}, and {length} in the log"));
             }
         }
         let known = self.sends.iter().filter_map(|sent| Some((sent, number(sent.id.as_deref()?)?)));
@@ -126,8 +126,8 @@ impl QueueHistory {
 
     /// Counts the acks or nacks that had the given result.
     #[must_use]
-    pub fn count(&self, verb: Verb, good: Option<bool>) -> usize {
-        self.settled.iter().filter(|settled| settled.verb == verb && settled.good == good).count()
+    pub fn count(&self, verb: SettleKind, good: Option<bool>) -> usize {
+        self.settled.iter().filter(|settled| settled.verb == verb && settled.accepted == good).count()
     }
 
     #[must_use]
@@ -138,10 +138,10 @@ impl QueueHistory {
             self.sends.iter().filter(|sent| sent.id.is_none()).count(),
             self.deliveries.len(),
             self.deliveries.iter().filter(|delivery| delivery.number > 1).count(),
-            self.count(Verb::Ack, Some(true)),
-            self.count(Verb::Ack, Some(false)),
-            self.count(Verb::Ack, None),
-            self.count(Verb::Nack, Some(true)),
+            self.count(SettleKind::Ack, Some(true)),
+            self.count(SettleKind::Ack, Some(false)),
+            self.count(SettleKind::Ack, None),
+            self.count(SettleKind::Nack, Some(true)),
         )
     }
 
@@ -154,11 +154,11 @@ impl QueueHistory {
             by_message.entry(&delivery.id).or_default().push(delivery);
         }
         self.nothing_lost(&by_message, &mut wrong);
-        self.nothing_made_up(&by_message, &mut wrong);
+        self.no_phantom_deliveries(&by_message, &mut wrong);
         self.settled_once(&by_message, &mut wrong);
         for (id, deliveries) in &mut by_message {
             deliveries.sort_by_key(|delivery| (delivery.number, delivery.call));
-            self.nobody_elses(id, deliveries, &mut wrong);
+            self.exclusive_deliveries(id, deliveries, &mut wrong);
         }
         wrong
     }
@@ -168,7 +168,7 @@ impl QueueHistory {
         let maybe: BTreeSet<&str> = self
             .settled
             .iter()
-            .filter(|settled| settled.verb == Verb::Ack && settled.good != Some(false))
+            .filter(|settled| settled.verb == SettleKind::Ack && settled.accepted != Some(false))
             .map(|settled| &*settled.id)
             .collect();
         for sent in &self.sends {
@@ -182,8 +182,8 @@ impl QueueHistory {
     }
 
     /// Q2: every delivery matches a sent message, and each send created one message.
-    fn nothing_made_up(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
-        let sent: BTreeMap<&str, &Sent> = self.sends.iter().map(|sent| (&*sent.value, sent)).collect();
+    fn no_phantom_deliveries(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
+        let sent: BTreeMap<&str, &SendRecord> = self.sends.iter().map(|sent| (&*sent.value, sent)).collect();
         let mut messages: BTreeMap<&str, &str> = BTreeMap::new();
         for (id, deliveries) in by_message {
             for delivery in deliveries {
@@ -206,8 +206,10 @@ impl QueueHistory {
 
     /// Q3: a message is acknowledged once, and is not delivered afterwards.
     fn settled_once(&self, by_message: &BTreeMap<&str, Vec<&Delivery>>, wrong: &mut Vec<String>) {
-        let mut acked: BTreeMap<&str, &Settled> = BTreeMap::new();
-        for settled in self.settled.iter().filter(|it| it.verb == Verb::Ack && it.good == Some(true)) {
+        let mut acked: BTreeMap<&str, &SettleRecord> = BTreeMap::new();
+        for settled in
+            self.settled.iter().filter(|it| it.verb == SettleKind::Ack && it.accepted == Some(true))
+        {
             if let Some(other) = acked.insert(&settled.id, settled)
                 && other.receipt != settled.receipt
             {
@@ -222,7 +224,7 @@ impl QueueHistory {
     }
 
     /// Q4, Q5: a message's deliveries are numbered in order, and none starts while another is certainly in flight.
-    fn nobody_elses(&self, id: &str, deliveries: &[&Delivery], wrong: &mut Vec<String>) {
+    fn exclusive_deliveries(&self, id: &str, deliveries: &[&Delivery], wrong: &mut Vec<String>) {
         for (position, delivery) in deliveries.iter().enumerate() {
             for later in &deliveries[position + 1..] {
                 // A retry of the same receive returns the same delivery.
@@ -240,7 +242,7 @@ impl QueueHistory {
                 }
                 let given_back = self.settled.iter().any(|settled| {
                     settled.receipt == delivery.receipt
-                        && settled.good != Some(false)
+                        && settled.accepted != Some(false)
                         && settled.call <= later.ret
                 });
                 let surely = delivery.call + self.visibility;
@@ -263,10 +265,10 @@ fn number(id: &str) -> Option<(u64, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::log::Change;
+    use crate::event_log::Change;
 
     /// Two are sent, both received in order, one acknowledged.
-    fn log() -> Log {
+    fn log() -> EventLog {
         let event = |op: &str, item: &str| Event {
             family: "queues".into(),
             op: op.into(),
@@ -279,12 +281,12 @@ mod tests {
         let later =
             [change(10, "sent", "10-0"), change(11, "received", "9-0"), change(12, "received", "10-0")];
         let changes = [first].into_iter().chain(later).chain([change(13, "removed", "9-0")]).collect();
-        Log { changes }
+        EventLog { changes }
     }
 
     #[test]
-    fn what_the_log_does_not_say_is_found() {
-        let sent = |value: &str, id: &str, call| Sent {
+    fn log_mismatches_are_detected() {
+        let sent = |value: &str, id: &str, call| SendRecord {
             value: value.into(),
             id: Some(id.into()),
             call: at(call),
@@ -295,14 +297,16 @@ mod tests {
             lengths: vec![(8, 0), (10, 2), (12, 2), (20, 1)],
             ..QueueHistory::default()
         };
-        assert_eq!(history().against(&log(), "q"), Vec::<String>::new());
+        assert_eq!(history().log_mismatches(&log(), "q"), Vec::<String>::new());
         let counted = QueueHistory { lengths: vec![(12, 1)], ..history() };
-        assert!(counted.against(&log(), "q")[0].contains("Q8: 1 messages at 12, and 2"));
+        assert!(counted.log_mismatches(&log(), "q")[0].contains("Q8: 1 messages at 12, and 2"));
         let mut overtaken = log();
         overtaken.changes[2..4].reverse();
-        assert!(history().against(&overtaken, "q")[0].contains("Q6: (9, 0) first at 11 after (10, 0)"));
+        assert!(
+            history().log_mismatches(&overtaken, "q")[0].contains("Q6: (9, 0) first at 11 after (10, 0)")
+        );
         let late = QueueHistory { sends: vec![sent("b", "10-0", 0), sent("a", "9-0", 20)], ..history() };
-        assert!(late.against(&log(), "q")[0].contains("Q6: "));
+        assert!(late.log_mismatches(&log(), "q")[0].contains("Q6: "));
     }
 
     fn at(millis: u64) -> Duration {
@@ -314,18 +318,21 @@ mod tests {
         Delivery { id: "1-0".into(), receipt, value: "a".into(), number, call: at(call), ret: at(call + 10) }
     }
 
-    fn settled(number: u64, verb: Verb, good: Option<bool>, call: u64) -> Settled {
+    fn settled(number: u64, verb: SettleKind, good: Option<bool>, call: u64) -> SettleRecord {
         let receipt = format!("r{number}");
-        Settled { id: "1-0".into(), receipt, verb, good, call: at(call), ret: at(call + 10) }
+        SettleRecord { id: "1-0".into(), receipt, verb, accepted: good, call: at(call), ret: at(call + 10) }
     }
 
     /// A message that is delivered three times: it times out, is requeued, and is acknowledged.
     fn sound() -> QueueHistory {
         QueueHistory {
             visibility: at(2000),
-            sends: vec![Sent { value: "a".into(), id: Some("1-0".into()), call: at(0), ret: at(10) }],
+            sends: vec![SendRecord { value: "a".into(), id: Some("1-0".into()), call: at(0), ret: at(10) }],
             deliveries: vec![delivery(1, 20), delivery(2, 2100), delivery(3, 2300)],
-            settled: vec![settled(2, Verb::Nack, Some(true), 2200), settled(3, Verb::Ack, Some(true), 2400)],
+            settled: vec![
+                settled(2, SettleKind::Nack, Some(true), 2200),
+                settled(3, SettleKind::Ack, Some(true), 2400),
+            ],
             lengths: Vec::new(),
         }
     }
@@ -337,26 +344,26 @@ mod tests {
     }
 
     #[test]
-    fn a_sound_history_is_sound() {
+    fn valid_history_has_no_violations() {
         assert_eq!(found(|_| {}), "");
         assert_eq!(found(|it| it.sends[0].id = None), "", "it was taken after all");
-        assert_eq!(found(|it| it.settled[1].good = None), "", "an answer was lost");
+        assert_eq!(found(|it| it.settled[1].accepted = None), "", "an answer was lost");
         assert_eq!(found(|it| it.deliveries.push(delivery(3, 2310))), "", "a retry is told the same");
         assert_eq!(found(|it| drop(it.deliveries.remove(0))), "", "nobody was told of the first");
     }
 
     #[test]
-    fn whatever_breaks_is_found() {
+    fn each_violation_is_detected() {
         for (invariant, break_it) in [
             ("Q1", (|it| it.deliveries.clear()) as fn(&mut QueueHistory)),
-            ("Q1", |it| it.settled[1].good = Some(false)),
+            ("Q1", |it| it.settled[1].accepted = Some(false)),
             ("Q1", |it| it.deliveries[0].id = "2-0".into()),
             ("Q2", |it| it.deliveries[0].value = "b".into()),
             ("Q2", |it| it.sends[0].call = at(5000)),
             ("Q3", |it| it.deliveries.push(delivery(4, 4500))),
-            ("Q3", |it| it.settled.push(settled(2, Verb::Ack, Some(true), 2250))),
+            ("Q3", |it| it.settled.push(settled(2, SettleKind::Ack, Some(true), 2250))),
             ("Q4", |it| it.deliveries[1].ret = at(1000)),
-            ("Q4", |it| it.settled[0].good = Some(false)),
+            ("Q4", |it| it.settled[0].accepted = Some(false)),
             ("Q5", |it| it.deliveries[1].number = 1),
             ("Q5", |it| it.deliveries[2] = delivery(3, 0)),
         ] {

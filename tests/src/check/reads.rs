@@ -1,13 +1,13 @@
 //! Checks rules C4 and C7: each read returns the state of the log at its revision.
 
-use crate::history::{Action, Answer, History, Outcome};
+use crate::history::{Action, ActionResult, History, Outcome};
 use crate::replay::Replay;
 
 pub fn check(history: &History, replay: &Replay, wrong: &mut Vec<String>) {
     for op in &history.ops {
         let Outcome::Ok { revision, answer } = &op.outcome else { continue };
         match (&op.action, answer) {
-            (Action::Get { key, min_revision, .. }, Answer::Item(item)) => {
+            (Action::Get { key, min_revision, .. }, ActionResult::Item(item)) => {
                 if item.as_ref() != replay.at(key, *revision) {
                     wrong.push(format!("C4: the log says {:?}: {op:?}", replay.at(key, *revision)));
                 }
@@ -18,7 +18,7 @@ pub fn check(history: &History, replay: &Replay, wrong: &mut Vec<String>) {
                     wrong.push(format!("C7: from the future: {op:?}"));
                 }
             }
-            (Action::List { prefix }, Answer::Items(items)) => {
+            (Action::List { prefix }, ActionResult::Items(items)) => {
                 let expected = replay.list(prefix, *revision);
                 if *items != expected {
                     wrong.push(format!("C4: the log says {expected:?}: {op:?}"));

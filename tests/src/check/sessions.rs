@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::log::{Event, Log};
+use crate::event_log::{Event, EventLog};
 
-pub fn check(log: &Log, wrong: &mut Vec<String>) {
+pub fn check(log: &EventLog, wrong: &mut Vec<String>) {
     let mut attached: BTreeMap<&str, &str> = BTreeMap::new();
     let mut dead: BTreeSet<&str> = BTreeSet::new();
     for change in &log.changes {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use super::violations;
-use crate::history::{Action, Answer, History, Op, Outcome, Sample};
-use crate::log::{Change, Event, Log};
+use crate::event_log::{Change, Event, EventLog};
+use crate::history::{Action, ActionResult, History, LeaderSample, Op, Outcome};
 use crate::replay::Item;
 
 /// A log of puts, a delete, a transaction and two grants, with the history that fits it.
-fn sound() -> (History, Log) {
+fn valid_history() -> (History, EventLog) {
     let put = |name: &str, value: &str, version, previous_revision| Event {
         family: "kv".into(),
         op: "put".into(),
@@ -43,8 +43,9 @@ fn sound() -> (History, Log) {
         (7, vec![lock("released", 6, "s1"), lock("acquired", 7, "s2")]),
         (8, vec![lock("released", 7, "s2")]),
     ];
-    let log =
-        Log { changes: changes.into_iter().map(|(revision, events)| Change { revision, events }).collect() };
+    let log = EventLog {
+        changes: changes.into_iter().map(|(revision, events)| Change { revision, events }).collect(),
+    };
     let item = |value: &str, create_revision, mod_revision, version| Item {
         value: value.into(),
         create_revision,
@@ -62,9 +63,10 @@ fn sound() -> (History, Log) {
     let write =
         |value: &str, if_match| Action::Put { key: "a".into(), value: value.into(), if_match, session: None };
     let get = |key: &str| Action::Get { key: key.into(), stale: false, min_revision: 0 };
-    step(write("op-1", None), ok(2, Answer::Written { version: 1 }));
-    step(write("op-2", Some(2)), ok(3, Answer::Written { version: 2 }));
-    let mismatch = Outcome::No { code: "revision_mismatch".into(), revision: Some(3), current: Some(3) };
+    step(write("op-1", None), ok(2, ActionResult::Written { version: 1 }));
+    step(write("op-2", Some(2)), ok(3, ActionResult::Written { version: 2 }));
+    let mismatch =
+        Outcome::Rejected { code: "revision_mismatch".into(), revision: Some(3), current: Some(3) };
     step(write("op-refused", Some(2)), mismatch);
     step(
         Action::Txn {
@@ -73,27 +75,33 @@ fn sound() -> (History, Log) {
             delete: None,
             otherwise: ("d".into(), "op-else".into()),
         },
-        ok(4, Answer::Succeeded(true)),
+        ok(4, ActionResult::Succeeded(true)),
     );
-    step(get("a"), ok(4, Answer::Item(Some(item("op-2", 2, 3, 2)))));
-    step(Action::Delete { key: "b".into(), if_match: None }, ok(5, Answer::Deleted(1)));
-    step(get("b"), ok(5, Answer::Item(None)));
+    step(get("a"), ok(4, ActionResult::Item(Some(item("op-2", 2, 3, 2)))));
+    step(Action::Delete { key: "b".into(), if_match: None }, ok(5, ActionResult::Deleted(1)));
+    step(get("b"), ok(5, ActionResult::Item(None)));
     let all = vec![("a".to_owned(), item("op-2", 2, 3, 2)), ("c".to_owned(), item("op-4", 4, 4, 1))];
-    step(Action::List { prefix: String::new() }, ok(5, Answer::Items(all)));
-    step(Action::Acquire { lock: "l".into(), session: "s1".into() }, ok(6, Answer::Granted { token: 6 }));
-    step(Action::Release { lock: "l".into(), session: "s1".into(), token: 6 }, ok(7, Answer::Released));
-    step(Action::Acquire { lock: "l".into(), session: "s2".into() }, ok(7, Answer::Granted { token: 7 }));
-    step(Action::Release { lock: "l".into(), session: "s2".into(), token: 7 }, ok(8, Answer::Released));
+    step(Action::List { prefix: String::new() }, ok(5, ActionResult::Items(all)));
+    step(
+        Action::Acquire { lock: "l".into(), session: "s1".into() },
+        ok(6, ActionResult::Granted { token: 6 }),
+    );
+    step(Action::Release { lock: "l".into(), session: "s1".into(), token: 6 }, ok(7, ActionResult::Released));
+    step(
+        Action::Acquire { lock: "l".into(), session: "s2".into() },
+        ok(7, ActionResult::Granted { token: 7 }),
+    );
+    step(Action::Release { lock: "l".into(), session: "s2".into(), token: 7 }, ok(8, ActionResult::Released));
     // The second had waited since before the first was released.
     ops[10].call = ops[9].call;
-    let sample = |node, term, leader: &str| Sample { node, term, leader: Some(leader.into()) };
+    let sample = |node, term, leader: &str| LeaderSample { node, term, leader: Some(leader.into()) };
     let samples = vec![sample(0, 1, "1"), sample(1, 1, "1"), sample(1, 2, "2")];
     (History { ops, samples }, log)
 }
 
 /// Applies `change` to a valid history and returns the violations.
 fn after(change: impl FnOnce(&mut Vec<Op>, &mut Vec<Change>)) -> String {
-    let (mut history, mut log) = sound();
+    let (mut history, mut log) = valid_history();
     change(&mut history.ops, &mut log.changes);
     violations(&history, &log).join("\n")
 }
@@ -152,14 +160,14 @@ fn a_write_applied_twice_is_found() {
 }
 
 #[test]
-fn a_write_of_nobody_is_found() {
+fn phantom_write_is_detected() {
     assert!(after(|ops, _| drop(ops.remove(0))).contains("phantom"));
 }
 
 #[test]
 fn a_refused_write_in_the_log_is_found() {
     let found = after(|ops, _| {
-        ops[0].outcome = Outcome::No { code: "no_leader".into(), revision: None, current: None }
+        ops[0].outcome = Outcome::Rejected { code: "no_leader".into(), revision: None, current: None }
     });
     assert!(found.contains("C5"), "{found}");
 }
@@ -177,11 +185,14 @@ fn a_condition_that_did_not_hold_is_found() {
 }
 
 #[test]
-fn a_refusal_that_lied_is_found() {
+fn inaccurate_rejection_is_detected() {
     let lie = |current| {
         move |ops: &mut Vec<Op>, _: &mut Vec<Change>| {
-            ops[2].outcome =
-                Outcome::No { code: "revision_mismatch".into(), revision: Some(3), current: Some(current) };
+            ops[2].outcome = Outcome::Rejected {
+                code: "revision_mismatch".into(),
+                revision: Some(3),
+                current: Some(current),
+            };
         }
     };
     assert!(after(lie(1)).contains("C5"));
@@ -198,7 +209,7 @@ fn a_torn_transaction_is_found() {
 }
 
 #[test]
-fn a_guard_judged_wrongly_is_found() {
+fn wrongly_evaluated_guard_is_detected() {
     let found = after(|ops, _| {
         if let Action::Txn { guard, .. } = &mut ops[3].action {
             guard.1 = 2;
@@ -208,7 +219,7 @@ fn a_guard_judged_wrongly_is_found() {
 }
 
 #[test]
-fn a_delete_that_did_not_is_found() {
+fn unapplied_delete_is_detected() {
     assert!(after(|_, log| drop(log.remove(3))).contains("C1: not deleted"));
     assert!(
         after(|ops, _| {
@@ -224,7 +235,7 @@ fn a_delete_that_did_not_is_found() {
 fn a_wrong_read_is_found() {
     assert!(after(|ops, _| set_revision(&mut ops[4], 2)).contains("C4"));
     let missing = |ops: &mut Vec<Op>, _: &mut Vec<Change>| {
-        if let Outcome::Ok { answer: Answer::Items(items), .. } = &mut ops[7].outcome {
+        if let Outcome::Ok { answer: ActionResult::Items(items), .. } = &mut ops[7].outcome {
             items.pop();
         }
     };
@@ -257,7 +268,7 @@ fn two_writes_with_one_revision_are_found() {
 }
 
 #[test]
-fn a_log_that_is_none_is_found() {
+fn inconsistent_log_is_detected() {
     assert!(after(|_, log| log.swap(0, 1)).contains("log: revision 2 after 3"));
     assert!(after(|_, log| log[1].events[0].version = 7).contains("version 7"));
     assert!(after(|_, log| log[1].events[0].previous_revision = 0).contains("previous revision 0"));
@@ -284,29 +295,31 @@ fn a_grant_of_another_session_is_found() {
 }
 
 #[test]
-fn a_release_that_did_not_is_found() {
+fn unapplied_release_is_detected() {
     assert!(after(|_, log| drop(log.pop())).contains("L4: not released"));
 }
 
 #[test]
-fn two_who_were_sure_to_hold_are_found() {
+fn overlapping_holds_are_detected() {
     let found = after(|ops, _| ops[9].call = ops[10].ret + Duration::from_millis(1));
     assert!(found.contains("L3"), "{found}");
 }
 
 #[test]
 fn a_second_leader_of_a_term_and_a_term_that_falls_are_found() {
-    let said = |change: fn(&mut History)| {
-        let (mut history, log) = sound();
+    let output = |change: fn(&mut History)| {
+        let (mut history, log) = valid_history();
         change(&mut history);
         violations(&history, &log).join("\n")
     };
-    assert!(said(|history| history.samples[1].leader = Some("3".into())).contains("C13: 3 is not the only"));
-    assert!(said(|history| history.samples.swap(1, 2)).contains("C13: node 1 fell from term 2 to 1"));
+    assert!(
+        output(|history| history.samples[1].leader = Some("3".into())).contains("C13: 3 is not the only")
+    );
+    assert!(output(|history| history.samples.swap(1, 2)).contains("C13: node 1 fell from term 2 to 1"));
 }
 
 /// Applies `change` to a log in which a key is deleted with its session, and returns the violations.
-fn hanging(change: fn(&mut Vec<Change>)) -> String {
+fn session_key_violations(change: fn(&mut Vec<Change>)) -> String {
     let event = |family: &str, op: &str, name: &str| Event {
         family: family.into(),
         op: op.into(),
@@ -321,18 +334,18 @@ fn hanging(change: fn(&mut Vec<Change>)) -> String {
     ];
     change(&mut changes);
     let mut wrong = Vec::new();
-    super::sessions::check(&Log { changes }, &mut wrong);
+    super::sessions::check(&EventLog { changes }, &mut wrong);
     wrong.join("\n")
 }
 
 #[test]
 fn a_key_that_outlives_its_session_is_found() {
-    assert_eq!(hanging(|_| {}), "");
-    let lives_on = hanging(|changes| drop(changes[1].events.remove(0)));
+    assert_eq!(session_key_violations(|_| {}), "");
+    let lives_on = session_key_violations(|changes| drop(changes[1].events.remove(0)));
     assert!(lives_on.contains("S3: k of the dead s1 is there at 2"), "{lives_on}");
-    let late = hanging(|changes| changes[2].events[0].session = Some("s1".into()));
+    let late = session_key_violations(|changes| changes[2].events[0].session = Some("s1".into()));
     assert!(late.contains("S3: k of the dead s1 is there at 3"), "{late}");
-    let twice = hanging(|changes| {
+    let twice = session_key_violations(|changes| {
         let again = changes[1].events[1].clone();
         changes[2].events.push(again);
     });

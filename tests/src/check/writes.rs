@@ -3,15 +3,15 @@
 
 use std::collections::BTreeMap;
 
-use crate::history::{Action, Answer, History, Op, Outcome};
-use crate::log::{Event, Log};
+use crate::event_log::{Event, EventLog};
+use crate::history::{Action, ActionResult, History, Op, Outcome};
 use crate::replay::Replay;
 
 /// The log positions of each value. Only one action writes a value, so a second position is a violation.
-type Places<'a> = BTreeMap<&'a str, Vec<(u64, &'a Event)>>;
+type ValuePositions<'a> = BTreeMap<&'a str, Vec<(u64, &'a Event)>>;
 
-pub fn check(history: &History, log: &Log, replay: &Replay, wrong: &mut Vec<String>) {
-    let mut places = Places::new();
+pub fn check(history: &History, log: &EventLog, replay: &Replay, wrong: &mut Vec<String>) {
+    let mut places = ValuePositions::new();
     for (revision, event) in log.events("kv") {
         if let Some(value) = event.value.as_ref().filter(|value| value.starts_with("op-")) {
             places.entry(value).or_default().push((revision, event));
@@ -47,10 +47,17 @@ pub fn check(history: &History, log: &Log, replay: &Replay, wrong: &mut Vec<Stri
     }
 }
 
-fn put(op: &Op, places: &Places<'_>, key: &str, value: &str, session: Option<&str>, wrong: &mut Vec<String>) {
+fn put(
+    op: &Op,
+    places: &ValuePositions<'_>,
+    key: &str,
+    value: &str,
+    session: Option<&str>,
+    wrong: &mut Vec<String>,
+) {
     let at = places.get(value).map(Vec::as_slice).unwrap_or_default();
     match &op.outcome {
-        Outcome::Ok { revision, answer: Answer::Written { version } } => {
+        Outcome::Ok { revision, answer: ActionResult::Written { version } } => {
             let fits = |(place, event): &(u64, &Event)| {
                 place == revision
                     && event.name == key
@@ -61,11 +68,11 @@ fn put(op: &Op, places: &Places<'_>, key: &str, value: &str, session: Option<&st
                 wrong.push(format!("C1: acknowledged but not in the log so: {op:?}, found {at:?}"));
             }
         }
-        Outcome::No { .. } if !at.is_empty() => {
+        Outcome::Rejected { .. } if !at.is_empty() => {
             wrong.push(format!("C5: refused but in the log: {op:?}, found {at:?}"));
         }
         Outcome::Ok { answer, .. } => wrong.push(format!("a put answered {answer:?}")),
-        Outcome::No { .. } | Outcome::Unknown { .. } => {}
+        Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
     }
 }
 
@@ -81,23 +88,25 @@ fn matched(op: &Op, replay: &Replay, key: &str, if_match: Option<u64>, wrong: &m
                 wrong.push(format!("C5: matched {before}, not {expected}: {op:?}"));
             }
         }
-        Outcome::No { code, revision: Some(at), current: Some(current) } if code == "revision_mismatch" => {
+        Outcome::Rejected { code, revision: Some(at), current: Some(current) }
+            if code == "revision_mismatch" =>
+        {
             if revision_of(*at) != *current || *current == expected {
                 wrong.push(format!("C5: the key was at {} then: {op:?}", revision_of(*at)));
             }
         }
-        Outcome::No { .. } | Outcome::Unknown { .. } => {}
+        Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
     }
 }
 
 fn delete(op: &Op, replay: &Replay, key: &str, wrong: &mut Vec<String>) {
     let Outcome::Ok { revision, answer } = &op.outcome else { return };
     let fits = match answer {
-        Answer::Deleted(1) => {
+        ActionResult::Deleted(1) => {
             replay.at(key, *revision).is_none()
                 && replay.changes(key).any(|(at, item)| at == *revision && item.is_none())
         }
-        Answer::Deleted(0) => replay.at(key, *revision).is_none(),
+        ActionResult::Deleted(0) => replay.at(key, *revision).is_none(),
         _ => false,
     };
     if !fits {
@@ -109,7 +118,7 @@ type Branches<'a> = (&'a [(String, String)], Option<&'a String>, &'a (String, St
 
 fn txn(
     op: &Op,
-    places: &Places<'_>,
+    places: &ValuePositions<'_>,
     replay: &Replay,
     guard: &(String, u64),
     branches: Branches<'_>,
@@ -129,7 +138,7 @@ fn txn(
         wrong.push(format!("C6: torn: {op:?}, then at {then:?}, else at {other:?}"));
     }
     match &op.outcome {
-        Outcome::Ok { revision, answer: Answer::Succeeded(succeeded) } => {
+        Outcome::Ok { revision, answer: ActionResult::Succeeded(succeeded) } => {
             let expected = if *succeeded { &then[0] } else { &other };
             if expected != &[*revision] {
                 wrong.push(format!(
@@ -147,10 +156,10 @@ fn txn(
                 wrong.push(format!("C6: {key} survived: {op:?}"));
             }
         }
-        Outcome::No { .. } if !other.is_empty() || !then.iter().all(Vec::is_empty) => {
+        Outcome::Rejected { .. } if !other.is_empty() || !then.iter().all(Vec::is_empty) => {
             wrong.push(format!("C5: refused but in the log: {op:?}, then at {then:?}, else at {other:?}"));
         }
         Outcome::Ok { answer, .. } => wrong.push(format!("a transaction answered {answer:?}")),
-        Outcome::No { .. } | Outcome::Unknown { .. } => {}
+        Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
     }
 }

@@ -8,10 +8,10 @@ use rand::SeedableRng;
 use rand::rngs::StdRng;
 
 use super::Shared;
-use super::caller::INSISTS;
-use super::draw::Draw;
-use super::send::{Told, send};
-use crate::history::{Action, Answer, Op, Outcome};
+use super::generator::ActionGenerator;
+use super::retry::PERSISTENT_RETRY_TIME;
+use super::send::{AttemptResult, send};
+use crate::history::{Action, ActionResult, Op, Outcome};
 
 /// Maximum attempts for one action. All use the same `Idempotency-Key`.
 const ATTEMPTS: u32 = 4;
@@ -19,7 +19,7 @@ const ATTEMPTS: u32 = 4;
 struct Actor {
     client: usize,
     shared: Arc<Shared>,
-    draw: Draw,
+    draw: ActionGenerator,
     node: usize,
     ops: Vec<Op>,
 }
@@ -27,7 +27,7 @@ struct Actor {
 pub async fn run(client: usize, shared: Arc<Shared>) -> Vec<Op> {
     let random = StdRng::seed_from_u64(shared.shape.seed.wrapping_add(client as u64));
     let node = client % shared.nodes.len();
-    let draw = Draw::new(random, client, shared.shape.keys);
+    let draw = ActionGenerator::new(random, client, shared.shape.keys);
     let mut actor = Actor { client, draw, node, ops: Vec::new(), shared };
     if client < actor.shared.shape.clients {
         actor.use_keys().await;
@@ -61,7 +61,7 @@ impl Actor {
             let action = self.draw.action(session.as_deref());
             // A read never has an unknown outcome. A write without an idempotency key is not retried, so its outcome
             // may stay unknown.
-            let key = self.draw.chance(60) || self.shared.shape.insists;
+            let key = self.draw.chance(60) || self.shared.shape.persistent;
             self.act(action, key).await;
         }
     }
@@ -76,7 +76,7 @@ impl Actor {
                 let lock = format!("load-{}", self.draw.choose(self.shared.shape.locks));
                 let action = Action::Acquire { lock: lock.clone(), session: session.clone() };
                 let outcome = self.act(action, true).await;
-                let Outcome::Ok { answer: Answer::Granted { token }, .. } = outcome else {
+                let Outcome::Ok { answer: ActionResult::Granted { token }, .. } = outcome else {
                     if matches!(outcome, Outcome::Unknown { .. }) {
                         break;
                     }
@@ -96,7 +96,7 @@ impl Actor {
     async fn open_session(&mut self) -> Option<String> {
         let call = self.shared.nodes[self.node].post("/v1/sessions", r#"{"ttl":"10m","on_expire":"delete"}"#);
         match call.send().await {
-            Ok(reply) if reply.status == 201 => Some(reply.member("id")),
+            Ok(reply) if reply.status == 201 => Some(reply.string("id")),
             _ => {
                 self.move_on();
                 tokio::time::sleep(std::time::Duration::from_millis(20)).await;
@@ -132,27 +132,28 @@ impl Actor {
         let outcome = loop {
             attempts += 1;
             let told = send(&self.shared.nodes[self.node], &action, key.as_deref()).await;
-            let insists = self.shared.shape.insists && self.shared.start.elapsed() < call + INSISTS;
+            let insists =
+                self.shared.shape.persistent && self.shared.start.elapsed() < call + PERSISTENT_RETRY_TIME;
             let again = insists || (repeat && attempts < ATTEMPTS);
             match told {
-                Told::Known(outcome) => {
+                AttemptResult::Known(outcome) => {
                     // Rejections are not stored, so an earlier attempt may still be in flight and succeed later.
                     break match (&outcome, &in_doubt) {
-                        (Outcome::No { code, .. }, Some(why)) => {
+                        (Outcome::Rejected { code, .. }, Some(why)) => {
                             Outcome::Unknown { why: format!("{why}, then {code}") }
                         }
                         _ => outcome,
                     };
                 }
-                Told::Nothing(code) if !again => {
+                AttemptResult::NotApplied(code) if !again => {
                     break match in_doubt {
-                        None => Outcome::No { code, revision: None, current: None },
+                        None => Outcome::Rejected { code, revision: None, current: None },
                         Some(why) => Outcome::Unknown { why },
                     };
                 }
-                Told::Doubt(why) if !again => break Outcome::Unknown { why },
-                Told::Doubt(why) => in_doubt = Some(why),
-                Told::Nothing(_) => {}
+                AttemptResult::Unknown(why) if !again => break Outcome::Unknown { why },
+                AttemptResult::Unknown(why) => in_doubt = Some(why),
+                AttemptResult::NotApplied(_) => {}
             }
             self.move_on();
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;

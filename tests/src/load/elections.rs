@@ -11,9 +11,9 @@ use reqwest::Method;
 use serde_json::Value;
 use tokio::task::JoinHandle;
 
-use super::caller::Caller;
-use crate::check::elections::{ElectionHistory, News, Spoke, Term};
-use crate::http::Http;
+use super::retry::RetryingClient;
+use crate::check::elections::{ElectionHistory, GuardedWrite, LeadershipEvent, ObservedTerm};
+use crate::http::HttpClient;
 
 pub const ELECTION: &str = "load";
 /// The session TTL. It is short so that a lost leader is replaced during the test.
@@ -24,11 +24,11 @@ const CANDIDATES: usize = 6;
 pub struct ElectionLoad {
     shared: Arc<Shared>,
     candidates: Vec<JoinHandle<ElectionHistory>>,
-    observers: Vec<JoinHandle<Vec<News>>>,
+    observers: Vec<JoinHandle<Vec<LeadershipEvent>>>,
 }
 
 struct Shared {
-    nodes: Vec<Http>,
+    nodes: Vec<HttpClient>,
     start: Instant,
     terms: AtomicU64,
     stop: AtomicBool,
@@ -36,7 +36,7 @@ struct Shared {
 
 struct Candidate {
     shared: Arc<Shared>,
-    caller: Caller,
+    caller: RetryingClient,
     random: StdRng,
     session: String,
     /// When the last successful renewal was sent.
@@ -46,14 +46,14 @@ struct Candidate {
 
 impl ElectionLoad {
     #[must_use]
-    pub fn start(nodes: Vec<Http>) -> Self {
+    pub fn start(nodes: Vec<HttpClient>) -> Self {
         let seed = crate::seed::next();
         eprintln!("election load: seed {seed}");
         let (terms, stop) = (AtomicU64::new(0), AtomicBool::new(false));
         let shared = Arc::new(Shared { nodes, start: Instant::now(), terms, stop });
         let keys = Arc::new(AtomicU64::new(0));
         let candidate = |number: usize| Candidate {
-            caller: Caller::new(shared.nodes.clone(), number, seed, keys.clone()),
+            caller: RetryingClient::new(shared.nodes.clone(), number, seed, keys.clone()),
             random: StdRng::seed_from_u64(seed.wrapping_add(number as u64)),
             shared: shared.clone(),
             session: String::new(),
@@ -67,7 +67,7 @@ impl ElectionLoad {
     }
 
     /// Waits until so many more terms have begun.
-    pub async fn goes_on(&self, terms: u64) {
+    pub async fn wait_for_terms(&self, terms: u64) {
         let begun = || self.shared.terms.load(Ordering::Relaxed);
         let goal = begun() + terms;
         crate::wait::until("leaders follow each other", Duration::from_mins(1), || async {
@@ -110,7 +110,7 @@ impl Candidate {
     async fn run(mut self) -> ElectionHistory {
         while !self.stopped() {
             if self.open().await {
-                self.stand().await;
+                self.campaign().await;
             }
         }
         self.history
@@ -124,7 +124,7 @@ impl Candidate {
             return false;
         }
         assert_eq!(reply.status, 201, "{reply:?}");
-        (self.session, self.renewed) = (reply.member("id"), call);
+        (self.session, self.renewed) = (reply.string("id"), call);
         true
     }
 
@@ -141,7 +141,7 @@ impl Candidate {
     }
 
     /// Campaign with one session until it is over.
-    async fn stand(&mut self) {
+    async fn campaign(&mut self) {
         let priority = self.random.random_range(0..3);
         let path = format!(
             "/v1/elections/{ELECTION}/campaign?session={}&priority={priority}&wait=400ms&keep=true",
@@ -156,7 +156,13 @@ impl Candidate {
                     self.shared.terms.fetch_add(1, Ordering::Relaxed);
                     let token = reply.number("token");
                     let sure = self.lead(token).await;
-                    self.history.terms.push(Term { session, token, call, ret, sure });
+                    self.history.terms.push(ObservedTerm {
+                        session,
+                        token,
+                        call,
+                        ret,
+                        guaranteed_until: sure,
+                    });
                 }
                 202 => {}
                 410 => return,
@@ -173,7 +179,7 @@ impl Candidate {
     /// Leads for a while, and returns the time until which leadership was guaranteed.
     async fn lead(&mut self, token: u64) -> Duration {
         for _ in 0..self.random.random_range(1..4) {
-            self.speak(token).await;
+            self.write_as_leader(token).await;
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..50))).await;
             if !self.renew().await {
                 break;
@@ -183,7 +189,7 @@ impl Candidate {
         if self.chance(25) {
             // Sleep past the TTL, then act as if still the leader.
             tokio::time::sleep(TTL + TTL / 2).await;
-            self.speak(token).await;
+            self.write_as_leader(token).await;
             return lost;
         }
         let rejoin = if self.chance(30) { "&rejoin=true" } else { "" };
@@ -191,21 +197,23 @@ impl Candidate {
         let session = &self.session;
         let path = format!("/v1/elections/{ELECTION}/resign?session={session}&token={token}{rejoin}");
         self.caller.post(&path, "").await;
-        self.speak(token).await;
+        self.write_as_leader(token).await;
         resigns.min(lost)
     }
 
     /// Writes a key that is guarded by the fencing token, and proclaims a value.
-    async fn speak(&mut self, token: u64) {
+    async fn write_as_leader(&mut self, token: u64) {
         let (session, held) = (&self.session, format!("elections/{ELECTION}; token={token}"));
-        let said = format!("/v1/elections/{ELECTION}/proclaim?session={session}&token={token}");
+        let output = format!("/v1/elections/{ELECTION}/proclaim?session={session}&token={token}");
         let written =
             self.caller.call(Method::PUT, "/v1/kv/led", &token.to_string(), &[("if-held", &held)]).await;
-        let replies = [written, self.caller.post(&said, "still here").await];
+        let replies = [written, self.caller.post(&output, "still here").await];
         for reply in replies.into_iter().flatten() {
             match reply.status {
-                200 | 201 => self.history.spoke.push(Spoke { token, revision: reply.revision() }),
-                409 | 410 | 412 => self.history.late += 1,
+                200 | 201 => {
+                    self.history.guarded_writes.push(GuardedWrite { token, revision: reply.revision() })
+                }
+                409 | 410 | 412 => self.history.stale_writes += 1,
                 _ => panic!("{reply:?}"),
             }
         }
@@ -213,7 +221,7 @@ impl Candidate {
 }
 
 /// Collects leadership events from one node, and moves to the next node when the stream fails.
-async fn observe(shared: Arc<Shared>, mut node: usize) -> Vec<News> {
+async fn observe(shared: Arc<Shared>, mut node: usize) -> Vec<LeadershipEvent> {
     let (mut seen, mut after) = (Vec::new(), 0);
     while !shared.stop.load(Ordering::Relaxed) {
         let path = format!("/v1/events?family=elections&after={after}&heartbeat=1s");

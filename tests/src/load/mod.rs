@@ -1,10 +1,10 @@
 //! Runs concurrent clients that write, read and lock, and records their history.
 
 mod actor;
-pub mod caller;
-mod draw;
 pub mod elections;
+mod generator;
 pub mod queues;
+pub mod retry;
 mod send;
 
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 
-use crate::history::{History, Op, Sample};
-use crate::http::Http;
+use crate::history::{History, LeaderSample, Op};
+use crate::http::HttpClient;
 
 /// The parameters of a workload.
 #[derive(Clone, Debug)]
-pub struct Shape {
+pub struct WorkloadConfig {
     /// Number of key-value clients. `lockers` is the number of lock clients.
     pub clients: usize,
     pub lockers: usize,
@@ -27,35 +27,35 @@ pub struct Shape {
     pub locks: usize,
     pub seed: u64,
     /// Whether every action has an `Idempotency-Key` and is retried until it gets a response.
-    pub insists: bool,
+    pub persistent: bool,
 }
 
-impl Default for Shape {
+impl Default for WorkloadConfig {
     fn default() -> Self {
-        Self { clients: 6, lockers: 3, keys: 12, locks: 2, seed: crate::seed::next(), insists: false }
+        Self { clients: 6, lockers: 3, keys: 12, locks: 2, seed: crate::seed::next(), persistent: false }
     }
 }
 
 /// A load that runs until it is stopped.
-pub struct Load {
+pub struct Workload {
     shared: Arc<Shared>,
     actors: Vec<JoinHandle<Vec<Op>>>,
-    samplers: Vec<JoinHandle<Vec<Sample>>>,
+    samplers: Vec<JoinHandle<Vec<LeaderSample>>>,
 }
 
 /// What all clients of one load share.
 struct Shared {
-    nodes: Vec<Http>,
+    nodes: Vec<HttpClient>,
     stop: AtomicBool,
     written: AtomicU64,
     start: Instant,
-    shape: Shape,
+    shape: WorkloadConfig,
 }
 
-impl Load {
+impl Workload {
     /// Starts the clients, each at a node of its own choice.
     #[must_use]
-    pub fn start(nodes: Vec<Http>, shape: Shape) -> Self {
+    pub fn start(nodes: Vec<HttpClient>, shape: WorkloadConfig) -> Self {
         eprintln!("load: {shape:?}");
         let all = shape.clients + shape.lockers;
         let shared = Shared {
@@ -79,7 +79,7 @@ impl Load {
     }
 
     /// Waits until so many more writes are acknowledged.
-    pub async fn goes_on(&self, writes: u64) {
+    pub async fn wait_for_writes(&self, writes: u64) {
         let goal = self.written() + writes;
         crate::wait::until("the load goes on", Duration::from_secs(40), || async {
             let written = self.written();
@@ -107,17 +107,17 @@ impl Load {
 }
 
 /// Polls a node for its term and leader.
-async fn sample(shared: Arc<Shared>, node: usize) -> Vec<Sample> {
+async fn sample(shared: Arc<Shared>, node: usize) -> Vec<LeaderSample> {
     let mut samples = Vec::new();
     while !shared.stop.load(Ordering::Relaxed) {
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let call = shared.nodes[node].get("/v1/cluster").patience(Duration::from_secs(3));
+        let call = shared.nodes[node].get("/v1/cluster").timeout(Duration::from_secs(3));
         let Ok(reply) = call.send().await else { continue };
         let json = reply.json();
         let (Some(term), leader) = (json["term"].as_u64(), json["leader"].as_str()) else { continue };
         // A member that replaces another at its address begins with terms of its own.
-        let node = reply.member("member_id").parse().expect("the id of a member");
-        samples.push(Sample { node, term, leader: leader.map(str::to_owned) });
+        let node = reply.string("member_id").parse().expect("the id of a member");
+        samples.push(LeaderSample { node, term, leader: leader.map(str::to_owned) });
     }
     samples
 }

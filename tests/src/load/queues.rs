@@ -9,15 +9,15 @@ use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
 use tokio::task::JoinHandle;
 
-use super::caller::Caller;
-use crate::check::queues::{Delivery, QueueHistory, Sent, Settled, Verb};
-use crate::http::Http;
+use super::retry::RetryingClient;
+use crate::check::queues::{Delivery, QueueHistory, SendRecord, SettleKind, SettleRecord};
+use crate::http::HttpClient;
 
 pub const QUEUE: &str = "load";
 /// The visibility timeout. It is short so that abandoned messages are redelivered during the test.
 pub const VISIBILITY: Duration = Duration::from_secs(2);
 /// The backlog above which senders pause. Without it, a fast machine would leave the workers minutes behind.
-const AHEAD: u64 = 150;
+const MAX_BACKLOG: u64 = 150;
 const SENDERS: usize = 3;
 const WORKERS: usize = 4;
 
@@ -26,11 +26,11 @@ pub struct QueueLoad {
     shared: Arc<Shared>,
     senders: Vec<JoinHandle<QueueHistory>>,
     workers: Vec<JoinHandle<QueueHistory>>,
-    looker: JoinHandle<QueueHistory>,
+    length_sampler: JoinHandle<QueueHistory>,
 }
 
 struct Shared {
-    nodes: Vec<Http>,
+    nodes: Vec<HttpClient>,
     start: Instant,
     seed: u64,
     insists: bool,
@@ -46,19 +46,19 @@ struct Shared {
 struct Client {
     shared: Arc<Shared>,
     number: usize,
-    caller: Caller,
+    caller: RetryingClient,
     random: StdRng,
     history: QueueHistory,
 }
 
 impl QueueLoad {
     /// Configures the queue and starts the clients.
-    pub async fn start(nodes: Vec<Http>) -> Self {
+    pub async fn start(nodes: Vec<HttpClient>) -> Self {
         Self::start_with(nodes, false).await
     }
 
     /// Like [`Self::start`]. With `insists`, clients retry each request until they get a response.
-    pub async fn start_with(nodes: Vec<Http>, insists: bool) -> Self {
+    pub async fn start_with(nodes: Vec<HttpClient>, insists: bool) -> Self {
         let config = json!({"visibility": format!("{}ms", VISIBILITY.as_millis()), "max_deliveries": 1000});
         nodes[0].put(&format!("/v1/queues/{QUEUE}"), config.to_string()).expect(201).await;
         let seed = crate::seed::next();
@@ -78,12 +78,12 @@ impl QueueLoad {
         let client = |number: usize| Client::new(&shared, number);
         let senders = (0..SENDERS).map(|n| tokio::spawn(client(n).send())).collect();
         let workers = (SENDERS..SENDERS + WORKERS).map(|n| tokio::spawn(client(n).work())).collect();
-        let looker = tokio::spawn(look(shared.clone()));
-        Self { shared, senders, workers, looker }
+        let looker = tokio::spawn(sample_lengths(shared.clone()));
+        Self { shared, senders, workers, length_sampler: looker }
     }
 
     /// Waits until so many more messages are acknowledged.
-    pub async fn goes_on(&self, messages: u64) {
+    pub async fn wait_for_acks(&self, messages: u64) {
         let done = || self.shared.settled.load(Ordering::Relaxed);
         let goal = done() + messages;
         crate::wait::until("the queue moves", Duration::from_secs(40), || async {
@@ -113,21 +113,21 @@ impl QueueLoad {
         for worker in self.workers {
             history.extend(worker.await.expect("a worker that does not panic"));
         }
-        history.extend(self.looker.await.expect("a looker that does not panic"));
+        history.extend(self.length_sampler.await.expect("a looker that does not panic"));
         eprintln!("queue load: {}", history.summary());
         history
     }
 }
 
 /// Polls the nodes in turn for the queue's length.
-async fn look(shared: Arc<Shared>) -> QueueHistory {
+async fn sample_lengths(shared: Arc<Shared>) -> QueueHistory {
     let mut history = QueueHistory::default();
     for node in shared.nodes.iter().cycle() {
         if !shared.working.load(Ordering::Relaxed) {
             break;
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
-        let call = node.get(&format!("/v1/queues/{QUEUE}")).patience(Duration::from_secs(3));
+        let call = node.get(&format!("/v1/queues/{QUEUE}")).timeout(Duration::from_secs(3));
         let Ok(reply) = call.send().await else { continue };
         if let Some(length) = reply.json()["length"].as_u64() {
             history.lengths.push((reply.revision(), length));
@@ -138,8 +138,8 @@ async fn look(shared: Arc<Shared>) -> QueueHistory {
 
 impl Client {
     fn new(shared: &Arc<Shared>, number: usize) -> Self {
-        let mut caller = Caller::new(shared.nodes.clone(), number, shared.seed, shared.calls.clone());
-        caller.insists = shared.insists;
+        let mut caller = RetryingClient::new(shared.nodes.clone(), number, shared.seed, shared.calls.clone());
+        caller.persistent = shared.insists;
         Self {
             caller,
             random: StdRng::seed_from_u64(shared.seed.wrapping_add(number as u64)),
@@ -161,7 +161,7 @@ impl Client {
                 .sent
                 .load(Ordering::Relaxed)
                 .saturating_sub(self.shared.settled.load(Ordering::Relaxed));
-            if ahead > AHEAD + self.shared.in_doubt.load(Ordering::Relaxed) {
+            if ahead > MAX_BACKLOG + self.shared.in_doubt.load(Ordering::Relaxed) {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             }
@@ -172,10 +172,10 @@ impl Client {
             let reply = self.caller.post(&format!("/v1/queues/{QUEUE}/messages"), &value).await;
             let id = reply.map(|reply| {
                 assert_eq!(reply.status, 201, "{reply:?}");
-                reply.member("id")
+                reply.string("id")
             });
             self.shared.in_doubt.fetch_add(id.is_none().into(), Ordering::Relaxed);
-            self.history.sends.push(Sent { value, id, call, ret: self.now() });
+            self.history.sends.push(SendRecord { value, id, call, ret: self.now() });
             tokio::time::sleep(Duration::from_millis(self.random.random_range(0..20))).await;
         }
         self.history
@@ -204,15 +204,15 @@ impl Client {
     /// Usually acknowledges the delivery, but sometimes requeues it or lets it time out.
     async fn settle(&mut self, delivery: &Delivery) {
         let verb = match self.random.random_range(0..100) {
-            0..75 => Verb::Ack,
-            75..88 => Verb::Nack,
+            0..75 => SettleKind::Ack,
+            75..88 => SettleKind::Nack,
             _ => return,
         };
         if self.random.random_range(0..100) < 5 {
             // Too late, perhaps.
             tokio::time::sleep(VISIBILITY + Duration::from_millis(200)).await;
         }
-        let word = if verb == Verb::Ack { "ack" } else { "nack" };
+        let word = if verb == SettleKind::Ack { "ack" } else { "nack" };
         let path = format!("/v1/queues/{QUEUE}/{word}?receipt={}", delivery.receipt);
         let call = self.now();
         let reply = self.caller.post(&path, "").await;
@@ -221,12 +221,12 @@ impl Client {
             409 if reply.code() == "receipt_stale" => false,
             _ => panic!("{reply:?}"),
         });
-        if verb == Verb::Ack {
+        if verb == SettleKind::Ack {
             self.shared.in_doubt.fetch_add(good.is_none().into(), Ordering::Relaxed);
             self.shared.settled.fetch_add((good == Some(true)).into(), Ordering::Relaxed);
         }
         let (id, receipt) = (delivery.id.clone(), delivery.receipt.clone());
-        self.history.settled.push(Settled { id, receipt, verb, good, call, ret: self.now() });
+        self.history.settled.push(SettleRecord { id, receipt, verb, accepted: good, call, ret: self.now() });
     }
 }
 

@@ -4,21 +4,21 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::history::{Action, Answer, Outcome};
-use crate::http::{Call, Http, Reply};
+use crate::history::{Action, ActionResult, Outcome};
+use crate::http::{HttpClient, TestRequest, TestResponse};
 use crate::replay::Item;
 
 /// The result of one attempt.
-pub enum Told {
+pub enum AttemptResult {
     Known(Outcome),
     /// The attempt had no effect, and can be retried on another node.
-    Nothing(String),
+    NotApplied(String),
     /// It may have had an effect.
-    Doubt(String),
+    Unknown(String),
 }
 
-pub async fn send(node: &Http, action: &Action, key: Option<&str>) -> Told {
-    let mut call = request(node, action).patience(Duration::from_secs(8));
+pub async fn send(node: &HttpClient, action: &Action, key: Option<&str>) -> AttemptResult {
+    let mut call = request(node, action).timeout(Duration::from_secs(8));
     let reads = matches!(action, Action::Get { .. } | Action::List { .. });
     if let Some(key) = key.filter(|_| !reads) {
         call = call.header("idempotency-key", key);
@@ -28,31 +28,31 @@ pub async fn send(node: &Http, action: &Action, key: Option<&str>) -> Told {
         Err(error) => {
             let refused = error.downcast_ref::<reqwest::Error>().is_some_and(reqwest::Error::is_connect);
             return if refused || reads {
-                Told::Nothing("not_sent".to_owned())
+                AttemptResult::NotApplied("not_sent".to_owned())
             } else {
-                Told::Doubt("lost".to_owned())
+                AttemptResult::Unknown("lost".to_owned())
             };
         }
     };
     if let Some(answer) = answer(action, &reply) {
-        let revision = if let Answer::Granted { token } = answer { token } else { reply.revision() };
-        return Told::Known(Outcome::Ok { revision, answer });
+        let revision = if let ActionResult::Granted { token } = answer { token } else { reply.revision() };
+        return AttemptResult::Known(Outcome::Ok { revision, answer });
     }
     let problem = reply.json();
     let code = problem["code"].as_str().unwrap_or_default().to_owned();
     assert!(!code.is_empty() && reply.status >= 400, "neither a good answer nor a problem: {reply:?}");
     if problem["effect"] != "none" {
-        return Told::Doubt(code);
+        return AttemptResult::Unknown(code);
     }
     // These errors come from the node, not the state machine, so the same request may succeed later.
     if reply.status >= 500 || matches!(code.as_str(), "idempotency_in_flight" | "rate_limited") {
-        return Told::Nothing(code);
+        return AttemptResult::NotApplied(code);
     }
     let (revision, current) = (problem["revision"].as_u64(), problem["current_revision"].as_u64());
-    Told::Known(Outcome::No { code, revision, current })
+    AttemptResult::Known(Outcome::Rejected { code, revision, current })
 }
 
-fn request(node: &Http, action: &Action) -> Call {
+fn request(node: &HttpClient, action: &Action) -> TestRequest {
     match action {
         Action::Put { key, value, if_match, session } => {
             let session = session.as_ref().map(|session| format!("?session={session}")).unwrap_or_default();
@@ -82,7 +82,7 @@ fn request(node: &Http, action: &Action) -> Call {
     }
 }
 
-fn with_match(call: Call, if_match: Option<u64>) -> Call {
+fn with_match(call: TestRequest, if_match: Option<u64>) -> TestRequest {
     match if_match {
         None => call,
         Some(0) => call.header("if-none-match", "*"),
@@ -91,32 +91,32 @@ fn with_match(call: Call, if_match: Option<u64>) -> Call {
 }
 
 /// Parses a successful response. Returns `None` for an error.
-fn answer(action: &Action, reply: &Reply) -> Option<Answer> {
+fn answer(action: &Action, reply: &TestResponse) -> Option<ActionResult> {
     let absent =
         matches!(action, Action::Get { .. }) && reply.status == 404 && reply.code() == "key_not_found";
     if absent {
-        return Some(Answer::Item(None));
+        return Some(ActionResult::Item(None));
     }
     if !matches!(reply.status, 200 | 201) {
         return None;
     }
     let json = reply.json();
     Some(match action {
-        Action::Put { .. } => Answer::Written { version: json["version"].as_u64()? },
-        Action::Delete { .. } => Answer::Deleted(json["deleted"].as_u64()?),
-        Action::Txn { .. } => Answer::Succeeded(json["succeeded"].as_bool()?),
-        Action::Get { .. } => Answer::Item(Some(item(&json)?)),
+        Action::Put { .. } => ActionResult::Written { version: json["version"].as_u64()? },
+        Action::Delete { .. } => ActionResult::Deleted(json["deleted"].as_u64()?),
+        Action::Txn { .. } => ActionResult::Succeeded(json["succeeded"].as_bool()?),
+        Action::Get { .. } => ActionResult::Item(Some(item(&json)?)),
         Action::List { .. } => {
             let items = json["items"].as_array()?;
-            Answer::Items(
+            ActionResult::Items(
                 items
                     .iter()
                     .map(|json| Some((json["key"].as_str()?.to_owned(), item(json)?)))
                     .collect::<Option<_>>()?,
             )
         }
-        Action::Acquire { .. } => Answer::Granted { token: json["token"].as_u64()? },
-        Action::Release { .. } => Answer::Released,
+        Action::Acquire { .. } => ActionResult::Granted { token: json["token"].as_u64()? },
+        Action::Release { .. } => ActionResult::Released,
     })
 }
 

@@ -14,7 +14,7 @@ pub struct Connection(BufReader<TcpStream>);
 
 impl Connection {
     /// Sends a request such as `GET /v1/kv/a`, and does not wait for the answer.
-    pub async fn ask(node: &Node, request: &str) -> Result<Self> {
+    pub async fn open_with_request(node: &Node, request: &str) -> Result<Self> {
         let mut connection = Self::open(node).await?;
         connection.send(request, "").await?;
         Ok(connection)
@@ -37,7 +37,7 @@ impl Connection {
     }
 
     /// Reads a successful response that has a `Content-Length`.
-    pub async fn answer(&mut self) -> Result<()> {
+    pub async fn read_response(&mut self) -> Result<()> {
         let (mut line, mut length) = (self.line().await?, 0);
         ensure!(line.starts_with("HTTP/1.1 2"), "{line}");
         while line != "\r\n" {
@@ -62,7 +62,7 @@ pub async fn repeat(node: &Node, count: u32, request: impl Fn(u32) -> String, bo
         let mut connection = Connection::open(node).await?;
         for number in (first..count).step_by(CLIENTS as usize) {
             connection.send(&request(number), body).await?;
-            connection.answer().await?;
+            connection.read_response().await?;
         }
         anyhow::Ok(())
     };

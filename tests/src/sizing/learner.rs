@@ -17,21 +17,21 @@ const STREAMS: u32 = 100;
 const FEWER: u32 = 20;
 
 /// Returns the CPU time that each node spends during `work`, divided by `count`.
-async fn spent<const N: usize>(
+async fn cpu_per_operation<const N: usize>(
     nodes: [&Node; N],
     count: u32,
     work: impl Future<Output = Result<()>>,
 ) -> Result<[Duration; N]> {
-    let before = nodes.map(Node::processor_time);
+    let before = nodes.map(Node::cpu_time);
     work.await?;
-    Ok(std::array::from_fn(|n| nodes[n].processor_time().saturating_sub(before[n]) / count.max(1)))
+    Ok(std::array::from_fn(|n| nodes[n].cpu_time().saturating_sub(before[n]) / count.max(1)))
 }
 
 /// Makes sequential writes, and reads each from `streams` watch streams on `node`.
-async fn tell(leader: &Node, node: &Node, streams: u32, writes: u32) -> Result<()> {
+async fn write_and_watch(leader: &Node, node: &Node, streams: u32, writes: u32) -> Result<()> {
     let mut open = Vec::new();
     for _ in 0..streams {
-        let mut stream = Connection::ask(node, "GET /v1/kv?prefix=told&watch=true").await?;
+        let mut stream = Connection::open_with_request(node, "GET /v1/kv?prefix=told&watch=true").await?;
         stream.frame("synced").await?;
         open.push(stream);
     }
@@ -56,7 +56,7 @@ pub async fn measure(count: u32) -> Result<String> {
     // The first ones also pay for memory that is touched for the first time.
     puts().await?;
     let logged = metric(leader, "coracle_wal_written_bytes_total").await?;
-    let [at_leader, at_follower] = spent([leader, follower], count, puts()).await?;
+    let [at_leader, at_follower] = cpu_per_operation([leader, follower], count, puts()).await?;
     let logged =
         (metric(leader, "coracle_wal_written_bytes_total").await? - logged) / u64::from(count.max(1));
     writeln!(
@@ -64,25 +64,26 @@ pub async fn measure(count: u32) -> Result<String> {
         "put without a learner: leader {at_leader:.1?}, follower {at_follower:.1?}, {logged} B of log"
     )?;
 
-    let mut learner = Node::new("n4", cluster.folder()).with(&["--join", &leader.url(), "--learner"]);
+    let mut learner = Node::new("n4", cluster.folder()).with_args(&["--join", &leader.url(), "--learner"]);
     learner.restart().await;
     let both = [leader, &learner];
-    let [at_leader, at_learner] = spent(both, count, puts()).await?;
+    let [at_leader, at_learner] = cpu_per_operation(both, count, puts()).await?;
     writeln!(lines, "put: leader {at_leader:.1?}, learner {at_learner:.1?}")?;
 
     // Measure the writes without streams as a baseline.
     let (writes, events) = (count / FEWER, count / FEWER * STREAMS);
-    let untold = spent(both, events, tell(leader, leader, 0, writes)).await?;
+    let untold = cpu_per_operation(both, events, write_and_watch(leader, leader, 0, writes)).await?;
     for (place, node) in [("leader", leader), ("learner", &learner)] {
         for consistency in ["stale", "linearizable"] {
             let get = |n| format!("GET /v1/kv/key-{:06}?consistency={consistency}", n % count.min(1000));
-            let [at_leader, at_learner] = spent(both, count, repeat(node, count, get, "")).await?;
+            let [at_leader, at_learner] =
+                cpu_per_operation(both, count, repeat(node, count, get, "")).await?;
             writeln!(
                 lines,
                 "{consistency} read at the {place}: leader {at_leader:.1?}, learner {at_learner:.1?}"
             )?;
         }
-        let told = spent(both, events, tell(leader, node, STREAMS, writes)).await?;
+        let told = cpu_per_operation(both, events, write_and_watch(leader, node, STREAMS, writes)).await?;
         let [at_leader, at_learner] = [0, 1].map(|n| told[n].saturating_sub(untold[n]));
         writeln!(
             lines,

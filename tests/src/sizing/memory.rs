@@ -9,7 +9,7 @@ use super::connection::{Connection, repeat};
 use super::metric;
 use crate::cluster::Cluster;
 use crate::node::Node;
-use crate::wait::{self, PATIENCE};
+use crate::wait::{self, TIMEOUT};
 
 /// The kinds of stored object: a label, the request with `#` in place of a number, and the body size in bytes.
 const STORED: [(&str, &str, usize); 5] = [
@@ -24,9 +24,9 @@ const FEWER: u32 = 10;
 
 /// Quota usage and resident memory, in bytes.
 #[derive(Clone, Copy)]
-struct Used(u64, u64);
+struct MemoryUsage(u64, u64);
 
-impl Used {
+impl MemoryUsage {
     async fn by(node: &Node) -> Result<Self> {
         Ok(Self(metric(node, "coracle_state_bytes").await?, node.resident_bytes()))
     }
@@ -49,19 +49,19 @@ pub async fn measure(count: u32) -> Result<String> {
     for (name, request, bytes) in STORED {
         let mut cluster = Cluster::start(1).await;
         let node = &mut cluster.nodes[0];
-        let empty = Used::by(node).await?;
+        let empty = MemoryUsage::by(node).await?;
         if lines.is_empty() {
             writeln!(lines, "an empty node: {} MiB resident", empty.1 >> 20)?;
         }
         repeat(node, count, |n| request.replace('#', &format!("{n:06}")), &"x".repeat(bytes)).await?;
-        let Used(quota, written) = empty.since(node, count).await?;
+        let MemoryUsage(quota, written) = empty.since(node, count).await?;
         node.terminate().await;
         node.restart().await;
-        let Used(_, restarted) = empty.since(node, count).await?;
+        let MemoryUsage(_, restarted) = empty.since(node, count).await?;
         writeln!(lines, "{name}: {quota} B of quota, {written} B resident, {restarted} B after a restart")?;
     }
-    for kind in [Open::Idle, Open::Watch, Open::Waiter] {
-        let Used(quota, resident) = kind.measure(count / FEWER).await?;
+    for kind in [ConnectionKind::Idle, ConnectionKind::Watch, ConnectionKind::Waiter] {
+        let MemoryUsage(quota, resident) = kind.measure(count / FEWER).await?;
         writeln!(lines, "connection, {kind:?}: {quota} B of quota, {resident} B resident")?;
     }
     Ok(lines)
@@ -69,19 +69,19 @@ pub async fn measure(count: u32) -> Result<String> {
 
 /// What a connection is open for.
 #[derive(Clone, Copy, Debug)]
-enum Open {
+enum ConnectionKind {
     Idle,
     Watch,
     /// Waits for a lock, with its own session.
     Waiter,
 }
 
-impl Open {
-    async fn measure(self, count: u32) -> Result<Used> {
+impl ConnectionKind {
+    async fn measure(self, count: u32) -> Result<MemoryUsage> {
         let cluster = Cluster::start_with(1, &["--idle-timeout=1h"]).await;
         let node = &cluster.nodes[0];
         let first = node.http().post("/v1/locks/one/acquire?ttl=1h", "").expect(200).await.revision();
-        let before = Used::by(node).await?;
+        let before = MemoryUsage::by(node).await?;
         let mut open = Vec::new();
         for number in 0..count {
             let request = match self {
@@ -89,16 +89,16 @@ impl Open {
                 Self::Watch => format!("GET /v1/kv?prefix={number}/&watch=true"),
                 Self::Waiter => "POST /v1/locks/one/acquire?ttl=1h&wait=5m".to_owned(),
             };
-            let mut connection = Connection::ask(node, &request).await?;
+            let mut connection = Connection::open_with_request(node, &request).await?;
             match self {
-                Self::Idle => connection.answer().await?,
+                Self::Idle => connection.read_response().await?,
                 Self::Watch => connection.frame("synced").await?,
                 Self::Waiter => {}
             }
             open.push(connection);
         }
         if matches!(self, Self::Waiter) {
-            wait::until("all stand in line", PATIENCE, || async {
+            wait::until("all stand in line", TIMEOUT, || async {
                 let revision = node.state().await?.0;
                 ensure!(revision >= first + u64::from(count), "revision {revision}");
                 Ok(())

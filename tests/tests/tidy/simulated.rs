@@ -1,4 +1,4 @@
-//! Checks that simulated code gets everything nondeterministic from `coracle_raft::world` (ADR 0021).
+//! Checks that simulated code gets everything nondeterministic from `coracle_raft::runtime` (ADR 0021).
 
 use std::fmt::Write as _;
 
@@ -10,9 +10,9 @@ const SIMULATED: &[&str] = &["core/raft/src", "server/app/src", "tests/sim/src"]
 const NATIVE: &[&str] = &[
     "core/raft/src/world/",
     "core/raft/src/files/",
-    "core/raft/src/network/address.rs",
-    "core/raft/src/network/stream.rs",
-    "core/raft/src/network/handshake.rs",
+    "core/raft/src/transport/address.rs",
+    "core/raft/src/transport/stream.rs",
+    "core/raft/src/transport/tls/negotiation.rs",
     "tests/sim/src/main.rs",
     "tests/sim/src/search.rs",
 ];

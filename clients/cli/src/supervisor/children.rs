@@ -19,21 +19,21 @@ use tokio::sync::Notify;
 use super::signals;
 use super::terminal::Terminal;
 
-static ALL: Mutex<Children> = Mutex::new(Children { known: BTreeMap::new(), is_collecting: false });
+static CHILDREN: Mutex<Children> = Mutex::new(Children { known: BTreeMap::new(), is_reaping: false });
 /// Notified when a child has ended or stopped.
 pub static CHANGED: Notify = Notify::const_new();
 
-pub fn all() -> MutexGuard<'static, Children> {
-    ALL.lock().unwrap_or_else(PoisonError::into_inner)
+pub fn lock() -> MutexGuard<'static, Children> {
+    CHILDREN.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub struct Children {
-    known: BTreeMap<Pid, State>,
-    is_collecting: bool,
+    known: BTreeMap<Pid, ChildState>,
+    is_reaping: bool,
 }
 
 #[derive(Default)]
-struct State {
+struct ChildState {
     status: Option<ExitStatus>,
     /// Whether the child is a command, which is suspended together with the supervisor. Helper processes keep running.
     is_in_job: bool,
@@ -44,34 +44,34 @@ struct State {
 }
 
 impl Children {
-    fn start_collecting(&mut self) -> io::Result<()> {
+    fn start_reaping(&mut self) -> io::Result<()> {
         // Adopt the command's orphans: a process group with an unreaped zombie would never appear empty.
         #[cfg(target_os = "linux")]
         let _ = nix::sys::prctl::set_child_subreaper(true);
         let mut changes = signal(SignalKind::child())?;
         tokio::spawn(async move {
             while changes.recv().await.is_some() {
-                all().collect();
+                lock().reap();
                 CHANGED.notify_waiters();
             }
         });
-        self.is_collecting = true;
+        self.is_reaping = true;
         Ok(())
     }
 
     /// Reaps all children that have exited, including adopted ones, and handles those that have stopped.
-    fn collect(&mut self) {
+    fn reap(&mut self) {
         while let Ok(Some((pid, status))) = wait(WaitOptions::NOHANG | WaitOptions::UNTRACED) {
             let pid = Pid::from_raw(pid.as_raw_pid());
             if let Some(Ok(signal)) = status.stopping_signal().map(Signal::try_from) {
-                self.stopped(pid, signal);
+                self.on_stopped(pid, signal);
             } else if let Some(state) = self.known.get_mut(&pid) {
                 state.status = Some(ExitStatus::from_raw(status.as_raw()));
             }
         }
     }
 
-    fn stopped(&mut self, pid: Pid, signal: Signal) {
+    fn on_stopped(&mut self, pid: Pid, signal: Signal) {
         let in_foreground = self.in_foreground();
         let Some(state) = self.known.get_mut(&pid).filter(|state| !state.is_suspended) else { return };
         let Some(terminal) = &state.terminal else { return };
@@ -114,22 +114,22 @@ impl Children {
             state.is_suspended = true;
             let _ = killpg(*group, SIGTSTP);
         }
-        signals::obey(signal);
+        signals::raise_default(signal);
     }
 }
 
 /// A child process that leads its own process group. Dropping this takes the terminal back.
-pub struct Child(Pid);
+pub struct ChildProcess(Pid);
 
-impl Child {
+impl ChildProcess {
     pub fn spawn(mut command: std::process::Command) -> io::Result<Self> {
         // Hold the lock until the child is registered, or its exit could be mistaken for that of an adopted process.
-        let mut all = all();
-        if !all.is_collecting {
-            all.start_collecting()?;
+        let mut all = lock();
+        if !all.is_reaping {
+            all.start_reaping()?;
         }
         let pid = Pid::from_raw(command.process_group(0).spawn()?.id().cast_signed());
-        all.known.insert(pid, State::default());
+        all.known.insert(pid, ChildState::default());
         Ok(Self(pid))
     }
 
@@ -137,8 +137,8 @@ impl Child {
         self.0
     }
 
-    fn state<T>(&self, look: impl FnOnce(&mut State) -> T) -> T {
-        look(all().known.entry(self.0).or_default())
+    fn state<T>(&self, action: impl FnOnce(&mut ChildState) -> T) -> T {
+        action(lock().known.entry(self.0).or_default())
     }
 
     /// The exit status, or `None` while the child is running.
@@ -169,7 +169,7 @@ impl Child {
     /// Resumes the child if it is suspended and `may` returns true. Returns whether the child is running. The lock
     /// prevents the supervisor from being suspended between that check and the resume.
     pub fn resume(&self, may: impl FnOnce() -> bool) -> bool {
-        let mut all = all();
+        let mut all = lock();
         let is_lent = all.terminals().any(Terminal::is_with_borrower);
         let state = all.known.entry(self.0).or_default();
         if !state.is_suspended {
@@ -188,7 +188,7 @@ impl Child {
     }
 
     /// Kills a helper process and waits for it, which is quick, so that no zombie is left if the supervisor exits next.
-    pub fn dismiss(&self) {
+    pub fn kill_and_reap(&self) {
         self.state(|state| {
             if state.status.is_none() && kill(self.0, SIGKILL).is_ok() {
                 let _ = nix::sys::wait::waitpid(self.0, None);
@@ -197,10 +197,10 @@ impl Child {
     }
 }
 
-impl Drop for Child {
+impl Drop for ChildProcess {
     fn drop(&mut self) {
-        let mut all = all();
-        if let Some(State { terminal: Some(mut terminal), .. }) = all.known.remove(&self.0) {
+        let mut all = lock();
+        if let Some(ChildState { terminal: Some(mut terminal), .. }) = all.known.remove(&self.0) {
             terminal.take_back();
         }
     }

@@ -8,29 +8,29 @@ use std::time::Duration;
 
 use tokio::io::AsyncWriteExt;
 
-use super::gate::Gate;
-use super::running::Rules;
-use super::strays::Mark;
+use super::exec_gate::ExecGate;
+use super::process_marker::ProcessMarker;
+use super::running::StopPolicy;
 use super::watchdog::Watchdog;
-use super::{End, Lease, Running, Signal, Signals, program, signals};
-use crate::exit::Failure;
+use super::{CommandExit, RunLease, RunningCommand, Signal, Signals, executable, signals};
+use crate::support::exit::Failure;
 
-const GRACE: Duration = Duration::from_secs(5);
+const DEFAULT_GRACE: Duration = Duration::from_secs(5);
 
 /// A builder for a supervised command.
-pub struct Command<'a> {
+pub struct SupervisedCommand<'a> {
     argv: Vec<OsString>,
     /// The process to spawn, with the command's environment and output streams.
     process: std::process::Command,
     input: Option<Vec<u8>>,
-    rules: Rules<'a>,
+    rules: StopPolicy<'a>,
 }
 
-impl<'a> Command<'a> {
+impl<'a> SupervisedCommand<'a> {
     pub fn new(argv: &[OsString]) -> Self {
-        let rules = Rules { lease: None, grace: GRACE, mark: Mark::new() };
-        let mut process = std::process::Command::new(program::running());
-        crate::environment::give_to(&mut process);
+        let rules = StopPolicy { lease: None, grace: DEFAULT_GRACE, mark: ProcessMarker::new() };
+        let mut process = std::process::Command::new(executable::running());
+        crate::support::child_env::apply_to(&mut process);
         Self { argv: argv.to_vec(), process, input: None, rules }
     }
 
@@ -57,7 +57,7 @@ impl<'a> Command<'a> {
     }
 
     /// Lets the command run only for as long as `lease` is valid.
-    pub fn lease(mut self, lease: Lease<'a>) -> Self {
+    pub fn lease(mut self, lease: RunLease<'a>) -> Self {
         self.rules.lease = Some(lease);
         self.process.env(self.rules.mark.variable(), "1");
         self
@@ -69,11 +69,11 @@ impl<'a> Command<'a> {
         self
     }
 
-    pub async fn start(self) -> Result<Running<'a>, Failure> {
+    pub async fn start(self) -> Result<RunningCommand<'a>, Failure> {
         self.spawn().await.map_err(|error| Failure::Other(format!("cannot start the command: {error}")))
     }
 
-    async fn spawn(self) -> io::Result<Running<'a>> {
+    async fn spawn(self) -> io::Result<RunningCommand<'a>> {
         // In a pipeline, other processes may need the terminal. Process group 0 means that the supervisor's group is
         // outside its container, and could not get the terminal back.
         let is_interactive = self.input.is_none()
@@ -84,24 +84,24 @@ impl<'a> Command<'a> {
             Some(bytes) => pipe_of(bytes)?,
             None => io::stdin().as_fd().try_clone_to_owned()?,
         };
-        let (gate, child) = Gate::spawn(self.process, &self.argv, self.rules.lease.is_some())?;
+        let (gate, child) = ExecGate::spawn(self.process, &self.argv, self.rules.lease.is_some())?;
         let watchdog = Watchdog::start(child.pid(), self.rules.mark).await?;
         child.join_job(is_interactive);
-        Running::begin(child, gate, watchdog, self.rules, input.as_fd())
+        RunningCommand::begin(child, gate, watchdog, self.rules, input.as_fd())
     }
 
     /// Runs a command without a lease until it exits. A stop signal terminates the command first, and then this
     /// process.
-    pub async fn run(self) -> Result<End, Failure> {
+    pub async fn run(self) -> Result<CommandExit, Failure> {
         let signals = Signals::listen();
         let mut running = self.start().await?;
         let mut ending = None;
         let end = loop {
             tokio::select! {
-                end = running.ended() => break end,
+                end = running.wait() => break end,
                 signal = signals.next() => match ending {
-                    _ if !signals::ENDING.contains(&signal) => running.pass_on(signal),
-                    Some(_) => running.pass_on(Signal::SIGKILL),
+                    _ if !signals::TERMINATING.contains(&signal) => running.forward(signal),
+                    Some(_) => running.forward(Signal::SIGKILL),
                     None => {
                         ending = Some(signal);
                         running.stop();
@@ -111,7 +111,7 @@ impl<'a> Command<'a> {
         };
         signals.close();
         let Some(signal) = ending else { return Ok(end) };
-        signals::obey(signal);
+        signals::raise_default(signal);
         Err(Failure::Exit(128 + signal as u8))
     }
 }

@@ -5,9 +5,9 @@ use std::time::Duration;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The interval between clock checks. No sleep is longer, because timers do not advance while the machine is suspended.
-pub const STEP: Duration = Duration::from_millis(50);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// SIGKILL is sent this long before another client could get the lease, or a twentieth of the TTL if that is less.
-const MARGIN: Duration = Duration::from_millis(250);
+const KILL_MARGIN: Duration = Duration::from_millis(250);
 
 /// Reads a monotonic clock that all processes share and that keeps running while the machine is suspended.
 pub fn now() -> Duration {
@@ -20,7 +20,7 @@ pub fn now() -> Duration {
 
 /// A command's right to run, which expires unless it is renewed: a claim, or the delivery of a message.
 #[derive(Clone, Copy)]
-pub struct Lease<'a> {
+pub struct RunLease<'a> {
     /// Returns how much longer the lease is guaranteed to be valid.
     pub valid_for: &'a (dyn Fn() -> Duration + Sync),
     /// The validity after a renewal.
@@ -31,22 +31,22 @@ pub struct Lease<'a> {
 
 /// What to do with the command, given the lease's remaining validity.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Verdict {
-    Fine,
+pub enum LeaseAction {
+    Continue,
     Terminate,
     Kill,
 }
 
-impl Lease<'_> {
+impl RunLease<'_> {
     fn margin(&self) -> Duration {
-        MARGIN.min(self.ttl / 20)
+        KILL_MARGIN.min(self.ttl / 20)
     }
 
-    pub(super) fn verdict(&self) -> Verdict {
+    pub(super) fn action(&self) -> LeaseAction {
         match (self.valid_for)() {
-            left if left <= self.margin() => Verdict::Kill,
-            left if left <= self.warning => Verdict::Terminate,
-            _ => Verdict::Fine,
+            left if left <= self.margin() => LeaseAction::Kill,
+            left if left <= self.warning => LeaseAction::Terminate,
+            _ => LeaseAction::Continue,
         }
     }
 
@@ -65,15 +65,15 @@ mod tests {
     fn the_command_is_stopped_in_time() {
         let ms = Duration::from_millis;
         for (ttl, warning, left, expected) in [
-            (15_000, 5000, 5001, Verdict::Fine),
-            (15_000, 5000, 5000, Verdict::Terminate),
-            (15_000, 5000, 250, Verdict::Kill),
-            (15_000, 5000, 0, Verdict::Kill),
-            (1000, 0, 51, Verdict::Fine),
-            (1000, 0, 50, Verdict::Kill),
+            (15_000, 5000, 5001, LeaseAction::Continue),
+            (15_000, 5000, 5000, LeaseAction::Terminate),
+            (15_000, 5000, 250, LeaseAction::Kill),
+            (15_000, 5000, 0, LeaseAction::Kill),
+            (1000, 0, 51, LeaseAction::Continue),
+            (1000, 0, 50, LeaseAction::Kill),
         ] {
-            let lease = Lease { valid_for: &|| ms(left), ttl: ms(ttl), warning: ms(warning) };
-            assert_eq!(lease.verdict(), expected, "{ttl} {warning} {left}");
+            let lease = RunLease { valid_for: &|| ms(left), ttl: ms(ttl), warning: ms(warning) };
+            assert_eq!(lease.action(), expected, "{ttl} {warning} {left}");
         }
     }
 }

@@ -18,32 +18,32 @@
 
 mod children;
 mod command;
-mod gate;
+mod exec_gate;
+pub mod executable;
 mod lease;
-pub mod program;
+mod process_marker;
 mod running;
 pub mod signals;
-mod strays;
 mod terminal;
 mod watchdog;
 mod witness;
 
 use clap::Parser;
 
-use crate::exit::Failure;
+use crate::support::exit::Failure;
 
-pub use command::Command;
-pub use lease::Lease;
+pub use command::SupervisedCommand;
+pub use lease::RunLease;
 pub use nix::sys::signal::Signal;
-pub use running::{End, Running};
+pub use running::{CommandExit, RunningCommand};
 pub use signals::Signals;
 
 /// Runs the exec gate or the watchdog if a supervisor started this process as one, and otherwise returns `None`.
 /// These helpers start with every command, so they avoid building the full command-line parser.
-pub fn play_part() -> Option<Result<(), Failure>> {
+pub fn run_as_helper() -> Option<Result<(), Failure>> {
     let mut words = std::env::args_os().skip(1).peekable();
     match words.peek()?.to_str()? {
-        "__exec" => Some(gate::run(&gate::Args::parse_from(words))),
+        "__exec" => Some(exec_gate::run(&exec_gate::Args::parse_from(words))),
         "__watchdog" => Some(watchdog::run(&watchdog::Args::parse_from(words))),
         _ => None,
     }

@@ -12,32 +12,32 @@ use nix::sys::signal::Signal::{self, SIGCONT, SIGKILL, SIGTERM};
 use nix::sys::signal::killpg;
 use nix::unistd::Pid;
 
-use super::children::{CHANGED, Child};
-use super::gate::Gate;
-use super::lease::{Lease, STEP, Verdict};
-use super::signals::{ENDING, Signals};
-use super::strays::Mark;
+use super::children::{CHANGED, ChildProcess};
+use super::exec_gate::ExecGate;
+use super::lease::{LeaseAction, POLL_INTERVAL, RunLease};
+use super::process_marker::ProcessMarker;
+use super::signals::{Signals, TERMINATING};
 use super::watchdog::Watchdog;
 
 /// How long to delay forwarding SIGTERM, to see whether its sender also signals the command directly.
-const HOLD_BACK: Duration = Duration::from_millis(200);
+const SIGTERM_DELAY: Duration = Duration::from_millis(200);
 /// If the command got SIGTERM longer than this before the supervisor did, the two signals are unrelated.
-const SAME_SIGNAL: Duration = Duration::from_secs(2);
+const SAME_SIGNAL_WINDOW: Duration = Duration::from_secs(2);
 /// How long to wait for a group to exit after SIGKILL. Any process that remains cannot be killed by the supervisor.
-const DYING: Duration = Duration::from_secs(1);
+const KILL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// When and how a command is stopped.
-pub struct Rules<'a> {
-    pub lease: Option<Lease<'a>>,
+pub struct StopPolicy<'a> {
+    pub lease: Option<RunLease<'a>>,
     /// The time between SIGTERM and SIGKILL.
     pub grace: Duration,
     /// Identifies the command's descendants. It is set in the environment only for a command with a lease.
-    pub mark: Mark,
+    pub mark: ProcessMarker,
 }
 
 /// The outcome of a supervised command.
 #[derive(Debug, Clone, Copy)]
-pub struct End {
+pub struct CommandExit {
     pub status: ExitStatus,
     /// Whether the lease was lost before the command exited.
     pub is_lost: bool,
@@ -45,10 +45,10 @@ pub struct End {
     pub got_sigterm: bool,
     /// The command's process group, if processes remain in it.
     group: Option<Pid>,
-    mark: Mark,
+    mark: ProcessMarker,
 }
 
-impl End {
+impl CommandExit {
     /// The exit code as a shell reports it: 128 plus the signal number if the command was killed.
     pub fn code(self) -> u8 {
         code(self.status)
@@ -69,39 +69,39 @@ fn code(status: ExitStatus) -> u8 {
 }
 
 /// A started command. It is supervised only while [`RunningCommand::wait`] is awaited. Dropping it kills the group.
-pub struct Running<'a> {
+pub struct RunningCommand<'a> {
     pid: i32,
-    phase: Phase<'a>,
+    phase: CommandPhase<'a>,
 }
 
-enum Phase<'a> {
-    Alive(Box<Group<'a>>),
-    Ended(End),
+enum CommandPhase<'a> {
+    Alive(Box<SupervisedGroup<'a>>),
+    Ended(CommandExit),
 }
 
-impl<'a> Running<'a> {
+impl<'a> RunningCommand<'a> {
     pub(super) fn begin(
-        child: Child,
-        gate: Gate,
+        child: ChildProcess,
+        gate: ExecGate,
         watchdog: Watchdog,
-        rules: Rules<'a>,
+        rules: StopPolicy<'a>,
         input: BorrowedFd,
     ) -> io::Result<Self> {
         let pid = child.pid().as_raw();
-        let (sigterm, verdict) = (Sigterm::NotAsked, Verdict::Fine);
-        let mut group = Group {
+        let (sigterm, verdict) = (SigtermState::NotRequested, LeaseAction::Continue);
+        let mut group = SupervisedGroup {
             child,
             watchdog,
             rules,
             sigterm,
-            is_told_to_stop: false,
+            is_stop_requested: false,
             kill_at: None,
             verdict,
-            is_over: false,
+            is_finished: false,
         };
-        group.follow_lease();
+        group.enforce_lease();
         gate.open(input)?;
-        Ok(Self { pid, phase: Phase::Alive(Box::new(group)) })
+        Ok(Self { pid, phase: CommandPhase::Alive(Box::new(group)) })
     }
 
     pub fn pid(&self) -> i32 {
@@ -109,16 +109,16 @@ impl<'a> Running<'a> {
     }
 
     /// Forwards a signal that was just received to the group. The first SIGTERM is skipped if the command also got it.
-    pub fn pass_on(&mut self, signal: Signal) {
-        self.pass_on_from(Instant::now(), signal);
+    pub fn forward(&mut self, signal: Signal) {
+        self.forward_received_at(Instant::now(), signal);
     }
 
     /// Forwards a signal that the supervisor received earlier, at `received`.
-    pub fn pass_on_from(&mut self, received: Instant, signal: Signal) {
-        let Phase::Alive(group) = &mut self.phase else { return };
-        group.is_told_to_stop |= ENDING.contains(&signal);
+    pub fn forward_received_at(&mut self, received: Instant, signal: Signal) {
+        let CommandPhase::Alive(group) = &mut self.phase else { return };
+        group.is_stop_requested |= TERMINATING.contains(&signal);
         match (signal, group.sigterm) {
-            (SIGTERM, Sigterm::NotAsked) => group.sigterm = Sigterm::HeldBack(received),
+            (SIGTERM, SigtermState::NotRequested) => group.sigterm = SigtermState::Delayed(received),
             (SIGKILL, _) => group.kill(),
             _ => group.signal(signal),
         }
@@ -126,38 +126,38 @@ impl<'a> Running<'a> {
 
     /// Sends SIGTERM, followed by SIGKILL after the grace period.
     pub fn stop(&mut self) {
-        if let Phase::Alive(group) = &mut self.phase {
+        if let CommandPhase::Alive(group) = &mut self.phase {
             group.stop();
         }
     }
 
     /// Sends any signals that are due. Returns the outcome once the group is gone and the terminal has been taken back.
-    pub fn look(&mut self) -> Option<End> {
+    pub fn poll(&mut self) -> Option<CommandExit> {
         let end = match &mut self.phase {
-            Phase::Alive(group) => group.look()?,
-            Phase::Ended(end) => *end,
+            CommandPhase::Alive(group) => group.poll()?,
+            CommandPhase::Ended(end) => *end,
         };
-        self.phase = Phase::Ended(end);
+        self.phase = CommandPhase::Ended(end);
         Some(end)
     }
 
     /// Supervises the command until it has exited. This is cancel-safe.
-    pub async fn ended(&mut self) -> End {
+    pub async fn wait(&mut self) -> CommandExit {
         loop {
             let changed = CHANGED.notified();
-            if let Some(end) = self.look() {
+            if let Some(end) = self.poll() {
                 return end;
             }
-            let _ = tokio::time::timeout(STEP, changed).await;
+            let _ = tokio::time::timeout(POLL_INTERVAL, changed).await;
         }
     }
 
     /// Like [`Self::wait`], but also forwards `signals` to the command.
-    pub async fn ended_passing_on(&mut self, signals: &Signals) -> End {
+    pub async fn wait_forwarding(&mut self, signals: &Signals) -> CommandExit {
         loop {
             tokio::select! {
-                end = self.ended() => return end,
-                signal = signals.next() => self.pass_on(signal),
+                end = self.wait() => return end,
+                signal = signals.next() => self.forward(signal),
             }
         }
     }
@@ -165,46 +165,46 @@ impl<'a> Running<'a> {
 
 /// The state of the first SIGTERM for the command.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Sigterm {
-    NotAsked,
+enum SigtermState {
+    NotRequested,
     /// Delayed since this time.
-    HeldBack(Instant),
+    Delayed(Instant),
     Done,
 }
 
-struct Group<'a> {
-    child: Child,
+struct SupervisedGroup<'a> {
+    child: ChildProcess,
     watchdog: Watchdog,
-    rules: Rules<'a>,
-    sigterm: Sigterm,
+    rules: StopPolicy<'a>,
+    sigterm: SigtermState,
     /// Whether a termination signal has been forwarded.
-    is_told_to_stop: bool,
+    is_stop_requested: bool,
     kill_at: Option<Instant>,
     /// The most severe action taken so far.
-    verdict: Verdict,
-    is_over: bool,
+    verdict: LeaseAction,
+    is_finished: bool,
 }
 
-impl Group<'_> {
-    fn look(&mut self) -> Option<End> {
+impl SupervisedGroup<'_> {
+    fn poll(&mut self) -> Option<CommandExit> {
         // Read the status before the lease: a lease that is valid after the exit was seen was also valid at the exit.
         let status = self.child.status();
         let is_empty = status.is_some() && self.child.group_is_empty();
-        let is_watched = self.watchdog.listen();
-        self.follow_lease();
+        let is_watched = self.watchdog.poll();
+        self.enforce_lease();
         if self.killed_for().is_some() {
             self.kill();
         } else if !is_watched {
             self.kill();
-            say!("coracle: the watchdog process has died; killing the command");
+            report!("coracle: the watchdog process has died; killing the command");
         }
         self.send_sigterm_if_due();
 
         let status = status?;
-        self.is_over = self.has_exited_by_itself(status)
+        self.is_finished = self.has_exited_by_itself(status)
             || (is_empty && !self.rules.mark.kill())
-            || self.killed_for().is_some_and(|time| time > DYING);
-        if !self.is_over {
+            || self.killed_for().is_some_and(|time| time > KILL_TIMEOUT);
+        if !self.is_finished {
             if is_empty || code(status) == 128 + SIGKILL as u8 {
                 self.kill();
             } else {
@@ -212,9 +212,9 @@ impl Group<'_> {
             }
             return None;
         }
-        Some(End {
+        Some(CommandExit {
             status,
-            is_lost: self.verdict != Verdict::Fine,
+            is_lost: self.verdict != LeaseAction::Continue,
             group: (!is_empty).then(|| self.child.pid()),
             mark: self.rules.mark,
             got_sigterm: self.watchdog.got_sigterm.is_some() || code(status) == 128 + SIGTERM as u8,
@@ -226,26 +226,26 @@ impl Group<'_> {
         // A shell script exits with 128 plus the signal number when one of its steps is killed.
         let tells_of_signal = |code| Signal::try_from(code - 128).is_ok();
         status.code().is_some_and(|code| !tells_of_signal(code))
-            && self.verdict == Verdict::Fine
+            && self.verdict == LeaseAction::Continue
             && self.kill_at.is_none()
-            && !self.is_told_to_stop
+            && !self.is_stop_requested
             && self.watchdog.got_sigterm.is_none()
     }
 
-    fn follow_lease(&mut self) {
+    fn enforce_lease(&mut self) {
         let lease = self.rules.lease;
         // After Ctrl-Z, a renewal is overdue. If little validity remains, the command stays suspended until it is
         // renewed.
-        let runs = self.child.resume(|| lease.is_none_or(|lease| lease.verdict() == Verdict::Fine));
+        let runs = self.child.resume(|| lease.is_none_or(|lease| lease.action() == LeaseAction::Continue));
         let Some(lease) = lease else { return };
         self.watchdog.set_deadline(lease.deadline());
-        let verdict = if self.watchdog.has_struck { Verdict::Kill } else { lease.verdict() };
+        let verdict = if self.watchdog.has_killed_group { LeaseAction::Kill } else { lease.action() };
         match (self.verdict, verdict) {
-            (Verdict::Fine | Verdict::Terminate, Verdict::Kill) => self.kill(),
-            (Verdict::Fine, Verdict::Terminate) if runs && !self.child.group_is_empty() => {
-                self.sigterm = Sigterm::Done;
+            (LeaseAction::Continue | LeaseAction::Terminate, LeaseAction::Kill) => self.kill(),
+            (LeaseAction::Continue, LeaseAction::Terminate) if runs && !self.child.group_is_empty() => {
+                self.sigterm = SigtermState::Done;
                 self.signal(SIGTERM);
-                say!("coracle: the claim is about to expire; stopping the command");
+                report!("coracle: the claim is about to expire; stopping the command");
             }
             _ => return,
         }
@@ -253,11 +253,11 @@ impl Group<'_> {
     }
 
     fn send_sigterm_if_due(&mut self) {
-        let Sigterm::HeldBack(since) = self.sigterm else { return };
-        if self.watchdog.got_sigterm.is_some_and(|at| at + SAME_SIGNAL > since) {
-            self.sigterm = Sigterm::Done;
-        } else if since.elapsed() >= HOLD_BACK {
-            self.sigterm = Sigterm::Done;
+        let SigtermState::Delayed(since) = self.sigterm else { return };
+        if self.watchdog.got_sigterm.is_some_and(|at| at + SAME_SIGNAL_WINDOW > since) {
+            self.sigterm = SigtermState::Done;
+        } else if since.elapsed() >= SIGTERM_DELAY {
+            self.sigterm = SigtermState::Done;
             self.signal(SIGTERM);
         }
     }
@@ -265,17 +265,19 @@ impl Group<'_> {
     fn signal(&self, signal: Signal) {
         self.child.signal(signal);
         // A stopped process does not act on the signal until it is resumed.
-        if ENDING.contains(&signal) && self.rules.lease.is_none_or(|lease| lease.verdict() != Verdict::Kill) {
+        if TERMINATING.contains(&signal)
+            && self.rules.lease.is_none_or(|lease| lease.action() != LeaseAction::Kill)
+        {
             self.child.signal(SIGCONT);
         }
     }
 
     fn stop(&mut self) {
         let now = Instant::now();
-        if self.sigterm == Sigterm::NotAsked {
-            self.sigterm = Sigterm::HeldBack(now);
+        if self.sigterm == SigtermState::NotRequested {
+            self.sigterm = SigtermState::Delayed(now);
         }
-        self.kill_at = self.kill_at.or(now.checked_add(self.rules.grace.saturating_add(HOLD_BACK)));
+        self.kill_at = self.kill_at.or(now.checked_add(self.rules.grace.saturating_add(SIGTERM_DELAY)));
     }
 
     fn kill(&mut self) {
@@ -292,9 +294,9 @@ impl Group<'_> {
     }
 }
 
-impl Drop for Group<'_> {
+impl Drop for SupervisedGroup<'_> {
     fn drop(&mut self) {
-        if !self.is_over {
+        if !self.is_finished {
             self.kill();
         }
     }

@@ -14,16 +14,16 @@ use nix::sys::signal::{SigSet, raise};
 use tokio::sync::mpsc;
 
 use super::children;
-use crate::exit::{Failure, INTERRUPTED};
+use crate::support::exit::{Failure, INTERRUPTED};
 
 /// The signals that ask a program to terminate.
-pub const ENDING: [Signal; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
+pub const TERMINATING: [Signal; 4] = [SIGINT, SIGTERM, SIGHUP, SIGQUIT];
 /// The signals that suspend a job: Ctrl-Z, and terminal access from the background.
 pub(super) const SUSPENDING: [Signal; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 
 /// For this long after a termination signal, a command that requests the terminal does not suspend the supervisor.
 /// `kill %1` resumes a suspended job, and the signal must be forwarded before the job is suspended again.
-const PASSING_ON: Duration = Duration::from_secs(2);
+const FORWARDING_WINDOW: Duration = Duration::from_secs(2);
 
 /// The channel to the most recently created [`Signals`].
 static LISTENER: Mutex<Option<mpsc::UnboundedSender<Signal>>> = Mutex::new(None);
@@ -32,7 +32,7 @@ static LISTENER: Mutex<Option<mpsc::UnboundedSender<Signal>>> = Mutex::new(None)
 ///
 /// Set `job_control` if this process runs commands on a terminal and does not read from the terminal itself.
 pub fn start(job_control: bool) -> std::io::Result<()> {
-    let mut taken: SigSet = ENDING.into_iter().chain([SIGUSR1, SIGUSR2]).collect();
+    let mut taken: SigSet = TERMINATING.into_iter().chain([SIGUSR1, SIGUSR2]).collect();
     if job_control {
         taken.extend(SUSPENDING);
     }
@@ -46,28 +46,28 @@ pub fn start(job_control: bool) -> std::io::Result<()> {
     let take = move || {
         let mut awake_until = Instant::now();
         while let Ok(signal) = taken.wait() {
-            if ENDING.contains(&signal) {
-                awake_until = Instant::now() + PASSING_ON;
+            if TERMINATING.contains(&signal) {
+                awake_until = Instant::now() + FORWARDING_WINDOW;
             }
             if SUSPENDING.contains(&signal) {
-                children::all().suspend(signal, Instant::now() < awake_until);
-            } else if !tell_listener(signal) {
-                obey(signal);
+                children::lock().suspend(signal, Instant::now() < awake_until);
+            } else if !notify_listener(signal) {
+                raise_default(signal);
             }
         }
     };
     std::thread::Builder::new().name("signals".to_owned()).spawn(take).map(drop)
 }
 
-fn tell_listener(signal: Signal) -> bool {
+fn notify_listener(signal: Signal) -> bool {
     let listener = LISTENER.lock().unwrap_or_else(PoisonError::into_inner);
     listener.as_ref().is_some_and(|listener| listener.send(signal).is_ok())
 }
 
 /// Performs a signal's default action. Returns if the signal is ignored, or when the process is resumed.
-pub(super) fn obey(signal: Signal) {
+pub(super) fn raise_default(signal: Signal) {
     // The kernel does not apply default actions to the first process of a container.
-    if std::process::id() == 1 && ENDING.contains(&signal) {
+    if std::process::id() == 1 && TERMINATING.contains(&signal) {
         std::process::exit(128 + signal as i32);
     }
     let only = SigSet::from(signal);
@@ -106,7 +106,7 @@ impl Signals {
 
     /// Waits for a termination signal.
     pub async fn stop(&self) {
-        while !ENDING.contains(&self.next().await) {}
+        while !TERMINATING.contains(&self.next().await) {}
     }
 
     /// Waits for `call`, or fails with [`INTERRUPTED`] if a termination signal arrives first.
@@ -126,7 +126,7 @@ impl Signals {
         let mut received = self.received.into_inner();
         received.close();
         while let Ok(signal) = received.try_recv() {
-            obey(signal);
+            raise_default(signal);
         }
     }
 }

@@ -42,7 +42,7 @@ impl Terminal {
     }
 
     /// Saves the modes to restore later. Does nothing in the background, where the modes belong to another process.
-    pub fn note_modes(&mut self) {
+    pub fn save_modes(&mut self) {
         if self.is_with_owner() {
             self.owners_modes = tcgetattr(&self.device).ok();
         }
@@ -51,7 +51,7 @@ impl Terminal {
     /// Lends the terminal to the command if the supervisor has it. Returns whether the command has it now.
     pub fn lend(&mut self) -> bool {
         if self.is_with_owner() {
-            self.note_modes();
+            self.save_modes();
             let modes = self.borrowers_modes.take();
             self.hand_to(self.borrower, modes.as_ref());
         }

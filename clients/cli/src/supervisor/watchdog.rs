@@ -14,48 +14,48 @@ use nix::sys::signal::{SigSet, SigmaskHow, killpg};
 use nix::unistd::{Pid, getpgrp};
 use tokio::io::AsyncReadExt;
 
-use super::children::Child;
-use super::lease::{STEP, now};
-use super::program;
-use super::strays::Mark;
+use super::children::ChildProcess;
+use super::executable;
+use super::lease::{POLL_INTERVAL, now};
+use super::process_marker::ProcessMarker;
 use super::terminal::Terminal;
 use super::witness::Witness;
-use crate::exit::Failure;
+use crate::support::exit::Failure;
 
 /// The watchdog's messages to the supervisor, one byte each.
 const READY: u8 = b'r';
 const DEADLINE_PASSED: u8 = b'd';
 
 /// The time between SIGTERM and SIGKILL for a command without a lease whose supervisor has died.
-const ORPHANED: Duration = Duration::from_secs(2);
+const ORPHAN_GRACE: Duration = Duration::from_secs(2);
 /// Deadlines that differ by less than this are the same deadline, computed twice.
 const JITTER: Duration = Duration::from_millis(2);
 
 /// The supervisor's handle to a watchdog. Dropping it kills the watchdog, but not the command.
 pub(super) struct Watchdog {
-    process: Child,
+    process: ChildProcess,
     witness: Witness,
     socket: UnixStream,
     deadline: Duration,
     /// When the witness was first seen to have received SIGTERM.
     pub got_sigterm: Option<Instant>,
     /// Whether the watchdog has killed the group because the deadline passed.
-    pub has_struck: bool,
+    pub has_killed_group: bool,
 }
 
 impl Watchdog {
     /// Starts a watchdog and a witness for a process group, and waits until both are ready.
-    pub async fn start(group: Pid, mark: Mark) -> io::Result<Self> {
+    pub async fn start(group: Pid, mark: ProcessMarker) -> io::Result<Self> {
         let witness = Witness::spawn(group)?;
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
-        let mut command = std::process::Command::new(program::running());
+        let mut command = std::process::Command::new(executable::running());
         // Use another process name, so that `pkill coracle` does not match the watchdog.
         command.arg0("supervisor").args(["__watchdog", &getpgrp().to_string(), &group.to_string()]);
         command.arg(mark.0.to_string()).stdin(OwnedFd::from(theirs)).stdout(witness.lifeline()?);
         // The child inherits the signal mask, so it is immune to signals from the start.
         let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_BLOCK)?;
-        let process = Child::spawn(command);
+        let process = ChildProcess::spawn(command);
         blocked.thread_set_mask()?;
         let mut watchdog = Self {
             witness,
@@ -63,7 +63,7 @@ impl Watchdog {
             socket,
             deadline: Duration::ZERO,
             got_sigterm: None,
-            has_struck: false,
+            has_killed_group: false,
         };
         tokio::net::UnixStream::from_std(watchdog.socket.try_clone()?)?.read_u8().await?;
         watchdog.witness.started().await;
@@ -79,13 +79,13 @@ impl Watchdog {
     }
 
     /// Processes events from the watchdog and the witness. Returns `false` if either has been killed.
-    pub fn listen(&mut self) -> bool {
+    pub fn poll(&mut self) -> bool {
         if self.witness.has_died_of(SIGTERM) {
             self.got_sigterm.get_or_insert_with(Instant::now);
         }
         loop {
             match self.socket.read_exact(&mut [0]) {
-                Ok(()) => self.has_struck = true,
+                Ok(()) => self.has_killed_group = true,
                 Err(error) => {
                     return error.kind() == ErrorKind::WouldBlock && !self.witness.has_died_of(SIGKILL);
                 }
@@ -96,7 +96,7 @@ impl Watchdog {
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        self.process.dismiss();
+        self.process.kill_and_reap();
     }
 }
 
@@ -118,7 +118,7 @@ pub fn run(args: &Args) -> Result<(), Failure> {
     let _ = nix::sys::prctl::set_name(c"watchdog");
     let group = Pid::from_raw(args.group);
     let mut terminal = Terminal::open(Pid::from_raw(args.owner), group);
-    terminal.iter_mut().for_each(Terminal::note_modes);
+    terminal.iter_mut().for_each(Terminal::save_modes);
     let mut socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
     socket.write_all(&[READY])?;
 
@@ -128,12 +128,12 @@ pub fn run(args: &Args) -> Result<(), Failure> {
         terminal.take_back();
     }
     if is_leased {
-        Mark(args.mark).kill_all();
+        ProcessMarker(args.mark).kill_all();
     } else {
         let _ = killpg(group, SIGCONT);
-        let end = now() + ORPHANED;
+        let end = now() + ORPHAN_GRACE;
         while now() < end && killpg(group, None).is_ok() {
-            std::thread::sleep(STEP);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let _ = killpg(group, SIGKILL);
     }
@@ -146,7 +146,7 @@ fn watch(socket: &mut UnixStream) -> bool {
     loop {
         let left = deadline.map(|deadline| deadline.saturating_sub(now()));
         // Read once more even if no time is left, because a later deadline may already be in the socket.
-        let _ = socket.set_read_timeout(left.map(|left| left.clamp(JITTER, STEP)));
+        let _ = socket.set_read_timeout(left.map(|left| left.clamp(JITTER, POLL_INTERVAL)));
         let mut millis = [0; 8];
         match socket.read_exact(&mut millis) {
             Ok(()) => deadline = Some(Duration::from_millis(u64::from_le_bytes(millis))),

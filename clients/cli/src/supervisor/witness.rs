@@ -16,16 +16,16 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt;
 
-use super::children::Child;
-use super::gate::Gate;
-use super::program;
+use super::children::ChildProcess;
+use super::exec_gate::ExecGate;
+use super::executable;
 
 /// The shell's standard input is a socket that receives no data, so `read` returns only when the other end is closed.
 const SCRIPT: &str = "trap '' HUP INT QUIT USR1 USR2; echo >&0; read _; kill -9 -$1";
 
 /// The supervisor's handle to a witness. Dropping it kills the shell, but not the command.
 pub(super) struct Witness {
-    process: Child,
+    process: ChildProcess,
     socket: tokio::net::UnixStream,
 }
 
@@ -35,12 +35,12 @@ impl Witness {
         let (socket, theirs) = UnixStream::pair()?;
         socket.set_nonblocking(true)?;
         let socket = tokio::net::UnixStream::from_std(socket)?;
-        let mut command = std::process::Command::new(program::running());
+        let mut command = std::process::Command::new(executable::running());
         // In bash, TMOUT would make `read` time out.
         command.env_remove("TMOUT").stdout(Stdio::null()).stderr(Stdio::null());
         let argv = ["/bin/sh", "-c", SCRIPT, "witness", &group.to_string()].map(OsString::from);
         // Start through the exec gate, which unblocks SIGTERM.
-        let (gate, process) = Gate::spawn(command, &argv, false)?;
+        let (gate, process) = ExecGate::spawn(command, &argv, false)?;
         gate.open(theirs.as_fd())?;
         Ok(Self { process, socket })
     }
@@ -62,6 +62,6 @@ impl Witness {
 
 impl Drop for Witness {
     fn drop(&mut self) {
-        self.process.dismiss();
+        self.process.kill_and_reap();
     }
 }

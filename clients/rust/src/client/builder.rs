@@ -8,9 +8,11 @@ use std::time::Duration;
 use coracle_api::auth::{Login, Secret};
 
 use super::{Builder, Coracle};
-use crate::endpoint::base_url;
-use crate::tls::Tls;
-use crate::transport::{Contact, Credentials, ENDLESS, Rotation, Routes, Source, Transport};
+use crate::client::endpoint::base_url;
+use crate::transport::tls::ReloadableTls;
+use crate::transport::{
+    CredentialRotation, CredentialSource, Credentials, FirstContact, MAX_DURATION, Routes, Transport,
+};
 use crate::{Error, TlsOptions};
 
 impl Builder {
@@ -40,28 +42,29 @@ impl Builder {
     #[must_use]
     pub fn bearer(mut self, token: impl Into<String>) -> Self {
         let token = token.into().trim_start_matches('\u{feff}').trim().to_owned();
-        self.source = Some(Source::Token(Secret(token)));
+        self.source = Some(CredentialSource::Token(Secret(token)));
         self
     }
 
     /// Authenticates with the token in this file. The file is reread when the token is rejected, so it can be replaced.
     #[must_use]
     pub fn token_file(mut self, file: impl Into<PathBuf>) -> Self {
-        self.source = Some(Source::File(file.into()));
+        self.source = Some(CredentialSource::File(file.into()));
         self
     }
 
     /// Authenticates with a password. The client logs in before the first call, and again whenever the login ends.
     #[must_use]
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
-        self.source = Some(Source::Password(Login { user: user.into(), password: Secret(password.into()) }));
+        self.source =
+            Some(CredentialSource::Password(Login { user: user.into(), password: Secret(password.into()) }));
         self
     }
 
     /// Like [`Builder::password`], with the password in a file that is reread for each login, so it can be replaced.
     #[must_use]
     pub fn password_file(mut self, user: impl Into<String>, file: impl Into<PathBuf>) -> Self {
-        self.source = Some(Source::PasswordFile { user: user.into(), file: file.into() });
+        self.source = Some(CredentialSource::PasswordFile { user: user.into(), file: file.into() });
         self
     }
 
@@ -76,7 +79,7 @@ impl Builder {
     /// Sets the time limit for a call, including its retries but not a requested `wait`. The default is 30 s.
     #[must_use]
     pub fn deadline(mut self, deadline: Duration) -> Self {
-        self.deadline = deadline.min(ENDLESS);
+        self.deadline = deadline.min(MAX_DURATION);
         self
     }
 
@@ -92,8 +95,8 @@ impl Builder {
     /// Sets a callback that is called once, with the reason, when a call keeps retrying although no node has been
     /// reached yet. It is also called when an endpoint is skipped because it belongs to another cluster.
     #[must_use]
-    pub fn on_waiting(mut self, tell: fn(&str)) -> Self {
-        self.on_waiting = Some(tell);
+    pub fn on_waiting(mut self, callback: fn(&str)) -> Self {
+        self.on_waiting = Some(callback);
         self
     }
 
@@ -110,7 +113,7 @@ impl Builder {
     /// s.
     #[must_use]
     pub fn attempt_timeout(mut self, timeout: Duration) -> Self {
-        self.attempt_timeout = timeout.min(ENDLESS);
+        self.attempt_timeout = timeout.min(MAX_DURATION);
         self
     }
 
@@ -142,23 +145,23 @@ impl Builder {
         }
         let endpoints = self.endpoints.iter().map(|text| base_url(text)).collect::<Result<Vec<_>, _>>()?;
         let https = endpoints.iter().any(|url| url.starts_with("https:"));
-        let tls = Tls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
+        let tls = ReloadableTls::load(self.tls, https).map_err(|error| Error::Tls(error.0))?;
         let transport = Transport {
-            affinity: Arc::new(crate::transport::Affinity::new(endpoints.len())),
+            affinity: Arc::new(crate::transport::ClusterAffinity::new(endpoints.len())),
             routes: Routes::new(endpoints, tls, self.attempt_timeout.min(Duration::from_secs(3))),
             attempt_timeout: self.attempt_timeout,
             credentials: self.source.map(Credentials::new).transpose()?.map(Arc::new),
             show_only: self.show_only,
             stale: self.stale,
-            forgotten: AtomicU64::new(0),
-            contact: Contact::new(self.fail_fast, self.on_waiting),
-            rotation: Rotation::new(self.on_rejected),
+            keys_expired_until: AtomicU64::new(0),
+            contact: FirstContact::new(self.fail_fast, self.on_waiting),
+            rotation: CredentialRotation::new(self.on_rejected),
             on_token_expiry: self.on_token_expiry,
         };
         Ok(Coracle {
             transport: Arc::new(transport),
-            under_way: Arc::default(),
-            last_calls: Arc::default(),
+            pending_cleanups: Arc::default(),
+            shutdown_cleanup: Arc::default(),
             deadline: self.deadline,
             trace: None,
         })

@@ -12,27 +12,27 @@ use coracle_api::{ClusterIdentity, Effect};
 use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::{RequestBuilder, Response, StatusCode};
 
-use super::{Failure, Route, Transport};
+use super::{AttemptError, Route, Transport};
 
 const HEADER: HeaderName = HeaderName::from_static(ClusterIdentity::HEADER);
 /// How long the chosen cluster must be gone before the client returns to one it has left, or goes to an older epoch.
 /// Behind a load balancer, one endpoint can lead to both.
-const GONE: Duration = Duration::from_secs(5);
+const SWITCH_DELAY: Duration = Duration::from_secs(5);
 /// The corresponding time before the client returns to a cluster that the chosen one replaced, as after a restore was
 /// undone or was only a trial.
-const UNDONE: Duration = Duration::from_mins(1);
+const UNDONE_RESTORE_DELAY: Duration = Duration::from_mins(1);
 /// How many clusters that the client has left are remembered.
-const REMEMBERED: usize = 8;
+const MAX_LEFT_CLUSTERS: usize = 8;
 
 /// The client's choice of cluster, shared by all its transports.
 #[derive(Debug)]
-pub(crate) struct Affinity(Mutex<State>);
+pub(crate) struct ClusterAffinity(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     chosen: Option<(ClusterIdentity, HeaderValue)>,
     /// Which cluster last responded at each endpoint.
-    endpoints: Vec<Seen>,
+    endpoints: Vec<EndpointCluster>,
     /// Since when only other clusters have responded.
     missing_since: Option<Instant>,
     left: Vec<ClusterIdentity>,
@@ -41,23 +41,23 @@ struct State {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Seen {
-    Nothing,
+enum EndpointCluster {
+    Unknown,
     Chosen,
     /// Another cluster, first seen on this route.
     Other(Route),
 }
 
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum AffinityDecision {
     Same,
-    Followed,
+    Switched,
     Avoided { chosen: ClusterIdentity },
 }
 
-impl Affinity {
+impl ClusterAffinity {
     pub(crate) fn new(endpoints: usize) -> Self {
-        let endpoints = vec![Seen::Nothing; endpoints];
+        let endpoints = vec![EndpointCluster::Unknown; endpoints];
         Self(Mutex::new(State {
             chosen: None,
             endpoints,
@@ -73,8 +73,9 @@ impl Affinity {
 
     /// Adds the reason for avoiding an endpoint to a failure that ends a call. The last attempt may have been
     /// elsewhere.
-    pub(super) fn explain(&self, mut failure: Failure) -> Failure {
-        if let Failure::Absent { detail, .. } | Failure::Broken { detail, .. } = &mut failure
+    pub(super) fn explain(&self, mut failure: AttemptError) -> AttemptError {
+        if let AttemptError::ConnectFailed { detail, .. } | AttemptError::Interrupted { detail, .. } =
+            &mut failure
             && let Some(conflict) = self.state().conflict.as_ref().filter(|it| !detail.contains(*it))
         {
             *detail = format!("{detail}; {conflict}");
@@ -88,30 +89,37 @@ impl Affinity {
 }
 
 impl State {
-    fn observe(&mut self, route: Route, seen: (ClusterIdentity, &HeaderValue), now: Instant) -> Verdict {
+    fn observe(
+        &mut self,
+        route: Route,
+        seen: (ClusterIdentity, &HeaderValue),
+        now: Instant,
+    ) -> AffinityDecision {
         let (identity, endpoint) = (seen.0, route.index(self.endpoints.len()));
         let chosen = self.chosen.as_ref().map(|(chosen, _)| *chosen);
-        let mut verdict = Verdict::Same;
+        let mut verdict = AffinityDecision::Same;
         if let Some(chosen) = chosen.filter(|chosen| chosen.conflicts_with(&identity)) {
-            if !self.follows(&chosen, &identity, route, now) {
-                return Verdict::Avoided { chosen };
+            if !self.should_switch(&chosen, &identity, route, now) {
+                return AffinityDecision::Avoided { chosen };
             }
             self.left.insert(0, chosen);
-            self.left.truncate(REMEMBERED);
-            self.endpoints.fill(Seen::Nothing);
-            verdict = Verdict::Followed;
+            self.left.truncate(MAX_LEFT_CLUSTERS);
+            self.endpoints.fill(EndpointCluster::Unknown);
+            verdict = AffinityDecision::Switched;
         }
         // A node that is still joining knows less about its cluster.
         let detail = |it: ClusterIdentity| (it.incarnation.is_some(), it.epoch);
-        if verdict == Verdict::Followed || chosen.is_none_or(|chosen| detail(identity) > detail(chosen)) {
+        if verdict == AffinityDecision::Switched
+            || chosen.is_none_or(|chosen| detail(identity) > detail(chosen))
+        {
             self.chosen = Some((identity, seen.1.clone()));
         }
-        (self.endpoints[endpoint], self.missing_since, self.conflict) = (Seen::Chosen, None, None);
+        (self.endpoints[endpoint], self.missing_since, self.conflict) = (EndpointCluster::Chosen, None, None);
         verdict
     }
 
     /// Records that `other` has responded, and returns whether the client switches to it.
-    fn follows(
+    fn should_switch(
         &mut self,
         chosen: &ClusterIdentity,
         other: &ClusterIdentity,
@@ -123,31 +131,38 @@ impl State {
         }
         if self.missing_since.is_none() {
             // The chosen cluster has responded since these were seen.
-            self.endpoints.iter_mut().filter(|it| **it != Seen::Chosen).for_each(|it| *it = Seen::Nothing);
+            self.endpoints
+                .iter_mut()
+                .filter(|it| **it != EndpointCluster::Chosen)
+                .for_each(|it| *it = EndpointCluster::Unknown);
         }
         let missing = now.saturating_duration_since(*self.missing_since.get_or_insert(now));
         let count = self.endpoints.len();
         let seen = &mut self.endpoints[route.index(count)];
         // Routes go through the endpoints in turn, so a second route to this one means that all others were tried.
-        let has_tried_all = count == 1 || matches!(*seen, Seen::Other(first) if first != route);
-        if !matches!(seen, Seen::Other(_)) {
-            *seen = Seen::Other(route);
+        let has_tried_all = count == 1 || matches!(*seen, EndpointCluster::Other(first) if first != route);
+        if !matches!(seen, EndpointCluster::Other(_)) {
+            *seen = EndpointCluster::Other(route);
         }
-        let is_replaced = has_tried_all && !self.endpoints.contains(&Seen::Chosen);
+        let is_replaced = has_tried_all && !self.endpoints.contains(&EndpointCluster::Chosen);
         let (is_older, was_left) =
             (other.epoch < chosen.epoch, self.left.iter().any(|it| !it.conflicts_with(other)));
         match (is_older, was_left) {
             // The chosen cluster is its successor.
-            (true, true) => is_replaced && missing >= UNDONE,
+            (true, true) => is_replaced && missing >= UNDONE_RESTORE_DELAY,
             (false, false) => is_replaced,
-            _ => is_replaced && missing >= GONE,
+            _ => is_replaced && missing >= SWITCH_DELAY,
         }
     }
 }
 
 impl Transport {
     /// Sends a request to the chosen cluster only, and returns the head of the response.
-    pub(super) async fn head(&self, route: Route, mut request: RequestBuilder) -> Result<Response, Failure> {
+    pub(super) async fn send_to_chosen_cluster(
+        &self,
+        route: Route,
+        mut request: RequestBuilder,
+    ) -> Result<Response, AttemptError> {
         let expected = self.affinity.state().chosen.clone();
         if let Some((_, value)) = &expected {
             request = request.header(HEADER, value.clone());
@@ -164,12 +179,12 @@ impl Transport {
         let verdict = self.affinity.state().observe(route, seen, Instant::now());
         let url = self.routes.endpoint(route);
         match verdict {
-            Verdict::Same | Verdict::Followed if !was_rejected => Ok(response),
-            Verdict::Same | Verdict::Followed => {
+            AffinityDecision::Same | AffinityDecision::Switched if !was_rejected => Ok(response),
+            AffinityDecision::Same | AffinityDecision::Switched => {
                 let detail = format!("{url} now belongs to another cluster cluster=\"{identity}\"");
-                Err(Failure::Broken { detail, effect: Effect::None })
+                Err(AttemptError::Interrupted { detail, effect: Effect::None })
             }
-            Verdict::Avoided { chosen } => {
+            AffinityDecision::Avoided { chosen } => {
                 let detail = format!(
                     "{url} belongs to a different cluster than the one in use: remove it from the endpoints, or stop \
                      that cluster cluster=\"{identity}\" in_use=\"{chosen}\""
@@ -177,7 +192,7 @@ impl Transport {
                 if self.affinity.state().conflict.replace(detail.clone()).is_none() {
                     self.contact.report(&detail);
                 }
-                Err(Failure::Broken {
+                Err(AttemptError::Interrupted {
                     detail,
                     effect: if was_rejected { Effect::None } else { Effect::Unknown },
                 })
@@ -191,15 +206,20 @@ mod tests {
     use super::*;
 
     /// Whether the client accepts a response of the cluster with this incarnation and epoch, at this second.
-    fn accepts(affinity: &Affinity, start: Instant, (incarnation, epoch): (u64, u64), second: u64) -> bool {
+    fn accepts(
+        affinity: &ClusterAffinity,
+        start: Instant,
+        (incarnation, epoch): (u64, u64),
+        second: u64,
+    ) -> bool {
         let seen = (ClusterIdentity::new(1, epoch, Some(incarnation)), &HeaderValue::from_static(""));
         let verdict = affinity.state().observe(Route::default(), seen, start + Duration::from_secs(second));
-        !matches!(verdict, Verdict::Avoided { .. })
+        !matches!(verdict, AffinityDecision::Avoided { .. })
     }
 
     #[test]
     fn behind_a_load_balancer_the_client_does_not_alternate() {
-        let (affinity, start, first, second) = (Affinity::new(1), Instant::now(), (1, 0), (2, 0));
+        let (affinity, start, first, second) = (ClusterAffinity::new(1), Instant::now(), (1, 0), (2, 0));
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
         assert!(accepts(first, 0) && accepts(second, 1));
         assert!(!accepts(first, 2) && accepts(second, 6) && !accepts(first, 8));
@@ -208,7 +228,7 @@ mod tests {
 
     #[test]
     fn an_older_epoch_is_followed_late_and_a_replaced_one_much_later() {
-        let (affinity, start, wiped, restored) = (Affinity::new(1), Instant::now(), (1, 0), (2, 7));
+        let (affinity, start, wiped, restored) = (ClusterAffinity::new(1), Instant::now(), (1, 0), (2, 7));
         let accepts = |cluster, at| accepts(&affinity, start, cluster, at);
         assert!(accepts(restored, 0) && !accepts(wiped, 1) && accepts(wiped, 6));
         assert!(accepts((3, 8), 7) && !accepts(wiped, 8) && !accepts(wiped, 67));

@@ -11,18 +11,18 @@ use coracle_api::{Code, Effect};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use super::failure::timed_out;
-use super::{Failure, Route, Transport, receive};
+use super::{AttemptError, Route, Transport, read_response};
 use crate::Error;
-use crate::call::Call;
-use crate::clock::Moment;
+use crate::call::ApiCall;
+use crate::clock::BootInstant;
 
 /// How long a rejected password from a file is not tried again. Repeating it would make the cluster throttle the user's
 /// logins, including those with the right password.
-const PASSWORD_PAUSE: Duration = Duration::from_secs(30);
+const REJECTED_PASSWORD_DELAY: Duration = Duration::from_secs(30);
 
 /// The source of the client's bearer tokens.
 #[derive(Debug, Clone)]
-pub(crate) enum Source {
+pub(crate) enum CredentialSource {
     Token(Secret),
     File(PathBuf),
     Password(Login),
@@ -32,11 +32,11 @@ pub(crate) enum Source {
 /// A client's source of credentials and its current bearer token.
 #[derive(Debug)]
 pub(crate) struct Credentials {
-    source: Source,
+    source: CredentialSource,
     /// The current token and, for a login, when to log in again.
-    token: Mutex<Option<(Secret, Option<Moment>)>>,
+    token: Mutex<Option<(Secret, Option<BootInstant>)>>,
     /// Serializes logins, so that concurrent calls share one.
-    turn: tokio::sync::Mutex<LastLogin>,
+    login_lock: tokio::sync::Mutex<LastLogin>,
 }
 
 /// The last use of a password file.
@@ -44,22 +44,22 @@ pub(crate) struct Credentials {
 struct LastLogin {
     password: Secret,
     /// The response if that password was rejected, and when to try it again.
-    rejection: Option<(Failure, Moment)>,
+    rejection: Option<(AttemptError, BootInstant)>,
 }
 
 impl Credentials {
-    pub(crate) fn new(source: Source) -> Result<Self, Error> {
+    pub(crate) fn new(source: CredentialSource) -> Result<Self, Error> {
         let mut last = LastLogin::default();
         let token = match &source {
-            Source::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
+            CredentialSource::Token(token) if reqwest::header::HeaderValue::try_from(&token.0).is_err() => {
                 return Err(Error::Invalid(
                     "the token contains a line break or a control character".to_owned(),
                 ));
             }
-            Source::Token(token) => Some(token.clone()),
-            Source::File(path) => Some(read(path).map_err(Error::Invalid)?),
-            Source::Password(_) => None,
-            Source::PasswordFile { file, .. } => {
+            CredentialSource::Token(token) => Some(token.clone()),
+            CredentialSource::File(path) => Some(read_token(path).map_err(Error::Invalid)?),
+            CredentialSource::Password(_) => None,
+            CredentialSource::PasswordFile { file, .. } => {
                 last.password = read_password(file).map_err(Error::Invalid)?;
                 None
             }
@@ -67,42 +67,42 @@ impl Credentials {
         Ok(Self {
             source,
             token: Mutex::new(token.map(|it| (it, None))),
-            turn: tokio::sync::Mutex::new(last),
+            login_lock: tokio::sync::Mutex::new(last),
         })
     }
 
     /// Returns whether a rejected token can be replaced by reloading a file or logging in.
     pub(crate) fn is_renewable(&self) -> bool {
-        !matches!(self.source, Source::Token(_))
+        !matches!(self.source, CredentialSource::Token(_))
     }
 
     pub(super) fn is_from_file(&self) -> bool {
-        matches!(self.source, Source::File(_) | Source::PasswordFile { .. })
+        matches!(self.source, CredentialSource::File(_) | CredentialSource::PasswordFile { .. })
     }
 
     pub(super) fn is_password(&self) -> bool {
-        matches!(self.source, Source::Password(_) | Source::PasswordFile { .. })
+        matches!(self.source, CredentialSource::Password(_) | CredentialSource::PasswordFile { .. })
     }
 
     /// Reloads a token file. Returns whether it holds another token; one that is being replaced may hold none.
     pub(super) fn reload_token(&self) -> bool {
-        let Source::File(path) = &self.source else { return false };
-        let mut kept = self.kept();
-        let Ok(token) = read(path) else { return false };
+        let CredentialSource::File(path) = &self.source else { return false };
+        let mut kept = self.lock_token();
+        let Ok(token) = read_token(path) else { return false };
         kept.replace((token.clone(), None)).is_none_or(|(before, _)| before != token)
     }
 
     fn current(&self) -> Option<Secret> {
-        let token = self.kept().clone();
-        token.filter(|(_, until)| !until.is_some_and(Moment::has_come)).map(|(token, _)| token)
+        let token = self.lock_token().clone();
+        token.filter(|(_, until)| !until.is_some_and(BootInstant::has_passed)).map(|(token, _)| token)
     }
 
-    fn kept(&self) -> MutexGuard<'_, Option<(Secret, Option<Moment>)>> {
+    fn lock_token(&self) -> MutexGuard<'_, Option<(Secret, Option<BootInstant>)>> {
         self.token.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn read(path: &Path) -> Result<Secret, String> {
+fn read_token(path: &Path) -> Result<Secret, String> {
     let token = std::fs::File::open(path).and_then(Secret::read_token);
     token.map_err(|error| format!("cannot read the token file: {error} path={}", path.display()))
 }
@@ -114,102 +114,111 @@ fn read_password(path: &Path) -> Result<Secret, String> {
 
 impl Transport {
     /// Sends a request with credentials, and returns the response head. After a 401, retries once with a new token.
-    pub(super) async fn proven(
+    pub(super) async fn send_authenticated(
         &self,
         route: Route,
-        call: &Call,
+        call: &ApiCall,
         request: RequestBuilder,
-    ) -> Result<Response, Failure> {
-        let Some(credentials) = &self.credentials else { return self.head(route, request).await };
+    ) -> Result<Response, AttemptError> {
+        let Some(credentials) = &self.credentials else {
+            return self.send_to_chosen_cluster(route, request).await;
+        };
         let token = match credentials.current() {
             Some(token) => token,
-            None if call.is_public() => return self.head(route, request).await,
-            None => Box::pin(self.successor(credentials, route, None)).await?,
+            None if call.is_public() => return self.send_to_chosen_cluster(route, request).await,
+            None => Box::pin(self.refresh_token(credentials, route, None)).await?,
         };
         let spare = (credentials.is_renewable() && !call.is_public()).then(|| request.try_clone()).flatten();
-        let response = self.head(route, request.bearer_auth(&token.0)).await?;
+        let response = self.send_to_chosen_cluster(route, request.bearer_auth(&token.0)).await?;
         let Some(spare) = spare.filter(|_| response.status() == StatusCode::UNAUTHORIZED) else {
             return Ok(response);
         };
-        match Box::pin(self.successor(credentials, route, Some(&token))).await {
+        match Box::pin(self.refresh_token(credentials, route, Some(&token))).await {
             Ok(next) if next == token => Ok(response),
             Err(failure) if !failure.retry().0 => Ok(response),
             // A waiting write may already have been applied. Report that to the retry loop instead of repeating it
             // here.
-            _ if !call.is_read() && !call.wait.is_zero() => Err(Failure::Broken {
+            _ if !call.is_read() && !call.wait.is_zero() => Err(AttemptError::Interrupted {
                 detail: "the token became invalid during a wait".to_owned(),
                 effect: Effect::Unknown,
             }),
-            next => self.head(route, spare.bearer_auth(next?.0)).await,
+            next => self.send_to_chosen_cluster(route, spare.bearer_auth(next?.0)).await,
         }
     }
 
     /// Obtains a token to replace the `rejected` one, or the first token. The result may be the same token.
-    async fn successor(
+    async fn refresh_token(
         &self,
         credentials: &Credentials,
         route: Route,
-        refused: Option<&Secret>,
-    ) -> Result<Secret, Failure> {
-        let mut last = credentials.turn.lock().await;
-        if let Some(token) = credentials.current().filter(|token| Some(token) != refused) {
+        rejected: Option<&Secret>,
+    ) -> Result<Secret, AttemptError> {
+        let mut last = credentials.login_lock.lock().await;
+        if let Some(token) = credentials.current().filter(|token| Some(token) != rejected) {
             return Ok(token);
         }
         let (token, until) = match &credentials.source {
-            Source::Token(token) => (token.clone(), None),
+            CredentialSource::Token(token) => (token.clone(), None),
             // The file may be in the middle of being replaced.
-            Source::File(path) => (read(path).ok().or_else(|| refused.cloned()).unwrap_or_default(), None),
-            Source::Password(login) => self.login_token(route, login).await?,
-            Source::PasswordFile { user, file } => {
+            CredentialSource::File(path) => {
+                (read_token(path).ok().or_else(|| rejected.cloned()).unwrap_or_default(), None)
+            }
+            CredentialSource::Password(login) => self.login_token(route, login).await?,
+            CredentialSource::PasswordFile { user, file } => {
                 if let Some(password) = read_password(file).ok().filter(|it| *it != last.password) {
                     *last = LastLogin { password, rejection: None };
                 }
-                if let Some((failure, _)) = last.rejection.as_ref().filter(|(_, retry)| !retry.has_come()) {
+                if let Some((failure, _)) = last.rejection.as_ref().filter(|(_, retry)| !retry.has_passed()) {
                     return Err(failure.clone());
                 }
                 let login = Login { user: user.clone(), password: last.password.clone() };
                 self.login_token(route, &login).await.inspect_err(|failure| {
                     if failure.code() == Some(Code::Unauthenticated) {
-                        last.rejection = Some((failure.clone(), Moment::now() + PASSWORD_PAUSE));
+                        last.rejection =
+                            Some((failure.clone(), BootInstant::now() + REJECTED_PASSWORD_DELAY));
                     }
                 })?
             }
         };
-        *credentials.kept() = Some((token.clone(), until));
-        if refused.is_some_and(|refused| *refused != token) {
+        *credentials.lock_token() = Some((token.clone(), until));
+        if rejected.is_some_and(|rejected| *rejected != token) {
             self.rotation.note_replaced();
         }
         Ok(token)
     }
 
     /// Logs in. Returns the token, and when to log in again.
-    async fn login_token(&self, route: Route, login: &Login) -> Result<(Secret, Option<Moment>), Failure> {
-        let (sent, patience) = (Moment::now(), self.attempt_timeout);
-        let late = |_| Err(timed_out(self.routes.endpoint(route), patience));
-        let done = tokio::time::timeout(patience, self.log_in(route, login)).await.unwrap_or_else(late);
+    async fn login_token(
+        &self,
+        route: Route,
+        login: &Login,
+    ) -> Result<(Secret, Option<BootInstant>), AttemptError> {
+        let (sent, timeout) = (BootInstant::now(), self.attempt_timeout);
+        let late = |_| Err(timed_out(self.routes.endpoint(route), timeout));
+        let done = tokio::time::timeout(timeout, self.log_in(route, login)).await.unwrap_or_else(late);
         let LoggedIn { token, valid_for } = done.map_err(without_effect)?;
         // Log in again early, so that a wait does not start with a token that is about to expire.
         Ok((token, Some(sent + valid_for.as_duration() / 10 * 9)))
     }
 
-    async fn log_in(&self, route: Route, login: &Login) -> Result<LoggedIn, Failure> {
-        let unfit = |error: Error| Failure::Unfit { detail: error.to_string(), is_tls: false };
-        let call = Call::new(Method::POST, "/v1/auth/login").json(login).map_err(unfit)?;
+    async fn log_in(&self, route: Route, login: &Login) -> Result<LoggedIn, AttemptError> {
+        let unfit = |error: Error| AttemptError::Misconfigured { detail: error.to_string(), is_tls: false };
+        let call = ApiCall::new(Method::POST, "/v1/auth/login").json(login).map_err(unfit)?;
         let (_, request) = self.build(&call).map_err(unfit)?;
-        let (.., body) = receive(self.head(route, request).await?).await?;
-        let strange =
+        let (.., body) = read_response(self.send_to_chosen_cluster(route, request).await?).await?;
+        let no_token =
             || coracle_api::Problem::new(Code::Unauthenticated, "the login response contains no token");
         serde_json::from_slice(&body)
-            .map_err(|_| Failure::Problem { problem: Box::new(strange()), retry_after: None })
+            .map_err(|_| AttemptError::Problem { problem: Box::new(no_token()), retry_after: None })
     }
 }
 
 /// Clears the effect of a failed login, because the call that needed the login has not been sent.
-fn without_effect(mut failure: Failure) -> Failure {
+fn without_effect(mut failure: AttemptError) -> AttemptError {
     match &mut failure {
-        Failure::Problem { problem, .. } => problem.effect = Effect::None,
-        Failure::Broken { effect, .. } => *effect = Effect::None,
-        Failure::Absent { .. } | Failure::Unfit { .. } => {}
+        AttemptError::Problem { problem, .. } => problem.effect = Effect::None,
+        AttemptError::Interrupted { effect, .. } => *effect = Effect::None,
+        AttemptError::ConnectFailed { .. } | AttemptError::Misconfigured { .. } => {}
     }
     failure
 }

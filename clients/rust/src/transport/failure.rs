@@ -9,23 +9,25 @@ use crate::Error;
 
 /// One failed attempt.
 #[derive(Debug, Clone)]
-pub(crate) enum Failure {
+pub(crate) enum AttemptError {
     /// The node returned an error response, possibly with `Retry-After`.
     Problem { problem: Box<Problem>, retry_after: Option<Duration> },
     /// No complete response arrived.
-    Broken { detail: String, effect: Effect },
+    Interrupted { detail: String, effect: Effect },
     /// No connection was established: it was refused or timed out, or the name did not resolve.
-    Absent { detail: String, is_silent: bool },
+    ConnectFailed { detail: String, is_silent: bool },
     /// The certificates, scheme or port are wrong, so every attempt will fail in the same way.
-    Unfit { detail: String, is_tls: bool },
+    Misconfigured { detail: String, is_tls: bool },
 }
 
-impl Failure {
+impl AttemptError {
     /// Returns whether to retry, and whether to fail over to another node.
     pub(super) fn retry(&self) -> (bool, bool) {
         match self {
-            Failure::Broken { .. } | Failure::Absent { .. } | Failure::Unfit { .. } => (true, true),
-            Failure::Problem { problem, .. } => match problem.retry {
+            AttemptError::Interrupted { .. }
+            | AttemptError::ConnectFailed { .. }
+            | AttemptError::Misconfigured { .. } => (true, true),
+            AttemptError::Problem { problem, .. } => match problem.retry {
                 // A node that was just partitioned does not know it yet, and times out waiting for its leader.
                 Retry::SameRequest => (true, problem.code == Code::CommitTimeout),
                 Retry::OtherNode => (true, true),
@@ -35,19 +37,20 @@ impl Failure {
     }
 
     pub(super) fn code(&self) -> Option<Code> {
-        let Failure::Problem { problem, .. } = self else { return None };
+        let AttemptError::Problem { problem, .. } = self else { return None };
         Some(problem.code)
     }
 
     /// Whether authentication failed: a 401, or a TLS handshake that either side rejected.
     pub(super) fn is_rejection(&self) -> bool {
-        matches!(self, Failure::Unfit { is_tls: true, .. }) || self.code() == Some(Code::Unauthenticated)
+        matches!(self, AttemptError::Misconfigured { is_tls: true, .. })
+            || self.code() == Some(Code::Unauthenticated)
     }
 
     /// Returns whether the error comes from the state machine, which knows all attempts with the same idempotency key.
     /// An error from a node's middleware or a proxy says nothing about earlier attempts.
-    pub(super) fn is_of_the_log(&self) -> bool {
-        let Failure::Problem { problem, .. } = self else { return false };
+    pub(super) fn is_from_state_machine(&self) -> bool {
+        let AttemptError::Problem { problem, .. } = self else { return false };
         match problem.code {
             Code::RouteNotFound | Code::Unrecognised => false,
             code => code == Code::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
@@ -56,8 +59,8 @@ impl Failure {
 
     /// If the idempotency key was rejected as expired, returns the time (Unix milliseconds) up to which keys have
     /// expired.
-    pub(super) fn forgotten(&self) -> Option<u64> {
-        let Failure::Problem { problem, .. } = self else { return None };
+    pub(super) fn keys_expired_until(&self) -> Option<u64> {
+        let AttemptError::Problem { problem, .. } = self else { return None };
         let until =
             problem.extra.get("forgotten_until").filter(|_| problem.code == Code::IdempotencyKeyExpired);
         until?.as_str()?.parse().ok().map(coracle_api::Instant::unix_ms)
@@ -65,31 +68,35 @@ impl Failure {
 
     pub(super) fn effect(&self) -> Effect {
         match self {
-            Failure::Problem { problem, .. } => problem.effect,
-            Failure::Broken { effect, .. } => *effect,
-            Failure::Absent { .. } | Failure::Unfit { .. } => Effect::None,
+            AttemptError::Problem { problem, .. } => problem.effect,
+            AttemptError::Interrupted { effect, .. } => *effect,
+            AttemptError::ConnectFailed { .. } | AttemptError::Misconfigured { .. } => Effect::None,
         }
     }
 
     pub(crate) fn detail(&self) -> String {
         match self {
-            Failure::Problem { problem, .. } => problem.to_string(),
-            Failure::Broken { detail, .. }
-            | Failure::Absent { detail, .. }
-            | Failure::Unfit { detail, .. } => detail.clone(),
+            AttemptError::Problem { problem, .. } => problem.to_string(),
+            AttemptError::Interrupted { detail, .. }
+            | AttemptError::ConnectFailed { detail, .. }
+            | AttemptError::Misconfigured { detail, .. } => detail.clone(),
         }
     }
 
     /// Converts the failure into the call's final error. `effect` covers all its attempts.
     pub(crate) fn into_error(self, effect: Effect) -> Error {
         match self {
-            Failure::Problem { mut problem, .. } => {
+            AttemptError::Problem { mut problem, .. } => {
                 problem.effect = effect;
                 Error::Problem(problem)
             }
             // These two errors imply that the call had no effect.
-            Failure::Unfit { detail, is_tls: true } if effect == Effect::None => Error::Tls(detail),
-            Failure::Unfit { detail, is_tls: false } if effect == Effect::None => Error::Invalid(detail),
+            AttemptError::Misconfigured { detail, is_tls: true } if effect == Effect::None => {
+                Error::Tls(detail)
+            }
+            AttemptError::Misconfigured { detail, is_tls: false } if effect == Effect::None => {
+                Error::Invalid(detail)
+            }
             other => Error::Unreachable { detail: other.detail(), effect },
         }
     }
@@ -100,9 +107,9 @@ fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn std::error::Erro
 }
 
 /// Returns the failure for a request that may have arrived, but whose response did not.
-pub(super) fn broken(error: &reqwest::Error) -> Failure {
+pub(super) fn interrupted(error: &reqwest::Error) -> AttemptError {
     let causes: Vec<String> = causes(error).map(ToString::to_string).collect();
-    Failure::Broken { detail: causes.join(": "), effect: Effect::Unknown }
+    AttemptError::Interrupted { detail: causes.join(": "), effect: Effect::Unknown }
 }
 
 /// Returns whether the connection closed before the request was written. hyper drops the cause and exposes only these
@@ -112,7 +119,7 @@ pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
 }
 
 /// Returns the failure for a permanent TLS error with the endpoint `url`.
-pub(super) fn unfit(refusal: &Refusal, url: &str) -> Failure {
+pub(super) fn tls_failure(refusal: &Refusal, url: &str) -> AttemptError {
     let advice = match refusal {
         Refusal::NoTls => ": use http://",
         Refusal::Foreign => ": pass its CA or the certificate itself with --cacert (`ca_file` in Rust)",
@@ -121,16 +128,16 @@ pub(super) fn unfit(refusal: &Refusal, url: &str) -> Failure {
         }
         Refusal::PeerPort | Refusal::Theirs(_) => "",
     };
-    Failure::Unfit { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
+    AttemptError::Misconfigured { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
 }
 
 /// Classifies an error that occurred before any response head arrived from the endpoint `url`.
-pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -> Failure {
+pub(super) fn classify_send_error(error: &reqwest::Error, url: &str, was_reached: bool) -> AttemptError {
     let cause = causes(error).last().unwrap_or(error);
     if let Some(refusal) = Refusal::of(error) {
-        unfit(&refusal, url)
+        tls_failure(&refusal, url)
     } else if error.is_builder() {
-        Failure::Unfit {
+        AttemptError::Misconfigured {
             detail: format!("the request cannot be sent, and may be too long: {cause}"),
             is_tls: false,
         }
@@ -151,25 +158,25 @@ pub(super) fn unanswered(error: &reqwest::Error, url: &str, was_reached: bool) -
                 "nothing is listening at {url} (connection refused): start a node with `coracle serve`, or correct the URL"
             )
         };
-        Failure::Absent { detail, is_silent: error.is_timeout() }
+        AttemptError::ConnectFailed { detail, is_silent: error.is_timeout() }
     } else if is_unsent(error) {
-        Failure::Broken {
+        AttemptError::Interrupted {
             detail: format!("{url} closed the connection before the request was sent"),
             effect: Effect::None,
         }
     } else if !was_reached && cause.to_string().starts_with("invalid HTTP version") {
-        Failure::Unfit {
+        AttemptError::Misconfigured {
             detail: format!("the response is not HTTP: correct the port, or use https:// url={url}"),
             is_tls: false,
         }
     } else {
-        broken(error)
+        interrupted(error)
     }
 }
 
-pub(super) fn timed_out(endpoint: &str, timeout: Duration) -> Failure {
+pub(super) fn timed_out(endpoint: &str, timeout: Duration) -> AttemptError {
     let after = coracle_api::Span::from(timeout);
-    Failure::Broken {
+    AttemptError::Interrupted {
         detail: format!("no response after={after} endpoint={endpoint}"),
         effect: Effect::Unknown,
     }

@@ -9,31 +9,31 @@ use std::time::Duration;
 use futures::stream::{FuturesUnordered, StreamExt};
 use tokio::time::{Instant, sleep_until};
 
-use super::{Answer, Failure, Transport};
+use super::{ApiResponse, AttemptError, Transport};
 use crate::Error;
-use crate::call::Call;
+use crate::call::ApiCall;
 
 /// The number of attempts that start within the second third of the TTL. In the last third, a holder stops its work.
-const ATTEMPTS: u32 = 4;
+const MAX_ATTEMPTS: u32 = 4;
 
 /// The minimum delay between attempts, because a healthy node can take this long however short the TTL is.
-const LEAST_PATIENCE: Duration = Duration::from_millis(250);
+const MIN_HEDGE_DELAY: Duration = Duration::from_millis(250);
 
 impl Transport {
     /// Sends a renewal for an object that lasts for `ttl`. Fails once all started attempts have failed, at most after
     /// `timeout`.
-    pub(crate) async fn hedged(
+    pub(crate) async fn send_hedged(
         &self,
-        call: &Call,
+        call: &ApiCall,
         ttl: Duration,
         timeout: Duration,
-    ) -> Result<Result<Answer, Failure>, Error> {
-        let patience = (ttl / 3 / ATTEMPTS).max(LEAST_PATIENCE);
-        let (mut route, mut next) = (self.routes.in_use(), Instant::now() + patience);
-        let mut attempts = FuturesUnordered::from_iter([self.once(call, timeout)]);
+    ) -> Result<Result<ApiResponse, AttemptError>, Error> {
+        let hedge_delay = (ttl / 3 / MAX_ATTEMPTS).max(MIN_HEDGE_DELAY);
+        let (mut route, mut next) = (self.routes.in_use(), Instant::now() + hedge_delay);
+        let mut attempts = FuturesUnordered::from_iter([self.send_once(call, timeout)]);
         let mut begun = 1;
         loop {
-            let left = timeout.saturating_sub(patience * begun);
+            let left = timeout.saturating_sub(hedge_delay * begun);
             tokio::select! {
                 biased;
                 Some(result) = attempts.next() => {
@@ -42,10 +42,10 @@ impl Transport {
                         return result;
                     }
                 }
-                () = sleep_until(next), if begun < ATTEMPTS && left >= patience => {
-                    self.routes.leave(route);
-                    (route, next, begun) = (self.routes.in_use(), Instant::now() + patience, begun + 1);
-                    attempts.push(self.once(call, left));
+                () = sleep_until(next), if begun < MAX_ATTEMPTS && left >= hedge_delay => {
+                    self.routes.fail_over(route);
+                    (route, next, begun) = (self.routes.in_use(), Instant::now() + hedge_delay, begun + 1);
+                    attempts.push(self.send_once(call, left));
                 }
             }
         }

@@ -9,21 +9,21 @@ use std::time::{Duration, Instant};
 use coracle_api::Code;
 use tokio::sync::watch;
 
-use super::{Failure, Transport};
-use crate::call::Call;
+use super::{AttemptError, Transport};
+use crate::call::ApiCall;
 
 /// How long calls and streams wait for rejected credentials to be replaced.
 pub const ROTATION_GRACE: Duration = Duration::from_secs(10);
 
 /// The longest pause between two attempts during the grace period.
-pub(crate) const POLL: Duration = Duration::from_secs(1);
+pub(crate) const ROTATION_POLL: Duration = Duration::from_secs(1);
 
 /// A waiting request that lasted this long had been accepted, whatever ended it.
-const ADMITTED: Duration = Duration::from_secs(1);
+const ACCEPTED_AFTER: Duration = Duration::from_secs(1);
 
 /// The rotation state of one client.
 #[derive(Debug, Default)]
-pub(crate) struct Rotation {
+pub(crate) struct CredentialRotation {
     state: Mutex<State>,
     /// Counts the times that the client has switched to other credentials.
     generation: watch::Sender<u64>,
@@ -39,7 +39,7 @@ enum State {
     RejectedSince(Instant),
 }
 
-impl Rotation {
+impl CredentialRotation {
     pub(crate) fn new(on_rejected: Option<fn(&str)>) -> Self {
         Self { on_rejected, ..Self::default() }
     }
@@ -84,7 +84,12 @@ impl Transport {
 
     /// Whether to repeat a failed attempt, which began at `generation`, because other credentials are or may soon be in
     /// use.
-    pub(crate) fn may_resolve(&self, failure: &Failure, generation: u64, deadline: Duration) -> bool {
+    pub(crate) fn should_retry_auth(
+        &self,
+        failure: &AttemptError,
+        generation: u64,
+        deadline: Duration,
+    ) -> bool {
         let is_denial = failure.is_rejection() || failure.code() == Some(Code::PermissionDenied);
         // A new login is no reason: the attempt has already been repeated with it.
         let is_from_files = failure.code().is_none() || self.may_change_principal();
@@ -106,13 +111,13 @@ impl Transport {
     }
 
     /// Updates the rotation state with the outcome of an attempt that began at `started`.
-    pub(super) fn note_outcome(&self, call: &Call, started: Instant, failure: Option<&Failure>) {
+    pub(super) fn note_outcome(&self, call: &ApiCall, started: Instant, failure: Option<&AttemptError>) {
         let rejection = failure.filter(|failure| failure.is_rejection());
-        let has_waited = !call.wait.is_zero() && started.elapsed() > ADMITTED;
+        let has_waited = !call.wait.is_zero() && started.elapsed() > ACCEPTED_AFTER;
         let mut state = self.rotation.state();
         match failure {
             None if !call.is_public() => *state = State::Accepted,
-            Some(Failure::Problem { .. } | Failure::Broken { .. })
+            Some(AttemptError::Problem { .. } | AttemptError::Interrupted { .. })
                 if has_waited && matches!(*state, State::Untried) =>
             {
                 *state = State::Accepted;
@@ -123,7 +128,7 @@ impl Transport {
         let Some(failure) = failure else { return };
         let is_new = if rejection.is_some() || failure.code() == Some(Code::PermissionDenied) {
             self.reload_credentials()
-        } else if matches!(failure, Failure::Broken { .. }) && self.routes.reload_tls() {
+        } else if matches!(failure, AttemptError::Interrupted { .. }) && self.routes.reload_tls() {
             // In TLS 1.3, a rejected client certificate can look like a connection that was merely closed.
             self.rotation.note_replaced();
             true
@@ -131,7 +136,7 @@ impl Transport {
             false
         };
         let is_replaceable = match rejection {
-            Some(Failure::Unfit { .. }) => self.routes.has_tls_files(),
+            Some(AttemptError::Misconfigured { .. }) => self.routes.has_tls_files(),
             Some(_) => self.has_replaceable_identity(),
             None => false,
         };

@@ -13,9 +13,9 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use crate::Error;
-use crate::call::Call;
-use crate::names::Names;
-use crate::tls::Tls;
+use crate::call::ApiCall;
+use crate::transport::dns::DnsResolver;
+use crate::transport::tls::ReloadableTls;
 
 /// Identifies a route by the number of failovers that preceded it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -32,15 +32,15 @@ impl Route {
 pub(crate) struct Routes {
     /// The base URLs, without trailing slashes. There is at least one.
     pub(crate) endpoints: Vec<String>,
-    tls: Mutex<Tls>,
-    names: Arc<Names>,
+    tls: Mutex<ReloadableTls>,
+    resolver: Arc<DnsResolver>,
     connect_timeout: Duration,
-    current: Mutex<Current>,
+    current: Mutex<CurrentRoute>,
 }
 
 /// The current route. Its connection pools are created on first use.
 #[derive(Default)]
-struct Current {
+struct CurrentRoute {
     route: Route,
     calls: Option<reqwest::Client>,
     /// Renewals have their own pool, because long polls can use all streams of an HTTP/2 connection, and unread watches
@@ -49,11 +49,11 @@ struct Current {
 }
 
 impl Routes {
-    pub(crate) fn new(endpoints: Vec<String>, tls: Tls, connect_timeout: Duration) -> Self {
+    pub(crate) fn new(endpoints: Vec<String>, tls: ReloadableTls, connect_timeout: Duration) -> Self {
         Self {
             endpoints,
             tls: Mutex::new(tls),
-            names: Arc::default(),
+            resolver: Arc::default(),
             connect_timeout,
             current: Mutex::default(),
         }
@@ -68,34 +68,34 @@ impl Routes {
     }
 
     /// Returns a copy on the same route, without its connections.
-    pub(super) fn apart(&self) -> Self {
+    pub(super) fn with_new_connections(&self) -> Self {
         let apart = Self::new(self.endpoints.clone(), self.tls().clone(), self.connect_timeout);
         apart.current().route = self.in_use();
         apart
     }
 
     /// Returns the current route and its connection pool for this kind of call.
-    pub(super) fn take(&self, call: &Call) -> Result<(Route, reqwest::Client), Error> {
-        let Current { route, calls, renewals } = &mut *self.current();
+    pub(super) fn pool_for(&self, call: &ApiCall) -> Result<(Route, reqwest::Client), Error> {
+        let CurrentRoute { route, calls, renewals } = &mut *self.current();
         let pool = match if call.is_renewal() { renewals } else { calls } {
             Some(pool) => pool,
-            none => none.insert(self.pool()?),
+            none => none.insert(self.new_pool()?),
         };
         Ok((*route, pool.clone()))
     }
 
     /// Switches to the next endpoint with new connections, unless another call has already failed over from `route`.
     /// Calls in progress continue.
-    pub(crate) fn leave(&self, route: Route) {
+    pub(crate) fn fail_over(&self, route: Route) {
         let mut current = self.current();
         if current.route == route {
-            *current = Current { route: Route(route.0.wrapping_add(1)), ..Current::default() };
+            *current = CurrentRoute { route: Route(route.0.wrapping_add(1)), ..CurrentRoute::default() };
         }
     }
 
     /// Finds out why an endpoint rejects the client certificate. TLS 1.3 sends the alert after the handshake, so this
     /// connects and then reads.
-    pub(super) async fn objection(&self, route: Route) -> Option<Refusal> {
+    pub(super) async fn probe_tls_rejection(&self, route: Route) -> Option<Refusal> {
         let url = url::Url::parse(self.endpoint(route)).ok().filter(|url| url.scheme() == "https")?;
         let (host, port) = (url.host_str()?.trim_matches(['[', ']']), url.port_or_known_default()?);
         let name = ServerName::try_from(host.to_owned()).ok()?;
@@ -115,7 +115,7 @@ impl Routes {
         let is_new = self.tls().reload();
         if is_new {
             let mut current = self.current();
-            *current = Current { route: current.route, ..Current::default() };
+            *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
         }
         is_new
     }
@@ -129,18 +129,18 @@ impl Routes {
         tls.is_reloadable() && tls.options.cert_file.is_some()
     }
 
-    fn tls(&self) -> MutexGuard<'_, Tls> {
+    fn tls(&self) -> MutexGuard<'_, ReloadableTls> {
         self.tls.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, CurrentRoute> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn pool(&self) -> Result<reqwest::Client, Error> {
+    fn new_pool(&self) -> Result<reqwest::Client, Error> {
         reqwest::Client::builder()
             .tls_backend_preconfigured(self.tls().config.clone())
-            .dns_resolver(self.names.clone())
+            .dns_resolver(self.resolver.clone())
             .connect_timeout(self.connect_timeout)
             .redirect(reqwest::redirect::Policy::none())
             // Retry in this crate only, where it is known which calls are idempotent.

@@ -6,52 +6,52 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use coracle_store::Flaw;
+use coracle_store::InjectedBug;
 use openraft::RaftMetrics;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::behind::Behind;
-use crate::checkpoint::{self, Extent, Position};
-use crate::inner::Inner;
-use crate::types::{NodeId, Types};
-use crate::wal::Histogram;
+use super::log_retention::LogRetention;
+use crate::node::inner::NodeInner;
+use crate::storage::checkpoint::{self, CheckpointPosition, CheckpointSize};
+use crate::storage::wal::Histogram;
+use crate::types::{NodeId, RaftTypes};
 
 const TICK: Duration = Duration::from_millis(100);
 /// How long to wait before retrying a checkpoint on a full disk.
 const FULL_RETRY: Duration = Duration::from_secs(1);
 /// How long to wait for openraft to register a checkpoint as a snapshot.
-const SNAPSHOT: Duration = Duration::from_secs(1);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The bytes of log that are retained on a full disk. A member that lags by more receives a snapshot.
-const FULL_KEEP: u64 = 1 << 20;
+const KEEP_BYTES_WHEN_FULL: u64 = 1 << 20;
 
 /// Checkpoint counters since the node started.
 #[derive(Debug, Default)]
-pub struct CheckpointFigures {
+pub struct CheckpointMetrics {
     pub written: AtomicU64,
     /// The time from taking the delta until it is durable, in microseconds.
     pub micros: Histogram,
     whole_at: Mutex<Option<Instant>>,
 }
 
-impl CheckpointFigures {
+impl CheckpointMetrics {
     /// Returns the last moment at which the durable checkpoint is known to have had every change.
     pub(crate) fn whole_at(&self) -> Option<Instant> {
         *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn was_whole(&self, at: Instant) {
+    fn mark_complete(&self, at: Instant) {
         *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
     }
 }
 
 /// Requests for an immediate checkpoint. Only the checkpoint task takes deltas, so they are written in order.
 #[derive(Default)]
-pub struct CheckpointsAsked(Mutex<Vec<oneshot::Sender<bool>>>);
+pub struct CheckpointRequests(Mutex<Vec<oneshot::Sender<bool>>>);
 
-impl CheckpointsAsked {
+impl CheckpointRequests {
     /// Requests a checkpoint. Yields `true` once everything applied so far is durable, or `false` if the disk is full.
-    pub fn ask(&self) -> oneshot::Receiver<bool> {
+    pub fn request(&self) -> oneshot::Receiver<bool> {
         let (done, written) = oneshot::channel();
         self.0.lock().unwrap_or_else(PoisonError::into_inner).push(done);
         written
@@ -62,12 +62,12 @@ impl CheckpointsAsked {
     }
 }
 
-pub async fn run(node: Arc<Inner>) {
+pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     let mut last = Instant::now();
     let mut unwritten = false;
-    let mut behind = Behind::default();
+    let mut retention = LogRetention::default();
     loop {
         tick.tick().await;
         if node.shared.stopping() {
@@ -78,43 +78,43 @@ pub async fn run(node: Arc<Inner>) {
             let index = applied.position.map_or(0, |id| id.index);
             let saved = node.shared.checkpointed.load(Ordering::Acquire);
             let (voters, rank) = rank(node.id, applied.membership.voter_ids());
-            Log { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
+            UnsavedLog { unsaved: applied.unsaved, entries: index.saturating_sub(saved), index, voters, rank }
         };
         // When space is low, checkpoint often: deleted data and the log free their space only after a checkpoint.
-        let full = node.is_full() || node.disk.is_tight();
+        let full = node.is_full() || node.disk.is_low_on_space();
         let interval = if full { node.checkpoint_interval.min(FULL_RETRY) } else { node.checkpoint_interval };
         let (waits, over) = (unwritten || log.unsaved > 0, last.elapsed() >= interval);
         if !waits {
-            node.checkpoint_figures.was_whole(Instant::now());
+            node.checkpoint_metrics.mark_complete(Instant::now());
         }
-        let asked = node.shared.checkpoints_asked.take();
-        let due = log.due(node.checkpoint_bytes) || (waits && over) || !asked.is_empty();
+        let asked = node.shared.checkpoint_requests.take();
+        let due = log.is_checkpoint_due(node.checkpoint_bytes) || (waits && over) || !asked.is_empty();
         if due {
             match write(&node).await {
                 Ok(()) => {
                     tracing::debug!(entries = log.entries, log_bytes = log.unsaved, "checkpoint written");
                     unwritten = false;
                 }
-                Err(error) if error.passes() => unwritten = true,
+                Err(error) if error.is_transient() => unwritten = true,
                 Err(error) => {
                     node.shared.fail(&format!("checkpoint failed: {error}"));
                     return;
                 }
             }
         }
-        for asker in asked {
-            let _ = asker.send(!unwritten);
+        for requester in asked {
+            let _ = requester.send(!unwritten);
         }
         if due || (full && over) {
             last = Instant::now();
-            purge(&node, full || unwritten, &mut behind).await;
+            purge(&node, full || unwritten, &mut retention).await;
         }
     }
 }
 
 /// The applied entries since the last checkpoint, and this node's position in the checkpoint rotation.
 #[derive(Clone, Copy)]
-struct Log {
+struct UnsavedLog {
     /// The size of those entries in bytes. `entries` is their number.
     unsaved: u64,
     entries: u64,
@@ -125,13 +125,13 @@ struct Log {
     rank: Option<u64>,
 }
 
-impl Log {
+impl UnsavedLog {
     /// Returns whether a checkpoint is due, given a target of about `bytes` bytes of log per checkpoint.
     ///
     /// All nodes apply the same log, so they would all checkpoint at once and slow down the majority that writes wait
     /// for. They therefore take turns based on the log index: a cycle is 2ᵏ entries, about one checkpoint's worth, and
     /// each voter has its own part of the cycle.
-    fn due(&self, bytes: u64) -> bool {
+    fn is_checkpoint_due(&self, bytes: u64) -> bool {
         let Some(rank) = self.rank.filter(|_| self.voters > 1) else { return self.unsaved >= bytes };
         if self.unsaved < bytes / 2 {
             return false;
@@ -160,18 +160,18 @@ fn rank(id: NodeId, voters: impl Iterator<Item = NodeId>) -> (u64, Option<u64>) 
 ///
 /// # Errors
 /// If the write fails. Unless the error is [transient](checkpoint::Error::is_transient), nothing more may be written.
-pub async fn write(node: &Inner) -> Result<(), checkpoint::Error> {
+pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
     let started = Instant::now();
     let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
     let (delta, position, extent) = {
         let mut applied = node.shared.write();
         applied.unsaved = 0;
-        let position = Position {
+        let position = CheckpointPosition {
             cluster: node.cluster,
             applied: applied.position,
             membership: applied.membership.clone(),
         };
-        (applied.store.take_delta(), position, Extent { log, whole: applied.bytes() })
+        (applied.store.take_delta(), position, CheckpointSize { log, state: applied.bytes() })
     };
     let reached = match node.disk.write(delta, position, extent).await {
         Ok(reached) => reached,
@@ -180,33 +180,33 @@ pub async fn write(node: &Inner) -> Result<(), checkpoint::Error> {
         Err(error) => return Err(error),
     };
     node.shared.checkpointed.fetch_max(reached.map_or(0, |id| id.index), Ordering::AcqRel);
-    node.checkpoint_figures.written.fetch_add(1, Ordering::Relaxed);
-    node.checkpoint_figures.micros.time(started.elapsed());
-    node.checkpoint_figures.was_whole(started);
+    node.checkpoint_metrics.written.fetch_add(1, Ordering::Relaxed);
+    node.checkpoint_metrics.micros.time(started.elapsed());
+    node.checkpoint_metrics.mark_complete(started);
     Ok(())
 }
 
 /// Registers the checkpoint with openraft, and purges the log beyond the retention limits. On a full disk it purges
 /// nearly all of it.
-async fn purge(node: &Inner, full: bool, behind: &mut Behind) {
+async fn purge(node: &NodeInner, full: bool, retention: &mut LogRetention) {
     let stamp = node.wal.stamp();
     let (first, last) = (stamp.purged.map_or(0, |id| id.index), stamp.last.map_or(0, |id| id.index));
     let (entries, bytes) = (last.saturating_sub(first), node.wal.log_bytes());
     // Do not purge at every checkpoint: a purge frees only whole segments.
-    node.wal.give_back(full);
-    let keep_bytes = if full { node.keep_bytes.min(FULL_KEEP) } else { node.keep_bytes };
+    node.wal.set_low_on_space(full);
+    let keep_bytes = if full { node.keep_bytes.min(KEEP_BYTES_WHEN_FULL) } else { node.keep_bytes };
     if !full && bytes < 2 * keep_bytes && entries < 2 * node.keep_entries {
         return;
     }
     let average = (bytes / entries.max(1)).max(1);
     let keep = node.keep_entries.min(keep_bytes / average);
     let upto = node.shared.checkpointed.load(Ordering::Acquire).min(last.saturating_sub(keep));
-    let upto = if Flaw::PurgePastCheckpoint.is_on() { node.status().applied } else { upto };
-    let upto = behind.purgeable(node, upto, if full { 0 } else { node.disk.room() });
+    let upto = if InjectedBug::PurgePastCheckpoint.is_on() { node.status().applied } else { upto };
+    let upto = retention.purgeable(node, upto, if full { 0 } else { node.disk.available_bytes() });
     if upto > first && node.raft.trigger().snapshot().await.is_ok() {
         // openraft purges only entries that are covered by a snapshot that it knows of.
-        let knows = |metrics: &RaftMetrics<Types>| metrics.snapshot.is_some_and(|id| id.index >= upto);
-        let _ = node.raft.wait(Some(SNAPSHOT)).metrics(knows, "the checkpoint as a snapshot").await;
+        let knows = |metrics: &RaftMetrics<RaftTypes>| metrics.snapshot.is_some_and(|id| id.index >= upto);
+        let _ = node.raft.wait(Some(SNAPSHOT_TIMEOUT)).metrics(knows, "the checkpoint as a snapshot").await;
         let _ = node.raft.trigger().purge_log(upto).await;
     }
 }
@@ -225,8 +225,8 @@ mod tests {
             for index in (0..until).step_by(700) {
                 let entries = index - written[written.len() - 1];
                 let rank = Some(rank as u64);
-                let log = Log { unsaved: entries * entry, entries, index, voters: 3, rank };
-                if log.due(BYTES) {
+                let log = UnsavedLog { unsaved: entries * entry, entries, index, voters: 3, rank };
+                if log.is_checkpoint_due(BYTES) {
                     written.push(index);
                 }
             }
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_of_one_log_write_their_checkpoints_one_after_the_other() {
+    fn voters_stagger_their_checkpoints() {
         for entry in [40, 100, 290, 300, 333, 410, 500, 1_100, 60_000] {
             let about = BYTES / entry;
             let written = written(entry, 40 * about + 50_000);
@@ -261,15 +261,18 @@ mod tests {
     }
 
     #[test]
-    fn whoever_is_alone_or_has_no_vote_writes_after_so_many_bytes() {
+    fn single_voter_and_learner_checkpoint_by_size() {
         for (voters, rank) in [(1, Some(0)), (3, None)] {
-            let log = |unsaved| Log { unsaved, entries: 1_000, index: 1_000, voters, rank };
-            assert!(!log(BYTES - 1).due(BYTES) && log(BYTES).due(BYTES), "{voters} {rank:?}");
+            let log = |unsaved| UnsavedLog { unsaved, entries: 1_000, index: 1_000, voters, rank };
+            assert!(
+                !log(BYTES - 1).is_checkpoint_due(BYTES) && log(BYTES).is_checkpoint_due(BYTES),
+                "{voters} {rank:?}"
+            );
         }
     }
 
     #[test]
-    fn the_place_is_that_among_the_voters() {
+    fn rank_is_position_among_voters() {
         let voters = || [2, 5, 9].into_iter();
         assert_eq!(rank(5, voters()), (3, Some(1)));
         assert_eq!(rank(6, voters()), (3, None));

@@ -6,38 +6,38 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Flaw, Millis, Timestamp};
+use coracle_store::{InjectedBug, Millis, Timestamp};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::clock::reached_by_majority;
-use crate::forward::{Answer, Ask, Failure, Request};
-use crate::inner::Inner;
+use crate::node::inner::NodeInner;
+use crate::node::log_clock::reached_by_majority;
+use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::runtime::wall_clock;
 use crate::types::{NodeId, StoredMembership};
-use crate::world::wall;
 
 /// How often the leader polls the clocks.
 const TICK: Duration = Duration::from_secs(1);
 /// How long a new leader waits before it polls again, if no majority responded.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 /// If the first majority of the clocks disagrees, a new leader waits this long for the remaining clocks.
-const IN_DOUBT: Duration = Duration::from_millis(250);
+const DISAGREEMENT_WAIT: Duration = Duration::from_millis(250);
 /// A clock that differs from log time by more than this is logged.
-const APART: u64 = 5_000;
+const MAX_SKEW_MILLIS: u64 = 5_000;
 
-pub async fn run(node: Arc<Inner>) {
+pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     while !node.shared.stopping() {
         tick.tick().await;
-        node.shared.clock.wake();
-        if node.leads() {
+        node.shared.clock.account_for_suspend();
+        if node.is_leader() {
             let membership = membership(&node);
-            let clocks = look(&node, &membership, false).await.unwrap_or_default();
+            let clocks = poll_clocks(&node, &membership, false).await.unwrap_or_default();
             let before = std::mem::replace(&mut *node.clocks(), clocks.clone());
-            tell(&membership, &before, &clocks);
+            log_skew_changes(&membership, &before, &clocks);
         } else {
             node.clocks().clear();
         }
@@ -46,10 +46,10 @@ pub async fn run(node: Arc<Inner>) {
 
 /// Runs before a new leader accepts requests, and waits until a majority has reported its clocks. This costs no
 /// availability, because nothing could be committed without a majority.
-pub async fn first(node: &Inner) {
-    node.shared.clock.begin();
-    while look(node, &membership(node), true).await.is_none() {
-        tokio::time::sleep(PAUSE).await;
+pub async fn on_elected(node: &NodeInner) {
+    node.shared.clock.begin_leading();
+    while poll_clocks(node, &membership(node), true).await.is_none() {
+        tokio::time::sleep(RETRY_INTERVAL).await;
         if !node.raft.is_leader() || node.shared.stopping() {
             return;
         }
@@ -58,37 +58,41 @@ pub async fn first(node: &Inner) {
 
 /// The time that a majority of the voters' wall clocks has reached; `None` if no majority answers. Unlike log time, it
 /// does not depend on the entries before.
-pub async fn wall_of_majority(node: &Inner) -> Option<Timestamp> {
-    let clocks = look(node, &membership(node), true).await?;
+pub async fn wall_of_majority(node: &NodeInner) -> Option<Timestamp> {
+    let clocks = poll_clocks(node, &membership(node), true).await?;
     let ahead = reached_by_majority(clocks.into_values().collect())?;
     Some(Timestamp(node.shared.clock.stamp().0.saturating_add_signed(ahead)))
 }
 
-fn membership(node: &Inner) -> Arc<StoredMembership> {
+fn membership(node: &NodeInner) -> Arc<StoredMembership> {
     node.raft.server_metrics().borrow_watched().membership_config.clone()
 }
 
 /// Polls all voters, or with `in_haste` only until a majority agrees, and adjusts log time. Returns how many
 /// milliseconds each clock is ahead of log time, or `None` if no majority responded.
-async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Option<BTreeMap<NodeId, i64>> {
+async fn poll_clocks(
+    node: &NodeInner,
+    membership: &StoredMembership,
+    in_haste: bool,
+) -> Option<BTreeMap<NodeId, i64>> {
     let deadline = Instant::now() + node.timing.with_round_trips(TICK, 4);
-    let mut answers: FuturesUnordered<_> = membership
+    let mut responses: FuturesUnordered<_> = membership
         .voter_ids()
-        .filter(|voter| *voter == node.id || !Flaw::LeaderClockAlone.is_on())
-        .map(|voter| async move { (voter, ask(node, voter, deadline).await) })
+        .filter(|voter| *voter == node.id || !InjectedBug::LeaderClockAlone.is_on())
+        .map(|voter| async move { (voter, read_clock(node, voter, deadline).await) })
         .collect();
-    let (mut silent, minority) = (answers.len(), answers.len().saturating_sub(1) / 2);
+    let (mut silent, minority) = (responses.len(), responses.len().saturating_sub(1) / 2);
     let (mut walls, mut until) = (BTreeMap::new(), deadline);
-    while let Ok(Some((voter, answer))) = tokio::time::timeout_at(until, answers.next()).await {
-        let Ok(wall) = answer else { continue };
+    while let Ok(Some((voter, response))) = tokio::time::timeout_at(until, responses.next()).await {
+        let Ok(wall) = response else { continue };
         silent -= 1;
         walls.extend(wall.map(|wall| (voter, (wall, Instant::now()))));
         if in_haste && silent <= minority {
             let shown = || walls.values().map(|(wall, _)| wall.0);
-            if shown().max() <= shown().min().map(|earliest| earliest + APART) {
+            if shown().max() <= shown().min().map(|earliest| earliest + MAX_SKEW_MILLIS) {
                 break;
             }
-            until = until.min(Instant::now() + node.timing.with_round_trips(IN_DOUBT, 1));
+            until = until.min(Instant::now() + node.timing.with_round_trips(DISAGREEMENT_WAIT, 1));
         }
     }
     if silent > minority {
@@ -104,27 +108,32 @@ async fn look(node: &Inner, membership: &StoredMembership, in_haste: bool) -> Op
     // clock.
     let unknown = clocks.values().min().into_iter().cycle().take(silent);
     if let Some(ahead) = reached_by_majority(clocks.values().chain(unknown).copied().collect()) {
-        node.shared.clock.follow(ahead);
+        node.shared.clock.adjust(ahead);
     }
     Some(clocks)
 }
 
 /// Reads a voter's wall clock. Returns `Ok(None)` if the voter responds but does not support the query.
-async fn ask(node: &Inner, voter: NodeId, deadline: Instant) -> Result<Option<Timestamp>, ()> {
+async fn read_clock(node: &NodeInner, voter: NodeId, deadline: Instant) -> Result<Option<Timestamp>, ()> {
     if voter == node.id {
-        return Ok(Some(wall()));
+        return Ok(Some(wall_clock()));
     }
-    match node.ask(voter, &Request::Ask(Ask::Clock), deadline).await {
-        Ok(Answer::Clock(wall)) => Ok(Some(wall)),
-        Ok(Answer::Failed(Failure::Unknown)) => Ok(None),
+    match node.call_peer(voter, &PeerRequest::Query(PeerQuery::WallClock), deadline).await {
+        Ok(PeerResponse::WallClock(wall)) => Ok(Some(wall)),
+        Ok(PeerResponse::Failed(PeerFailure::Unknown)) => Ok(None),
         _ => Err(()),
     }
 }
 
 /// Logs the clocks that have started or stopped differing from log time.
-fn tell(membership: &StoredMembership, before: &BTreeMap<NodeId, i64>, now: &BTreeMap<NodeId, i64>) {
-    let off =
-        |clocks: &BTreeMap<NodeId, i64>, id| clocks.get(id).is_some_and(|ahead| ahead.unsigned_abs() > APART);
+fn log_skew_changes(
+    membership: &StoredMembership,
+    before: &BTreeMap<NodeId, i64>,
+    now: &BTreeMap<NodeId, i64>,
+) {
+    let off = |clocks: &BTreeMap<NodeId, i64>, id| {
+        clocks.get(id).is_some_and(|ahead| ahead.unsigned_abs() > MAX_SKEW_MILLIS)
+    };
     for (id, ahead) in now {
         let member = membership.get_node(id).map_or("?", |member| &member.name);
         let ahead_seconds = ahead / 1000;

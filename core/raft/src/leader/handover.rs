@@ -5,27 +5,27 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::inner::Inner;
+use crate::node::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The minimum time between two transfers, so that leadership does not circulate when all disks are full.
-const PAUSE: Duration = Duration::from_secs(10);
+const COOLDOWN: Duration = Duration::from_secs(10);
 
-pub async fn run(node: Arc<Inner>) {
+pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     loop {
         tick.tick().await;
         if node.shared.stopping() {
             return;
         }
-        if !node.is_full() || !node.leads() {
+        if !node.is_full() || !node.is_leader() {
             continue;
         }
-        match node.let_another_lead(Instant::now() + node.timing.handover_timeout()).await {
+        match node.hand_over_leadership(Instant::now() + node.timing.handover_timeout()).await {
             Ok(true) => tracing::warn!("the disk is full; transferred leadership to another member"),
             Ok(false) => continue,
             Err(error) => tracing::warn!(?error, "the disk is full, and leadership could not be handed over"),
         }
-        tokio::time::sleep(node.timing.scale(PAUSE)).await;
+        tokio::time::sleep(node.timing.scale(COOLDOWN)).await;
     }
 }

@@ -4,43 +4,43 @@
 //! level, and the handover of leadership on a full disk. Checkpoints, the disk monitor and the hash check run on every
 //! node.
 
-mod behind;
 mod checkpoints;
 pub mod clocks;
-pub mod deadlines;
+mod compaction;
+mod disk_monitor;
 pub mod epoch;
-mod expiry;
+pub mod feature_level;
 mod handover;
-mod hashes;
-mod history;
+mod hash_check;
 pub mod incarnation;
-pub mod level;
-mod renewals;
-mod room;
+mod log_retention;
+pub mod session_deadlines;
+mod session_expiry;
+mod session_renewals;
 pub mod settings;
 mod timers;
 
-pub use checkpoints::{CheckpointFigures, CheckpointsAsked, write as checkpoint_now};
-pub use renewals::Renewals;
+pub use checkpoints::{CheckpointMetrics, CheckpointRequests, write as checkpoint_now};
+pub use session_renewals::RenewalQueue;
 
 use std::sync::Arc;
 
-use crate::inner::Inner;
+use crate::node::inner::NodeInner;
 
 /// Returns the background tasks of a node, as futures that run concurrently until the node stops.
-pub fn duties(node: &Arc<Inner>) -> Vec<futures::future::BoxFuture<'static, ()>> {
+pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture<'static, ()>> {
     vec![
-        Box::pin(expiry::run(node.clone())),
-        Box::pin(renewals::run(node.clone())),
-        Box::pin(history::run(node.clone())),
-        Box::pin(level::run(node.clone())),
+        Box::pin(session_expiry::run(node.clone())),
+        Box::pin(session_renewals::run(node.clone())),
+        Box::pin(compaction::run(node.clone())),
+        Box::pin(feature_level::run(node.clone())),
         Box::pin(incarnation::run(node.clone())),
         Box::pin(settings::run(node.clone())),
         Box::pin(timers::run(node.clone())),
         Box::pin(clocks::run(node.clone())),
         Box::pin(checkpoints::run(node.clone())),
-        Box::pin(hashes::run(node.clone())),
+        Box::pin(hash_check::run(node.clone())),
         Box::pin(handover::run(node.clone())),
-        Box::pin(room::run(node.clone())),
+        Box::pin(disk_monitor::run(node.clone())),
     ]
 }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use super::Wishes;
+use super::PartialSettings;
 use crate::types::NodeId;
 
 /// Why a node cannot start. `Display` says what to do next.
@@ -19,7 +19,7 @@ pub enum StartError {
 
 /// An error that is local to this node and not part of the replicated history. A retry or another node may succeed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Circumstance {
+pub enum Unavailable {
     /// No leader was known or reachable before the deadline. Nothing was proposed.
     #[error("no leader")]
     NoLeader,
@@ -46,7 +46,7 @@ pub enum Circumstance {
     Stopped(Arc<str>),
 }
 
-impl Circumstance {
+impl Unavailable {
     /// Returns `true` if the command may have been applied, and `false` if it certainly was not.
     #[must_use]
     pub fn effect_unknown(&self) -> bool {
@@ -59,7 +59,7 @@ impl Circumstance {
 pub enum RenewError {
     /// The session has ended or never existed.
     Expired,
-    Circumstance(Circumstance),
+    Unavailable(Unavailable),
 }
 
 /// Why a membership change was not made.
@@ -85,15 +85,15 @@ pub enum MemberError {
     Loopback(NodeId),
     /// The name or address belongs to this existing member, which had a different data directory.
     Replaced(NodeId),
-    Circumstance(Circumstance),
+    Circumstance(Unavailable),
 }
 
 /// Why the cluster settings were not changed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SettingsError {
     /// All responsive voters were started with flags that set these other values.
-    Flags(Wishes),
+    Flags(PartialSettings),
     /// The leader runs a version that cannot change settings.
     OldLeader,
-    Circumstance(Circumstance),
+    Unavailable(Unavailable),
 }

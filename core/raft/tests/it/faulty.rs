@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use coracle_raft::checkpoint::Storage;
+use coracle_raft::storage::checkpoint::DatabaseOpener;
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
 
@@ -89,7 +89,7 @@ impl Faulty {
 #[derive(Debug)]
 pub(crate) struct Disk(pub(crate) Arc<Faulty>);
 
-impl Storage for Disk {
+impl DatabaseOpener for Disk {
     fn open(&self, path: &Path, create: bool) -> io::Result<Box<dyn StorageBackend>> {
         let file = OpenOptions::new().read(true).write(true).create_new(create).open(path)?;
         *self.0.image.lock().unwrap() = Image { durable: std::fs::read(path)?, unsynced: Vec::new() };

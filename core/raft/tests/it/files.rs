@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_raft::checkpoint::{Checkpoint, Options, Storage};
-use coracle_raft::files::sim::{Loss, Operation, SimDisk};
-use coracle_raft::files::{File, Files, Native, Open, Space};
+use coracle_raft::storage::checkpoint::{Checkpoint, DatabaseOpener, Options};
+use coracle_raft::storage::files::sim::{DataLoss, Operation, SimDisk};
+use coracle_raft::storage::files::{DiskSpace, File, FileSystem, NativeFileSystem, OpenMode};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
@@ -21,10 +21,16 @@ fn disk_with_file() -> (SimDisk, Box<dyn File>) {
 }
 
 /// Runs one file system operation, chosen by the seed.
-fn step(files: &dyn Files, root: &Path, seed: u64) -> std::io::Result<()> {
+fn step(files: &dyn FileSystem, root: &Path, seed: u64) -> std::io::Result<()> {
     let mut random = SmallRng::seed_from_u64(seed);
     let [path, other] = [(); 2].map(|()| root.join(["a", "b", "d/c"][random.random_range(0..3)]));
-    let how = [Open::Write, Open::New, Open::Either, Open::Either, Open::Empty][random.random_range(0..5)];
+    let how = [
+        OpenMode::Write,
+        OpenMode::CreateNew,
+        OpenMode::OpenOrCreate,
+        OpenMode::OpenOrCreate,
+        OpenMode::Truncate,
+    ][random.random_range(0..5)];
     let (at, bytes) =
         (random.random_range(0..20_000), vec![random.random_range(0..3); random.random_range(0..9000)]);
     match random.random_range(0..20) {
@@ -45,14 +51,14 @@ fn it_does_as_the_real_one_and_keeps_what_is_synced() {
     disk.create_dir(root).unwrap();
     for seed in 0..2000 {
         let outcome = |files| step(files, root, seed).map_err(|error| error.kind());
-        assert_eq!(outcome(&disk), outcome(&Native), "step {seed}");
-        assert_eq!(disk.list(root).unwrap(), Native.list(root).unwrap(), "step {seed}");
+        assert_eq!(outcome(&disk), outcome(&NativeFileSystem), "step {seed}");
+        assert_eq!(disk.list(root).unwrap(), NativeFileSystem.list(root).unwrap(), "step {seed}");
         if seed % 10 == 0 {
             for (path, _) in disk.image() {
                 disk.open(&path).unwrap().sync().unwrap();
             }
             disk.sync_dir(root).unwrap();
-            disk.restart(Loss::Some);
+            disk.restart(DataLoss::Some);
         }
         assert!(
             disk.image().iter().all(|(path, bytes)| *bytes == std::fs::read(path).unwrap()),
@@ -72,7 +78,7 @@ fn holes_take_no_room_and_an_open_file_keeps_its_own() {
     assert_eq!(file.write_at(&[b"hole"], 2 << 30).unwrap_err().kind(), ErrorKind::StorageFull);
     file.write_at(&[b"reserved"], 0).unwrap();
     disk.remove(FILE.as_ref()).unwrap();
-    assert_eq!(disk.space("/d".as_ref()), Some(Space { size, free: 0 }));
+    assert_eq!(disk.space("/d".as_ref()), Some(DiskSpace { size, free: 0 }));
     drop(file);
     assert_eq!(disk.used(), 0);
 }
@@ -87,7 +93,7 @@ fn what_a_sync_has_lost_is_only_in_a_copy() {
     file.write_at(&[b"c"], 1).unwrap();
     file.sync().unwrap();
     for (disk, found) in [(disk, b"\0c"), (copy, b"ab")] {
-        disk.restart(Loss::All);
+        disk.restart(DataLoss::All);
         assert_eq!(disk.contents(FILE.as_ref()).unwrap(), found);
     }
 }
@@ -99,12 +105,12 @@ fn redb_works_on_it_unless_reads_fail() {
     let open =
         || Checkpoint::open_on(Arc::new(Inside(disk.clone())), real.path(), Options::default()).map(drop);
     open().unwrap();
-    disk.restart(Loss::All);
+    disk.restart(DataLoss::All);
     disk.fail(Operation::Read, 0, ErrorKind::Other);
     open().unwrap_err();
     disk.fail(Operation::Read, 0, ErrorKind::Other);
     disk.crash_after(0);
-    disk.heal();
+    disk.cancel_faults();
     open().unwrap();
 }
 
@@ -112,9 +118,9 @@ fn redb_works_on_it_unless_reads_fail() {
 #[derive(Debug)]
 struct Inside(SimDisk);
 
-impl Storage for Inside {
+impl DatabaseOpener for Inside {
     fn open(&self, path: &Path, _: bool) -> std::io::Result<Box<dyn redb::StorageBackend>> {
-        Native.create(path)?;
+        NativeFileSystem.create(path)?;
         self.0.open(FILE.as_ref())?.into_database()
     }
 }

@@ -7,12 +7,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::network::tls::Keyring;
-use coracle_raft::network::{
-    BoxFuture, Limits, Peers, RaftService, ReplySender, Server, Service, Unavailable,
+use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::{
+    BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService, RaftUnavailable,
+    ReplySender,
 };
-use coracle_raft::types::{EntryPayload, Member, NodeId, SnapshotMeta, Types, Vote};
-use coracle_raft::{Circumstance, Node, Options, Start};
+use coracle_raft::types::{EntryPayload, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
+use coracle_raft::{Node, Options, StartMode, Unavailable};
 use coracle_store::SessionId;
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
@@ -52,8 +53,8 @@ impl RaftService for Follower {
 
     fn append_entries(
         &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
+        request: AppendEntriesRequest<RaftTypes>,
+    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
         let (mood, ignored) = (self.mood.clone(), self.ignored.clone());
         Box::pin(async move {
             let written = request.entries.iter().any(|e| matches!(e.payload, EntryPayload::Normal(_)));
@@ -69,19 +70,25 @@ impl RaftService for Follower {
         })
     }
 
-    fn vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
+    fn vote(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         Box::pin(async move { Ok(VoteResponse::new(request.vote, request.last_log_id, true)) })
     }
 
-    fn pre_vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
+    fn pre_vote(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         self.vote(request)
     }
 
     fn transfer_leader(
         &self,
-        _: TransferLeaderRequest<Types>,
-    ) -> BoxFuture<Result<TransferLeaderResponse<Types>, Unavailable>> {
-        Box::pin(async { Err(Unavailable("it leads nobody".into())) })
+        _: TransferLeaderRequest<RaftTypes>,
+    ) -> BoxFuture<Result<TransferLeaderResponse<RaftTypes>, RaftUnavailable>> {
+        Box::pin(async { Err(RaftUnavailable("it leads nobody".into())) })
     }
 
     fn install_snapshot(
@@ -89,12 +96,12 @@ impl RaftService for Follower {
         vote: Vote,
         _: SnapshotMeta,
         _: Vec<u8>,
-    ) -> BoxFuture<Result<SnapshotResponse<Types>, Unavailable>> {
+    ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
         Box::pin(async move { Ok(SnapshotResponse::new(vote)) })
     }
 }
 
-impl Service for Follower {
+impl PeerService for Follower {
     type Raft = Self;
     type Incoming = FakeIncoming;
 
@@ -121,7 +128,7 @@ struct Pair {
     node: Node,
     mood: Arc<watch::Sender<Mood>>,
     ignored: Arc<AtomicUsize>,
-    _kept: (Server, TempDir),
+    _kept: (PeerServer, TempDir),
 }
 
 async fn pair() -> Pair {
@@ -134,7 +141,7 @@ async fn pair() -> Pair {
     let address = ours.local_addr().unwrap();
     drop(ours);
     let data = TempDir::new().unwrap();
-    let start = Start::Found { members: members.clone(), token: "test".into() };
+    let start = StartMode::Bootstrap { members: members.clone(), token: "test".into() };
     let options = Options::new(data.path().to_owned(), members[0].clone(), address, start);
     let node = Node::start(options, program).await.unwrap();
 
@@ -143,8 +150,12 @@ async fn pair() -> Pair {
     let follower = Follower { mood: mood.clone(), ignored: ignored.clone(), unanswered: Mutex::default() };
     let myself = Myself::of_cluster(2, node.status().cluster);
     myself.last_log.store(u64::MAX, Ordering::SeqCst);
-    let server =
-        Server::start(theirs, Limits::default(), Peers::new(myself, Keyring::default()), Arc::new(follower));
+    let server = PeerServer::start(
+        theirs,
+        PeerServerLimits::default(),
+        PeerClient::new(myself, Keyring::default()),
+        Arc::new(follower),
+    );
     node.propose(&put("a", "1"), soon()).await.unwrap();
     node.read_barrier(soon()).await.expect("an older build is asked in its own words");
     Pair { node, mood, ignored, _kept: (server, data) }
@@ -171,7 +182,7 @@ async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
     }
     mood.send_replace(Mood::Silent);
     write.await.unwrap().expect("a quorum has it");
-    assert_eq!(read.await.unwrap(), Err(Circumstance::NoLeader));
+    assert_eq!(read.await.unwrap(), Err(Unavailable::NoLeader));
     node.shutdown().await;
 }
 
@@ -185,6 +196,6 @@ async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
         timeout(patience, node.read_barrier(deadline)),
         timeout(patience, node.renew(SessionId(1), deadline))
     );
-    assert!(matches!(answers, (Ok(Err(Circumstance::NoLeader)), Ok(Err(_)))), "{answers:?}");
+    assert!(matches!(answers, (Ok(Err(Unavailable::NoLeader)), Ok(Err(_)))), "{answers:?}");
     node.shutdown().await;
 }

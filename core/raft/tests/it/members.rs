@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coracle_raft::node::MemberStatus;
-use coracle_raft::refound::{Founding, Source, refound};
+use coracle_raft::restore::{RestoreOptions, RestoreSource, restore_cluster};
 use coracle_raft::types::Member;
-use coracle_raft::{MemberError, Node, Options, Start};
+use coracle_raft::{MemberError, Node, Options, StartMode};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -45,7 +45,7 @@ async fn who_lost_its_disk_does_not_vote_acknowledged_writes_away() {
     for n in 0..3 {
         told(cluster.node(n), &[1, 2, 3]).await;
     }
-    cluster.node(0).transfer(3, soon()).await.unwrap();
+    cluster.node(0).transfer_leadership(3, soon()).await.unwrap();
     cluster.stop(1).await;
     write(cluster.node(2), "w").await;
     cluster.stop(0).await;
@@ -98,7 +98,7 @@ async fn only_who_answers_becomes_a_voter() {
     let mut cluster = Cluster::start(1).await;
     write(cluster.node(0), "a").await;
     let absent = Member::new("n2", addresses(1)[0].to_string(), "http://n2");
-    let id = cluster.node(0).admit(absent, soon()).await.unwrap();
+    let id = cluster.node(0).add_learner(absent, soon()).await.unwrap();
     assert_eq!(cluster.node(0).promote(id, soon()).await, Err(MemberError::Silent(id)));
     write(cluster.node(0), "b").await;
     cluster.stop_all().await;
@@ -146,7 +146,7 @@ async fn a_member_that_has_moved_is_found() {
     for moved in [1, cluster.leader().await] {
         cluster.stop(moved).await;
         let address = addresses(1)[0].to_string();
-        let start = Start::Found { members: cluster.members.clone(), token: "test".into() };
+        let start = StartMode::Bootstrap { members: cluster.members.clone(), token: "test".into() };
         let member = Member { peer: address.clone(), ..cluster.members[moved].clone() };
         let options = options(cluster.data[moved].path(), &member, start);
         cluster.nodes[moved] = Some(Node::start(options, program).await.unwrap());
@@ -163,7 +163,7 @@ async fn the_name_of_a_machine_stays() {
     let address = addresses(1)[0];
     let named = Member::new("n1", format!("machine-1:{}", address.port()), "http://n1");
     let data = TempDir::new().unwrap();
-    let start = Start::Found { members: vec![named.clone()], token: "test".into() };
+    let start = StartMode::Bootstrap { members: vec![named.clone()], token: "test".into() };
     for member in [named.clone(), Member::new("n1", address.to_string(), "http://other")] {
         let member = Member { peer: address.to_string(), ..member };
         let wanted = if member.client == "http://n1" { named.clone() } else { member.clone() };
@@ -204,12 +204,12 @@ async fn who_joins_gets_one_id_and_votes_by_itself() {
     let mut cluster = Cluster::start(1).await;
     write(cluster.node(0), "a").await;
     let data = TempDir::new().unwrap();
-    let key = coracle_raft::key::Key::of(data.path()).unwrap().public();
+    let key = coracle_raft::storage::member_key::MemberKey::read_or_generate(data.path()).unwrap().public();
     let member = Member { key: Some(key), ..Member::new("n2", addresses(1)[0].to_string(), "http://n2") };
-    let id = cluster.node(0).admit(member.clone(), soon()).await.unwrap();
-    assert_eq!(cluster.node(0).admit(member.clone(), soon()).await, Ok(id));
+    let id = cluster.node(0).add_learner(member.clone(), soon()).await.unwrap();
+    assert_eq!(cluster.node(0).add_learner(member.clone(), soon()).await, Ok(id));
     let members = vec![(1, cluster.members[0].clone()), (id, member.clone())];
-    let start = Start::Join { id, cluster: cluster.node(0).status().cluster, members, votes: true };
+    let start = StartMode::Join { id, cluster: cluster.node(0).status().cluster, members, votes: true };
     // It was killed before it received any entries, and restarts at another address.
     let moved = Member { peer: addresses(1)[0].to_string(), ..member.clone() };
     let joined = Node::start(options(data.path(), &moved, start), program).await.unwrap();
@@ -217,9 +217,9 @@ async fn who_joins_gets_one_id_and_votes_by_itself() {
     write(&joined, "b").await;
     // Another data directory with the same name is not the same member.
     let other = TempDir::new().unwrap();
-    let key = coracle_raft::key::Key::of(other.path()).unwrap().public();
+    let key = coracle_raft::storage::member_key::MemberKey::read_or_generate(other.path()).unwrap().public();
     let other = Member { key: Some(key), ..member };
-    assert_eq!(cluster.node(0).admit(other, soon()).await, Err(MemberError::Replaced(id)));
+    assert_eq!(cluster.node(0).add_learner(other, soon()).await, Err(MemberError::Replaced(id)));
     joined.shutdown().await;
     cluster.stop_all().await;
 }
@@ -233,13 +233,14 @@ async fn what_one_member_holds_becomes_a_cluster_of_one() {
     let before = cluster.node(2).status();
     cluster.stop_all().await;
     let data = TempDir::new().unwrap();
-    let source = Source::Directory(cluster.data[2].path());
-    let made = refound(source, data.path(), Founding::default(), program, &mut ()).await.unwrap();
+    let source = RestoreSource::Directory(cluster.data[2].path());
+    let made =
+        restore_cluster(source, data.path(), RestoreOptions::default(), program, &mut ()).await.unwrap();
     assert_eq!((made.revision, made.name.as_str()), (before.revision, "n3"));
-    let again = refound(source, data.path(), Founding::default(), program, &mut ()).await;
+    let again = restore_cluster(source, data.path(), RestoreOptions::default(), program, &mut ()).await;
     assert!(again.unwrap_err().to_string().contains("not empty"));
     let member = cluster.members[2].clone();
-    let start = || Start::Found { members: vec![member.clone()], token: "test".into() };
+    let start = || StartMode::Bootstrap { members: vec![member.clone()], token: "test".into() };
     for round in ["b", "c"] {
         let alone = Node::start(options(data.path(), &member, start()), program).await.unwrap();
         write(&alone, round).await;

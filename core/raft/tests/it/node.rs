@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_raft::types::Member;
-use coracle_raft::{Circumstance, Node, Options, RenewError, Start, StartError};
+use coracle_raft::{Node, Options, RenewError, StartError, StartMode, Unavailable};
 use coracle_store::command::{Append, OpenSession, Precondition, Put};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Cause, Command, ContentType, Family, Idempotency, Key, Level, Millis, Operation, Outcome,
-    Principal, Program, Record, Refusal, Revision, Selection, SessionId, Store, Txn, View,
+    Action, Attach, Cause, Command, ContentType, FeatureLevel, IdempotencyKey, Key, Millis, Operation,
+    Outcome, Principal, Program, Record, Rejection, ResourceType, Revision, Selection, SessionId, Store, Txn,
+    View,
 };
 use tempfile::TempDir;
 use tokio::time::Instant;
@@ -55,7 +56,7 @@ fn members(addresses: &[SocketAddr]) -> Vec<Member> {
     addresses.iter().enumerate().map(member).collect()
 }
 
-pub fn options(data: &Path, member: &Member, start: Start) -> Options {
+pub fn options(data: &Path, member: &Member, start: StartMode) -> Options {
     Options {
         checkpoint_interval: Duration::from_millis(300),
         segment_bytes: Some(4 << 20),
@@ -93,7 +94,7 @@ impl Cluster {
         for member in &mut members {
             member.client.clear();
         }
-        let start = Start::Found { members, token: "test".into() };
+        let start = StartMode::Bootstrap { members, token: "test".into() };
         options(self.data[n].path(), &self.members[n], start)
     }
 
@@ -143,7 +144,7 @@ fn command(operation: Operation) -> Command {
 }
 
 fn key(name: &str) -> Key {
-    Key::new(Family::KV, name.as_bytes())
+    Key::new(ResourceType::KV, name.as_bytes())
 }
 
 pub fn put(name: &str, value: &str) -> Command {
@@ -207,8 +208,8 @@ async fn a_node_that_lags_does_not_say_that_nothing_happened() {
     let reply = cluster.node(0).propose(&put("a", "1"), soon()).await.unwrap();
     let next = Revision(reply.revision.0 + 1);
     let late = cluster.node(0).wait_revision(next, Instant::now() + Duration::from_millis(50)).await;
-    assert_eq!(late, Err(Circumstance::Behind));
-    assert!(Circumstance::Behind.effect_unknown());
+    assert_eq!(late, Err(Unavailable::Behind));
+    assert!(Unavailable::Behind.effect_unknown());
     cluster.stop_all().await;
 }
 
@@ -236,9 +237,9 @@ async fn without_a_majority_nothing_is_acknowledged() {
     }
     let deadline = Instant::now() + Duration::from_secs(3);
     let write = cluster.node(leader).propose(&put("a", "2"), deadline).await;
-    assert!(matches!(write, Err(Circumstance::NoLeader | Circumstance::CommitTimeout)), "{write:?}");
+    assert!(matches!(write, Err(Unavailable::NoLeader | Unavailable::CommitTimeout)), "{write:?}");
     let deadline = Instant::now() + Duration::from_secs(3);
-    assert_eq!(cluster.node(leader).read_barrier(deadline).await, Err(Circumstance::NoLeader));
+    assert_eq!(cluster.node(leader).read_barrier(deadline).await, Err(Unavailable::NoLeader));
     cluster.stop_all().await;
 }
 
@@ -277,7 +278,7 @@ async fn a_retry_through_another_node_answers_the_first_reply() {
     let mut cluster = Cluster::start(3).await;
     cluster.leader().await;
     let mut once = put("a", "1");
-    once.idempotency = Some(Idempotency { key: "k".into(), fingerprint: 1 });
+    once.idempotency = Some(IdempotencyKey { key: "k".into(), fingerprint: 1 });
     let first = cluster.node(0).propose(&once, soon()).await.unwrap();
     let again = cluster.node(1).propose(&once, soon()).await.unwrap();
     assert_eq!((again.revision, again.replayed), (first.revision, true));
@@ -299,10 +300,11 @@ async fn a_member_joins_by_snapshot_is_promoted_and_removed_for_good() {
     }
     let address = addresses(1)[0];
     let member = Member::new("n4", address.to_string(), "http://n4");
-    let id = cluster.node((leader + 1) % 3).admit(member.clone(), soon()).await.unwrap();
+    let id = cluster.node((leader + 1) % 3).add_learner(member.clone(), soon()).await.unwrap();
     assert!(id > 100);
     let known = (1..).zip(cluster.members.clone()).collect();
-    let start = Start::Join { id, cluster: cluster.node(0).status().cluster, members: known, votes: false };
+    let start =
+        StartMode::Join { id, cluster: cluster.node(0).status().cluster, members: known, votes: false };
     let data = TempDir::new().unwrap();
     let joined = Node::start(options(data.path(), &member, start.clone()), program).await.unwrap();
     joined.read_barrier(soon()).await.unwrap();
@@ -355,12 +357,12 @@ async fn a_wiped_directory_under_an_old_id_is_refused() {
 struct Panics;
 
 impl Program for Panics {
-    fn apply(&self, _: &mut Txn<'_>, _: &Principal, _: &[u8]) -> Result<Vec<u8>, Refusal> {
+    fn apply(&self, _: &mut Txn<'_>, _: &Principal, _: &[u8]) -> Result<Vec<u8>, Rejection> {
         panic!("as the test wants");
     }
 
-    fn check(&self, _: View<'_>, _: &[u8]) -> Result<(), Refusal> {
-        Err(Refusal::Malformed)
+    fn check(&self, _: View<'_>, _: &[u8]) -> Result<(), Rejection> {
+        Err(Rejection::Malformed)
     }
 
     fn released(&self, _: &mut Txn<'_>, _: &[(Key, Arc<Record>)], _: Cause) {}
@@ -370,14 +372,14 @@ impl Program for Panics {
 async fn a_panic_while_applying_stops_the_node() {
     let data = TempDir::new().unwrap();
     let member = members(&addresses(1)).remove(0);
-    let start = Start::Found { members: vec![member.clone()], token: "test".into() };
+    let start = StartMode::Bootstrap { members: vec![member.clone()], token: "test".into() };
     let node = Node::start(options(data.path(), &member, start), || Box::new(Panics)).await.unwrap();
     node.propose(&put("a", "1"), soon()).await.unwrap();
     let lost = node.propose(&command(Operation::Program(vec![1].into())), soon()).await;
-    assert!(matches!(lost, Err(Circumstance::Lost | Circumstance::Stopped(_))), "{lost:?}");
+    assert!(matches!(lost, Err(Unavailable::Lost | Unavailable::Stopped(_))), "{lost:?}");
     assert!(node.stopped().await.contains("panicked"));
-    assert!(matches!(node.propose(&put("a", "2"), soon()).await, Err(Circumstance::Stopped(_))));
-    assert!(matches!(node.read_barrier(soon()).await, Err(Circumstance::Stopped(_))));
+    assert!(matches!(node.propose(&put("a", "2"), soon()).await, Err(Unavailable::Stopped(_))));
+    assert!(matches!(node.read_barrier(soon()).await, Err(Unavailable::Stopped(_))));
     node.shutdown().await;
 }
 
@@ -387,10 +389,10 @@ async fn a_new_cluster_begins_by_the_newest_rules_before_its_last_member_comes()
     let mut cluster = Cluster::start_some(3, 2).await;
     let leader = cluster.leader().await;
     cluster.node(leader).propose(&put("a", "1"), soon()).await.unwrap();
-    assert_eq!(cluster.node(leader).read(Store::level), Level::NEWEST);
+    assert_eq!(cluster.node(leader).read(Store::level), FeatureLevel::NEWEST);
     cluster.restart(2).await;
     cluster.node(2).read_barrier(soon()).await.unwrap();
-    assert_eq!(cluster.node(2).read(Store::level), Level::NEWEST);
+    assert_eq!(cluster.node(2).read(Store::level), FeatureLevel::NEWEST);
     cluster.stop_all().await;
 }
 
@@ -434,8 +436,8 @@ async fn an_entry_that_panics_is_refused_if_asked_for_and_all_else_is_there() {
 async fn directories_that_are_not_ours_are_refused() {
     let at = addresses(2);
     let members = members(&at);
-    let found = |token: &str| Start::Found { members: members.clone(), token: token.into() };
-    let refused = |data: &Path, start: Start| {
+    let found = |token: &str| StartMode::Bootstrap { members: members.clone(), token: token.into() };
+    let refused = |data: &Path, start: StartMode| {
         let options = options(data, &members[0], start);
         async move {
             match Node::start(options, program).await {

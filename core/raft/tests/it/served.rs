@@ -5,12 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
-use coracle_raft::network::tls::Keyring;
-use coracle_raft::network::{
-    BoxFuture, Limits, Peers, RaftService, ReplySender, Server, Service, Unavailable,
+use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::{
+    BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService, RaftUnavailable,
+    ReplySender,
 };
-use coracle_raft::types::{Member, NodeId, SnapshotMeta, Types, Vote};
-use coracle_raft::{Node, Start};
+use coracle_raft::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
+use coracle_raft::{Node, StartMode};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -43,8 +44,8 @@ impl RaftService for Learner {
 
     fn append_entries(
         &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
+        request: AppendEntriesRequest<RaftTypes>,
+    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
         let follows = request.prev_log_id.map_or(0, |id| id.index) <= self.has.load(Ordering::SeqCst);
         if let Some(last) = request.entries.last()
             && follows
@@ -56,19 +57,22 @@ impl RaftService for Learner {
         Box::pin(async { Ok(answer) })
     }
 
-    fn vote(&self, _: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
-        Box::pin(async { Err(Unavailable("it does not vote".into())) })
+    fn vote(&self, _: VoteRequest<RaftTypes>) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
+        Box::pin(async { Err(RaftUnavailable("it does not vote".into())) })
     }
 
-    fn pre_vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
+    fn pre_vote(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         self.vote(request)
     }
 
     fn transfer_leader(
         &self,
-        _: TransferLeaderRequest<Types>,
-    ) -> BoxFuture<Result<TransferLeaderResponse<Types>, Unavailable>> {
-        Box::pin(async { Err(Unavailable("it leads nobody".into())) })
+        _: TransferLeaderRequest<RaftTypes>,
+    ) -> BoxFuture<Result<TransferLeaderResponse<RaftTypes>, RaftUnavailable>> {
+        Box::pin(async { Err(RaftUnavailable("it leads nobody".into())) })
     }
 
     fn install_snapshot(
@@ -76,7 +80,7 @@ impl RaftService for Learner {
         vote: Vote,
         meta: SnapshotMeta,
         _: Vec<u8>,
-    ) -> BoxFuture<Result<SnapshotResponse<Types>, Unavailable>> {
+    ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
         let (has, mut awake) = (self.has.clone(), self.awake.clone());
         let _ = self.came.send(Came::Snapshot);
         Box::pin(async move {
@@ -87,7 +91,7 @@ impl RaftService for Learner {
     }
 }
 
-impl Service for Learner {
+impl PeerService for Learner {
     type Raft = Self;
     type Incoming = FakeIncoming;
 
@@ -104,7 +108,7 @@ impl Service for Learner {
 
 /// Writes until the leader has made this many more checkpoints, each of which may purge the log.
 async fn write(node: &Node, checkpoints: u64) {
-    let written = || node.figures().checkpoint.written.load(Ordering::Relaxed);
+    let written = || node.metrics().checkpoint.written.load(Ordering::Relaxed);
     let before = written();
     while written() < before + checkpoints {
         node.propose(&put("a", "1"), soon()).await.unwrap();
@@ -122,17 +126,17 @@ async fn the_log_is_kept_for_whoever_is_sent_a_snapshot() {
     let (leader, learner) = (member("n1", &ours), member("n2", &theirs));
     drop(ours);
     let data = TempDir::new().unwrap();
-    let start = Start::Found { members: vec![leader.clone()], token: "test".into() };
+    let start = StartMode::Bootstrap { members: vec![leader.clone()], token: "test".into() };
     let node = Node::start(options(data.path(), &leader, start), program).await.unwrap();
     write(&node, 3).await;
     assert!(node.status().purged > 0);
 
-    let id = node.admit(learner, soon()).await.unwrap();
+    let id = node.add_learner(learner, soon()).await.unwrap();
     let ((sender, mut came), (waker, awake)) = (mpsc::unbounded_channel(), watch::channel(false));
     let learner = Learner { has: Arc::default(), came: sender, awake };
     let myself = Myself::of_cluster(id, node.status().cluster);
-    let myself = Peers::new(myself, Keyring::default());
-    let _server = Server::start(theirs, Limits::default(), myself, Arc::new(learner));
+    let myself = PeerClient::new(myself, Keyring::default());
+    let _server = PeerServer::start(theirs, PeerServerLimits::default(), myself, Arc::new(learner));
     assert_eq!(came.recv().await, Some(Came::Snapshot));
     write(&node, 5).await;
     waker.send_replace(true);

@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
-use coracle_raft::node::Wishes;
+use coracle_raft::node::PartialSettings;
 use coracle_raft::types::Member;
-use coracle_raft::{Node, Options, Start};
+use coracle_raft::{Node, Options, StartMode};
 use coracle_store::{Millis, Settings};
 use tempfile::TempDir;
 
 use crate::node::{program, soon};
 
 /// Starts the node with these values, and returns the settings in effect when it begins to serve.
-async fn started(data: &TempDir, founding_quota: u64, wishes: Wishes) -> Settings {
+async fn started(data: &TempDir, founding_quota: u64, wishes: PartialSettings) -> Settings {
     let member = Member::new("n1", "127.0.0.1:0", "");
-    let start = Start::Found { members: vec![member.clone()], token: "test".into() };
+    let start = StartMode::Bootstrap { members: vec![member.clone()], token: "test".into() };
     let listen = "127.0.0.1:0".parse().unwrap();
     let options = Options {
-        founding_quota,
-        wishes,
+        bootstrap_quota: founding_quota,
+        settings_flags: wishes,
         segment_bytes: Some(4 << 20),
         ..Options::new(data.path().to_owned(), member, listen, start)
     };
@@ -32,11 +32,23 @@ async fn started(data: &TempDir, founding_quota: u64, wishes: Wishes) -> Setting
 async fn memory_decides_once_and_a_flag_whenever_it_is_given() {
     let data = TempDir::new().unwrap();
     let founded = Settings { quota_bytes: 1 << 20, ..Settings::default() };
-    assert_eq!(started(&data, 1 << 20, Wishes::default()).await, founded);
-    assert_eq!(started(&data, 1 << 30, Wishes::default()).await, founded, "there is more memory now");
+    assert_eq!(started(&data, 1 << 20, PartialSettings::default()).await, founded);
+    assert_eq!(
+        started(&data, 1 << 30, PartialSettings::default()).await,
+        founded,
+        "there is more memory now"
+    );
     let default = Settings::default().quota_bytes;
-    let wishes = Wishes { quota_bytes: Some(default), history_age: Some(Millis(5000)), ..Wishes::default() };
+    let wishes = PartialSettings {
+        quota_bytes: Some(default),
+        history_age: Some(Millis(5000)),
+        ..PartialSettings::default()
+    };
     let given = Settings { history_age: Millis(5000), ..Settings::default() };
     assert_eq!(started(&data, 1 << 20, wishes).await, given, "the default is a wish like any other");
-    assert_eq!(started(&data, 1 << 20, Wishes::default()).await, given, "nobody wishes anything else");
+    assert_eq!(
+        started(&data, 1 << 20, PartialSettings::default()).await,
+        given,
+        "nobody wishes anything else"
+    );
 }

@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 
-use coracle_raft::checkpoint::{Checkpoint, Error, Position};
-use coracle_raft::snapshot::{PIECE_BYTES, SnapshotData, SnapshotFile, Spool, stage};
+use coracle_raft::storage::checkpoint::{Checkpoint, CheckpointPosition, Error};
+use coracle_raft::storage::snapshot::{PIECE_BYTES, SharedSnapshot, SnapshotDir, SnapshotFile, stage};
 use coracle_store::checkpoint::{Row, Table};
 use proptest::prelude::*;
 use tempfile::TempDir;
@@ -14,7 +14,7 @@ use crate::checkpoint::{Rows, at, flip, load, log_id, names, open, put, rows_of,
 
 struct Node {
     checkpoint: Checkpoint,
-    spool: Spool,
+    spool: SnapshotDir,
     dir: TempDir,
 }
 
@@ -22,11 +22,11 @@ impl Node {
     fn new() -> Self {
         let dir = TempDir::new().unwrap();
         let (checkpoint, _) = open(&dir.path().join("state")).unwrap();
-        let spool = Spool::open(&dir.path().join("snapshots")).unwrap();
+        let spool = SnapshotDir::open(&dir.path().join("snapshots")).unwrap();
         Self { checkpoint, spool, dir }
     }
 
-    fn with(rows: &[Row], position: &Position) -> Self {
+    fn with(rows: &[Row], position: &CheckpointPosition) -> Self {
         let node = Self::new();
         node.checkpoint.write(&rows, position).unwrap();
         node
@@ -41,7 +41,7 @@ impl Node {
     }
 
     /// Receives bytes as they would arrive from a peer.
-    fn receive(&self, bytes: &[u8]) -> Result<SnapshotData, Error> {
+    fn receive(&self, bytes: &[u8]) -> Result<SharedSnapshot, Error> {
         let mut incoming = self.spool.receive(bytes.len() as u64)?;
         for piece in bytes.chunks(100_000) {
             incoming.write(incoming.received(), piece)?;
@@ -171,7 +171,7 @@ fn pieces_must_come_in_order_and_in_full() {
 fn an_installation_that_fails_changes_nothing() {
     let sender = Node::with(&sample(3000), &at(70));
     let snapshot = sender.spool.build(&sender.checkpoint, None).unwrap();
-    let check = |node: &Node, rows: &Rows, position: &Position, what: &str| {
+    let check = |node: &Node, rows: &Rows, position: &CheckpointPosition, what: &str| {
         assert_eq!(&load(&node.checkpoint).unwrap(), rows, "{what}");
         assert_eq!(&node.checkpoint.position(), position, "{what}");
         assert_eq!(node.state_files(), ["CURRENT", "state-1.redb"], "{what}");
@@ -203,9 +203,9 @@ fn an_installation_that_fails_changes_nothing() {
     check(&node, &old, &at(90), "the log overtakes the installation");
     assert!(matches!(install(&node, &arrived), Err(Error::Backwards { .. })));
 
-    let foreign = Node::with(&sample(5), &Position { cluster: 3, ..at(20) });
+    let foreign = Node::with(&sample(5), &CheckpointPosition { cluster: 3, ..at(20) });
     assert!(matches!(install(&foreign, &arrived), Err(Error::Foreign { .. })));
-    check(&foreign, &old, &Position { cluster: 3, ..at(20) }, "another cluster's");
+    check(&foreign, &old, &CheckpointPosition { cluster: 3, ..at(20) }, "another cluster's");
 }
 
 #[test]
@@ -242,7 +242,7 @@ fn files_of_an_earlier_process_are_removed() {
     let dir = node.dir.path().join("snapshots");
     fs::write(dir.join("17.snapshot"), b"old").unwrap();
     fs::write(dir.join("notes.txt"), b"not ours").unwrap();
-    let _spool = Spool::open(&dir).unwrap();
+    let _spool = SnapshotDir::open(&dir).unwrap();
     assert_eq!(names(&dir), ["notes.txt"]);
 }
 

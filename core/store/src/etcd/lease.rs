@@ -6,19 +6,19 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use super::LONGEST_TTL;
+use super::MAX_LEASE_TTL;
+use crate::command::reply::Rejection;
 use crate::command::{OpenSession, Principal};
-use crate::flaw::Flaw;
 use crate::ids::{Key, Millis, Revision, SessionId};
 use crate::limits::TTL_MS;
-use crate::mvcc::{self, Keys};
-use crate::record::{Cause, ContentType, Event, Record};
-use crate::reply::Refusal;
+use crate::mvcc::record::{Cause, ContentType, Event, Record};
+use crate::mvcc::{self, KeyMap};
 use crate::session::{self, Session};
+use crate::testing::injected_bug::InjectedBug;
 use crate::txn::Txn;
 
 /// The number of lease events that are buffered for the leader, which polls ten times per second.
-const RECENT: usize = 16_384;
+const MAX_RECENT_EVENTS: usize = 16_384;
 
 /// Returns whether the record belongs to a lease.
 #[must_use]
@@ -26,20 +26,25 @@ pub fn is_lease(record: &Record) -> bool {
     record.mod_revision == Revision(0)
 }
 
-pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Millis) -> Result<(), Refusal> {
-    let nearest = ttl.0.clamp(*TTL_MS.start(), LONGEST_TTL.0);
+pub(super) fn grant(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    id: SessionId,
+    ttl: Millis,
+) -> Result<(), Rejection> {
+    let nearest = ttl.0.clamp(*TTL_MS.start(), MAX_LEASE_TTL.0);
     if nearest != ttl.0 {
-        return Err(Refusal::OutOfBounds("ttl".into(), nearest, ttl.0));
+        return Err(Rejection::OutOfBounds("ttl".into(), nearest, ttl.0));
     }
     if id.0 == 0 || txn.view().session(id).is_some() {
-        return Err(Refusal::SessionExists(id));
+        return Err(Rejection::SessionExists(id));
     }
-    txn.check_sessions()?;
-    let session = Session::opened(&OpenSession::new(id, ttl), who.clone(), txn.now(), false);
+    txn.check_session_limit()?;
+    let session = Session::opened(&OpenSession::new(id, ttl), principal.clone(), txn.now(), false);
     // Clients choose lease IDs and can reuse them. Start the generation at the current time, so that a pending expiry
     // of an earlier lease with this ID does not match.
     let (key, value) = (session::key(id), Session { generation: txn.now().0, ..session }.encode());
-    txn.make_room(usize::try_from(mvcc::size(&key, value.len())).unwrap_or(usize::MAX))?;
+    txn.check_quota(usize::try_from(mvcc::quota_size(&key, value.len())).unwrap_or(usize::MAX))?;
     let (none, content_type) = (Revision(0), ContentType::Binary);
     let row =
         Record { value, content_type, create_revision: none, mod_revision: none, version: 1, session: None };
@@ -49,21 +54,21 @@ pub(super) fn grant(txn: &mut Txn<'_>, who: &Principal, id: SessionId, ttl: Mill
 
 /// Recent changes to leases. This is not part of the replicated state.
 #[derive(Default)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseEvents {
     unsaved: BTreeSet<Key>,
     /// The latest of the `count` events: the lease, and the cause if it ended or `None` if it was written.
     recent: VecDeque<(SessionId, Option<Cause>)>,
     count: u64,
 }
 
-impl Leases {
+impl LeaseEvents {
     /// Records the event and returns `true` if it concerns a lease.
-    pub fn takes(&mut self, event: &Event) -> bool {
+    pub fn record_if_lease(&mut self, event: &Event) -> bool {
         if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| is_lease(record)) {
             return false;
         }
-        self.unsaved.extend((!Flaw::LeaseNotSaved.is_on()).then(|| event.key.clone()));
-        if self.recent.len() == RECENT {
+        self.unsaved.extend((!InjectedBug::LeaseNotSaved.is_on()).then(|| event.key.clone()));
+        if self.recent.len() == MAX_RECENT_EVENTS {
             self.recent.pop_front();
         }
         self.recent
@@ -73,7 +78,7 @@ impl Leases {
     }
 
     /// Returns the current records of the leases that changed since the last call.
-    pub fn take_rows(&mut self, keys: &Keys) -> Vec<(Key, Option<Arc<Record>>)> {
+    pub fn take_rows(&mut self, keys: &KeyMap) -> Vec<(Key, Option<Arc<Record>>)> {
         let row = |key| {
             let record = keys.get(&key).cloned();
             (key, record)
@@ -87,7 +92,7 @@ impl Leases {
         (self.count, old.map(|old| self.recent.range(old..).map(|(id, end)| (*id, end.is_none()))))
     }
 
-    pub fn end_of(&self, id: SessionId) -> Option<Cause> {
+    pub fn end_cause(&self, id: SessionId) -> Option<Cause> {
         self.recent.iter().rfind(|(other, _)| *other == id)?.1
     }
 }

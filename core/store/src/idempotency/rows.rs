@@ -2,37 +2,37 @@
 
 use std::sync::Arc;
 
-use super::Replies;
-use super::block::{BLOCK, Block};
+use super::ReplyCache;
+use super::block::{BLOCK_RECORDS, ReplyBlock};
 
 /// The prefix of these rows' keys. The keys of legacy rows start with the length of a principal, and so sort first.
 const PREFIX: [u8; 2] = [0xff; 2];
 
 /// Identifies a row by its block or record number.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Part {
+pub(super) enum ReplyRowId {
     Block(u64),
     Long(u64),
 }
 
 /// The value of a row; shares memory with the store.
-pub(crate) enum Saved {
-    Block(Arc<Block>),
+pub(crate) enum ReplyRowValue {
+    Block(Arc<ReplyBlock>),
     Long(Arc<[u8]>),
 }
 
 /// A row to write (`Some`) or remove (`None`).
-pub(crate) type SavedRow = (Vec<u8>, Option<Saved>);
+pub(crate) type ReplyRow = (Vec<u8>, Option<ReplyRowValue>);
 
 /// What the checkpoint lacks: the blocks and long replies from these numbers on, and the removal of evicted rows.
 #[derive(Default)]
-pub(super) struct Unsaved {
+pub(super) struct UnsavedReplies {
     pub blocks: u64,
     pub long: u64,
-    pub gone: Vec<Part>,
+    pub evicted: Vec<ReplyRowId>,
 }
 
-impl Part {
+impl ReplyRowId {
     fn key(self) -> Vec<u8> {
         let (kind, number) = match self {
             Self::Block(number) => (0, number),
@@ -41,7 +41,7 @@ impl Part {
         [&PREFIX[..], &[kind], &number.to_be_bytes()].concat()
     }
 
-    fn of_key(key: &[u8]) -> Option<Self> {
+    fn from_key(key: &[u8]) -> Option<Self> {
         let (kind, number) = key.strip_prefix(&PREFIX)?.split_first()?;
         let number = u64::from_be_bytes(number.try_into().ok()?);
         match kind {
@@ -52,7 +52,7 @@ impl Part {
     }
 }
 
-impl Saved {
+impl ReplyRowValue {
     /// Encodes the value into `buffer`, which must be empty.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         match self {
@@ -63,67 +63,69 @@ impl Saved {
 }
 
 /// Returns whether a row key in the replies table has the prefix of these rows. Claim rows have it too.
-pub(crate) fn is_ours(key: &[u8]) -> bool {
+pub(crate) fn is_reply_row(key: &[u8]) -> bool {
     key.starts_with(&PREFIX)
 }
 
-impl Replies {
+impl ReplyCache {
     /// Returns the rows to write or remove since the last call, in key order.
-    pub fn take_rows(&mut self) -> Vec<SavedRow> {
+    pub fn take_rows(&mut self) -> Vec<ReplyRow> {
         let unsaved = std::mem::take(&mut self.unsaved);
-        let mut rows: Vec<SavedRow> = unsaved.gone.into_iter().map(|part| (part.key(), None)).collect();
+        let mut rows: Vec<ReplyRow> = unsaved.evicted.into_iter().map(|part| (part.key(), None)).collect();
         rows.extend(self.rows_from(unsaved.blocks, unsaved.long).map(|(key, saved)| (key, Some(saved))));
         rows.sort_unstable_by(|a, b| a.0.cmp(&b.0));
         self.unsaved.blocks = self.first + self.blocks.len() as u64;
-        self.unsaved.long = self.next();
+        self.unsaved.long = self.next_record();
         rows
     }
 
     /// Returns all rows in key order.
-    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, Saved)> {
+    pub fn rows(&self) -> impl Iterator<Item = (Vec<u8>, ReplyRowValue)> {
         self.rows_from(0, 0)
     }
 
-    fn rows_from(&self, block: u64, long: u64) -> impl Iterator<Item = (Vec<u8>, Saved)> {
+    fn rows_from(&self, block: u64, long: u64) -> impl Iterator<Item = (Vec<u8>, ReplyRowValue)> {
         let skip = usize::try_from(block.saturating_sub(self.first)).unwrap_or(usize::MAX);
         let blocks = (self.first.max(block)..).zip(self.blocks.iter().skip(skip));
-        let blocks = blocks.map(|(number, block)| (Part::Block(number), Saved::Block(block.clone())));
+        let blocks =
+            blocks.map(|(number, block)| (ReplyRowId::Block(number), ReplyRowValue::Block(block.clone())));
         let long = self.long.range(long..);
-        let long = long.map(|(number, reply)| (Part::Long(*number), Saved::Long(reply.clone())));
+        let long =
+            long.map(|(number, reply)| (ReplyRowId::Long(*number), ReplyRowValue::Long(reply.clone())));
         blocks.chain(long).map(|(part, saved)| (part.key(), saved))
     }
 
     /// Returns the number of the next record.
-    fn next(&self) -> u64 {
-        let open = self.blocks.back().map_or(BLOCK, |block| block.len());
-        (self.first + self.blocks.len() as u64) * BLOCK + open - BLOCK
+    fn next_record(&self) -> u64 {
+        let open = self.blocks.back().map_or(BLOCK_RECORDS, |block| block.len());
+        (self.first + self.blocks.len() as u64) * BLOCK_RECORDS + open - BLOCK_RECORDS
     }
 
     /// Loads a row of a checkpoint. Rows must come in key order. Returns `None` if the row is damaged or out of
     /// sequence.
     pub fn load(&mut self, key: &[u8], value: &[u8]) -> Option<()> {
-        match Part::of_key(key)? {
-            Part::Block(number) => {
+        match ReplyRowId::from_key(key)? {
+            ReplyRowId::Block(number) => {
                 if self.blocks.is_empty() {
                     self.first = number;
                 }
                 if number != self.first + self.blocks.len() as u64 {
                     return None;
                 }
-                let block = Block::decode(value)?;
-                for (number, name) in (number * BLOCK..).zip(block.names()) {
-                    self.places.insert(name, number);
+                let block = ReplyBlock::decode(value)?;
+                for (number, name) in (number * BLOCK_RECORDS..).zip(block.key_hashes()) {
+                    self.index.insert(name, number);
                 }
                 self.bytes += block.bytes();
                 self.blocks.push_back(Arc::new(block));
                 self.unsaved.blocks = number + 1;
             }
-            Part::Long(number) => {
+            ReplyRowId::Long(number) => {
                 self.long_bytes += value.len() + super::LONG_OVERHEAD;
                 self.long.insert(number, value.into());
             }
         }
-        self.unsaved.long = self.next();
+        self.unsaved.long = self.next_record();
         Some(())
     }
 

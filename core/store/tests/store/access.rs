@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use coracle_store::access::{
-    Basis, Change, Denial, Kind, LOGINS, Limits, Names, Need, Password, Privilege, Rights, Role, Rule, User,
-    Verb,
+use coracle_store::auth::{
+    AuthChange, AuthKeyKind, CredentialId, Denial, MAX_LOGINS, NameSet, PasswordHash, Privilege,
+    RequiredPermission, Rights, Role, RoleLimits, Rule, User, Verb,
 };
 use coracle_store::command::{Delete, Precondition, Put};
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Command, ContentType, Family, Key, Level, Loader, Millis, Operation, Principal, Refusal,
-    Store, Timestamp,
+    Action, Attach, Command, ContentType, FeatureLevel, Key, Loader, Millis, Operation, Principal, Rejection,
+    ResourceType, Store, Timestamp,
 };
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -21,31 +21,33 @@ use crate::runs::runs;
 const BYTES: [u8; 4] = [0, 1, b'a', 0xff];
 
 fn key() -> impl Strategy<Value = Key> {
-    vec(prop::sample::select(&BYTES[..]), 0..3).prop_map(|name| Key::new(Family::KV, &name))
+    vec(prop::sample::select(&BYTES[..]), 0..3).prop_map(|name| Key::new(ResourceType::KV, &name))
 }
 
-fn names() -> impl Strategy<Value = Names> {
+fn names() -> impl Strategy<Value = NameSet> {
     let range = (key(), prop::option::of(key()))
         .prop_filter("not empty", |(start, end)| end.as_ref().is_none_or(|end| start < end));
     prop_oneof![
-        key().prop_map(Names::One),
-        key().prop_map(Names::Prefix),
-        range.prop_map(|(start, end)| Names::Range(start, end))
+        key().prop_map(NameSet::One),
+        key().prop_map(NameSet::Prefix),
+        range.prop_map(|(start, end)| NameSet::Range(start, end))
     ]
 }
 
 fn role() -> impl Strategy<Value = Role> {
     let verbs = vec(prop::sample::select(&[Verb::Read, Verb::Write, Verb::Admin][..]), 1..3);
     let rule = (verbs, names()).prop_map(|(verbs, names)| Rule { verbs: verbs.into_iter().collect(), names });
-    vec(rule, 0..5)
-        .prop_map(|rules| Role { rules, limits: Limits { bytes: Some(1 << 40), ..Limits::default() } })
+    vec(rule, 0..5).prop_map(|rules| Role {
+        rules,
+        limits: RoleLimits { bytes: Some(1 << 40), ..RoleLimits::default() },
+    })
 }
 
-fn has(names: &Names, key: &Key) -> bool {
+fn has(names: &NameSet, key: &Key) -> bool {
     match names {
-        Names::One(one) => one == key,
-        Names::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
-        Names::Range(start, end) => start <= key && end.as_ref().is_none_or(|end| key < end),
+        NameSet::One(one) => one == key,
+        NameSet::Prefix(prefix) => key.as_bytes().starts_with(prefix.as_bytes()),
+        NameSet::Range(start, end) => start <= key && end.as_ref().is_none_or(|end| key < end),
     }
 }
 
@@ -57,17 +59,17 @@ fn allows(role: &Role, verb: Verb, key: &Key) -> bool {
 
 /// Returns every key at which a rule can start or end, and some keys in between.
 fn universe() -> Vec<Key> {
-    let mut all = vec![Key::new(Family::KV, &[])];
+    let mut all = vec![Key::new(ResourceType::KV, &[])];
     for length in 0..3 {
         let longer = all.iter().filter(|key| key.name().len() == length);
         let longer: Vec<_> =
-            longer.flat_map(|key| [0, 1, 2, b'a', b'b', 0xff].map(|byte| key.within(&[&[byte]]))).collect();
+            longer.flat_map(|key| [0, 1, 2, b'a', b'b', 0xff].map(|byte| key.extended(&[&[byte]]))).collect();
         all.extend(longer);
     }
     all
 }
 
-fn apply(store: &mut Store, principal: Principal, action: Action) -> Result<(), Refusal> {
+fn apply(store: &mut Store, principal: Principal, action: Action) -> Result<(), Rejection> {
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
     store.apply(Timestamp(1), &command.encode()).result.map(drop)
 }
@@ -78,27 +80,31 @@ fn restarted(store: &Store) -> Store {
     loader.finish().unwrap()
 }
 
-fn user(name: &str, roles: &[&str], password: Option<Password>) -> Change {
-    Change::User(
+fn user(name: &str, roles: &[&str], password: Option<PasswordHash>) -> AuthChange {
+    AuthChange::User(
         name.into(),
         User { roles: roles.iter().map(|it| (*it).into()).collect(), password },
         Precondition::None,
     )
 }
 
-fn password() -> Password {
-    Password { kibibytes: 1, passes: 1, salt: [0; 16].into(), hash: [0; 32].into() }
+fn password() -> PasswordHash {
+    PasswordHash { memory_kib: 1, iterations: 1, salt: [0; 16].into(), hash: [0; 32].into() }
 }
 
-fn closed(level: Level) -> (Store, Result<(), Refusal>) {
+fn closed(level: FeatureLevel) -> (Store, Result<(), Rejection>) {
     let mut store = Store::new(Box::new(NoProgram), level);
-    let role =
-        |name: &str, rules| Change::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None);
-    let roles = [role("admin", vec![Rule::everything()]), role("0", Vec::new()), role("1", Vec::new())];
-    let rest =
-        [user("root", &["admin"], Some(password())), user("ann", &["0", "1"], None), Change::Close(true)];
+    let role = |name: &str, rules| {
+        AuthChange::Role(name.into(), Role { rules, ..Role::default() }, Precondition::None)
+    };
+    let roles = [role("admin", vec![Rule::admin()]), role("0", Vec::new()), role("1", Vec::new())];
+    let rest = [
+        user("root", &["admin"], Some(password())),
+        user("ann", &["0", "1"], None),
+        AuthChange::SetEnabled(true),
+    ];
     let result =
-        apply(&mut store, Principal::stranger(None), Action::Access(roles.into_iter().chain(rest).collect()));
+        apply(&mut store, Principal::anonymous(None), Action::Auth(roles.into_iter().chain(rest).collect()));
     (store, result)
 }
 
@@ -127,29 +133,29 @@ proptest! {
 
     #[test]
     fn names_are_allowed_if_each_of_them_is(roles in vec(role(), 1..3), asked in vec(names(), 8)) {
-        let (rights, universe) = (Rights::of(&roles.iter().collect::<Vec<_>>()), universe());
+        let (rights, universe) = (Rights::from_roles(&roles.iter().collect::<Vec<_>>()), universe());
         for (names, verb) in asked.iter().zip([Verb::Read, Verb::Write].into_iter().cycle()) {
             let mut each = universe.iter().filter(|key| has(names, key));
             let expected = each.all(|key| roles.iter().any(|role| allows(role, verb, key)));
-            prop_assert_eq!(rights.allow(&verb.on(names.clone())), expected, "{:?} {:?}", verb, names);
+            prop_assert_eq!(rights.allows(&verb.on(names.clone())), expected, "{:?} {:?}", verb, names);
         }
         let may = |verb, key| roles.iter().any(|role| allows(role, verb, key));
-        prop_assert_eq!(rights.writes_blindly(), universe.iter().any(|key| may(Verb::Write, key) && !may(Verb::Read, key)));
+        prop_assert_eq!(rights.has_write_without_read(), universe.iter().any(|key| may(Verb::Write, key) && !may(Verb::Read, key)));
     }
 
     #[test]
     fn entries_are_judged_and_counted_by_the_rules_of_their_revision(steps in vec(step(), 0..40)) {
-        let (mut store, mut roles) = (closed(Level::NEWEST).0, [Role::default(), Role::default()]);
-        let set = |which: usize, role| Change::Role(which.to_string().into(), role, Precondition::None);
+        let (mut store, mut roles) = (closed(FeatureLevel::NEWEST).0, [Role::default(), Role::default()]);
+        let set = |which: usize, role| AuthChange::Role(which.to_string().into(), role, Precondition::None);
         for step in steps {
             match step {
                 Step::Role(which, role) => {
                     roles[which] = role.clone();
-                    apply(&mut store, Principal::user("root"), Action::Access(vec![set(which, role)])).unwrap();
+                    apply(&mut store, Principal::user("root"), Action::Auth(vec![set(which, role)])).unwrap();
                 }
                 Step::Undone(role) => {
-                    let changes = vec![set(0, role), Change::Remove(Kind::User, "root".into())];
-                    prop_assert_eq!(apply(&mut store, Principal::user("root"), Action::Access(changes)), Err(Denial::LastAdmin.into()));
+                    let changes = vec![set(0, role), AuthChange::Remove(AuthKeyKind::User, "root".into())];
+                    prop_assert_eq!(apply(&mut store, Principal::user("root"), Action::Auth(changes)), Err(Denial::LastAdmin.into()));
                 }
                 Step::Write(key, length) => {
                     let may = roles.iter().any(|role| allows(role, Verb::Write, &key));
@@ -161,15 +167,15 @@ proptest! {
                             Operation::Put(Put { key, value, content_type, attach: Attach::None, precondition, return_previous })
                         }
                     });
-                    prop_assert_eq!(apply(&mut store, Principal::stranger(Some("user:root")), action.clone()), Err(Denial::Stranger.into()));
+                    prop_assert_eq!(apply(&mut store, Principal::anonymous(Some("user:root")), action.clone()), Err(Denial::Unauthenticated.into()));
                     prop_assert_eq!(apply(&mut store, Principal::user("ann"), action).is_ok(), may);
                 }
                 Step::Restart => store = restarted(&store),
             }
             for (which, role) in roles.iter().enumerate() {
-                let counted = store.view().scan(Family::KV, &[]).filter(|(key, _)| allows(role, Verb::Write, key));
+                let counted = store.view().scan(ResourceType::KV, &[]).filter(|(key, _)| allows(role, Verb::Write, key));
                 let bytes: usize = counted.map(|(key, record)| key.as_bytes().len() + record.value.len() + KEY_OVERHEAD).sum();
-                prop_assert_eq!(store.policy().bytes_of(&which.to_string()), role.limits.bytes.map(|_| bytes as u64));
+                prop_assert_eq!(store.policy().used_bytes(&which.to_string()), role.limits.bytes.map(|_| bytes as u64));
             }
         }
     }
@@ -178,15 +184,15 @@ proptest! {
 /// Regression test: each principal had its own copy of the rights, of up to several megabytes.
 #[test]
 fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
-    let mut store = closed(Level::NEWEST).0;
+    let mut store = closed(FeatureLevel::NEWEST).0;
     let mut change = |change| {
-        apply(&mut store, Principal::cluster(), Action::Access(vec![change])).unwrap();
+        apply(&mut store, Principal::cluster(), Action::Auth(vec![change])).unwrap();
         ["ann", "bob"].map(|name| store.policy().rights(&Principal::user(name), store.now()).cloned())
     };
     let [Some(ann), Some(bob)] = change(user("bob", &["0", "1"], None)) else { panic!("both are known") };
     assert!(Arc::ptr_eq(&ann, &bob));
     assert!(
-        matches!(change(Change::Remove(Kind::User, "ann".into())), [None, Some(it)] if Arc::ptr_eq(&it, &bob))
+        matches!(change(AuthChange::Remove(AuthKeyKind::User, "ann".into())), [None, Some(it)] if Arc::ptr_eq(&it, &bob))
     );
     drop(bob);
     change(user("bob", &["0"], None));
@@ -195,69 +201,77 @@ fn who_have_the_same_roles_share_their_rights_until_the_last_has_gone() {
 
 #[test]
 fn below_its_level_nobody_closes_a_cluster() {
-    assert_eq!(closed(Level::FIVE).1, Err(Refusal::Malformed));
+    assert_eq!(closed(FeatureLevel::ETCD_API).1, Err(Rejection::Malformed));
 }
 
 #[test]
 fn privileges_and_self_service_start_at_level_seven_and_survive_a_restart() {
     let [old, new] = [[1; 32].into(), [2; 32].into()];
-    let role = Role { rules: vec![Privilege::Backup.need().into()], ..Role::default() };
-    for (level, expected) in [(Level::SIX, Err(Refusal::Malformed)), (Level::SEVEN, Ok(()))] {
+    let role = Role { rules: vec![Privilege::Backup.permission().into()], ..Role::default() };
+    for (level, expected) in
+        [(FeatureLevel::ACCESS_CONTROL, Err(Rejection::Malformed)), (FeatureLevel::WAITER_EVICTION, Ok(()))]
+    {
         let mut store = closed(level).0;
         // Level 6 stores any role, so the node waits for level 7 before it proposes this one.
-        let privileged = Change::Role("backup".into(), role.clone(), Precondition::None);
-        assert_eq!(privileged.level(), Level::SEVEN);
-        assert_eq!(apply(&mut store, Principal::user("root"), Action::Access(vec![privileged])), Ok(()));
+        let privileged = AuthChange::Role("backup".into(), role.clone(), Precondition::None);
+        assert_eq!(privileged.required_level(), FeatureLevel::WAITER_EVICTION);
+        assert_eq!(apply(&mut store, Principal::user("root"), Action::Auth(vec![privileged])), Ok(()));
         for (who, change) in [
-            ("ann", Change::IssueOwn("laptop".into(), old, Millis(99))),
-            ("ann", Change::Rotate(old, new, Millis(9))),
+            ("ann", AuthChange::IssueOwn("laptop".into(), old, Millis(99))),
+            ("ann", AuthChange::Rotate(old, new, Millis(9))),
         ] {
-            assert_eq!(apply(&mut store, Principal::user(who), Action::Access(vec![change])), expected);
+            assert_eq!(apply(&mut store, Principal::user(who), Action::Auth(vec![change])), expected);
         }
         let ends =
-            [old, new].map(|digest| restarted(&store).policy().bearer(&digest).and_then(|it| it.expires));
+            [old, new].map(|digest| restarted(&store).policy().token(&digest).and_then(|it| it.expires));
         assert_eq!(ends, [10, 100].map(|end| expected.is_ok().then_some(Timestamp(end))));
     }
 }
 
 #[test]
 fn a_login_manages_the_users_own_tokens_but_an_access_token_does_not() {
-    let mut store = closed(Level::NEWEST).0;
+    let mut store = closed(FeatureLevel::NEWEST).0;
     let [login, token, copy] = [1, 2, 3].map(|byte| [byte; 32].into());
     let mut change = |basis, change| {
-        let action = Action::Proven(basis, Box::new(Action::Access(vec![change])));
+        let action = Action::WithCredential(basis, Box::new(Action::Auth(vec![change])));
         apply(&mut store, Principal::user("root"), action)
     };
-    change(Basis::Password(password().salt), Change::Login(password(), login, Millis(99))).unwrap();
-    change(Basis::Token(login), Change::IssueOwn("laptop".into(), token, Millis(99))).unwrap();
-    for own in [Change::IssueOwn("copy".into(), copy, Millis(999)), Change::RevokeOwn("laptop".into())] {
-        assert_eq!(change(Basis::Token(token), own), Err(Denial::Lacks(Need::everything()).into()));
+    change(CredentialId::Password(password().salt), AuthChange::Login(password(), login, Millis(99)))
+        .unwrap();
+    change(CredentialId::Token(login), AuthChange::IssueOwn("laptop".into(), token, Millis(99))).unwrap();
+    for own in
+        [AuthChange::IssueOwn("copy".into(), copy, Millis(999)), AuthChange::RevokeOwn("laptop".into())]
+    {
+        assert_eq!(
+            change(CredentialId::Token(token), own),
+            Err(Denial::MissingPermission(RequiredPermission::admin()).into())
+        );
     }
-    change(Basis::Token(login), Change::RevokeOwn("laptop".into())).unwrap();
+    change(CredentialId::Token(login), AuthChange::RevokeOwn("laptop".into())).unwrap();
 }
 
 #[test]
 fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
-    let mut store = closed(Level::NEWEST).0;
+    let mut store = closed(FeatureLevel::NEWEST).0;
     let password = password();
-    apply(&mut store, Principal::cluster(), Action::Access(vec![user("ann", &[], Some(password))])).unwrap();
+    apply(&mut store, Principal::cluster(), Action::Auth(vec![user("ann", &[], Some(password))])).unwrap();
     let digest = |n: usize| std::array::from_fn(|place| n.to_le_bytes()[place % 8]).into();
-    let login = |password, n| Action::Access(vec![Change::Login(password, digest(n), Millis(9))]);
-    (0..=LOGINS).for_each(|n| apply(&mut store, Principal::user("ann"), login(password, n)).unwrap());
-    let other = login(Password { salt: [1; 16].into(), ..password }, 0);
-    assert_eq!(apply(&mut store, Principal::user("ann"), other), Err(Denial::Stranger.into()));
+    let login = |password, n| Action::Auth(vec![AuthChange::Login(password, digest(n), Millis(9))]);
+    (0..=MAX_LOGINS).for_each(|n| apply(&mut store, Principal::user("ann"), login(password, n)).unwrap());
+    let other = login(PasswordHash { salt: [1; 16].into(), ..password }, 0);
+    assert_eq!(apply(&mut store, Principal::user("ann"), other), Err(Denial::Unauthenticated.into()));
     assert_eq!(
-        [0, 1, LOGINS].map(|n| restarted(&store).policy().bearer(&digest(n)).is_some()),
+        [0, 1, MAX_LOGINS].map(|n| restarted(&store).policy().token(&digest(n)).is_some()),
         [false, true, true]
     );
 }
 
 #[test]
 fn an_administrator_with_only_a_certificate_counts_once_it_has_asked() {
-    let mut store = closed(Level::NEWEST).0;
-    let mut ask = |who: &str, change| apply(&mut store, Principal::user(who), Action::Access(vec![change]));
+    let mut store = closed(FeatureLevel::NEWEST).0;
+    let mut ask = |who: &str, change| apply(&mut store, Principal::user(who), Action::Auth(vec![change]));
     ask("root", user("machine", &["admin"], None)).unwrap();
-    let remove = |name: &str| Change::Remove(Kind::User, name.into());
+    let remove = |name: &str| AuthChange::Remove(AuthKeyKind::User, name.into());
     assert_eq!(ask("root", remove("root")), Err(Denial::LastAdmin.into()));
     ask("machine", remove("root")).unwrap();
     ask("machine", remove("ann")).unwrap();

@@ -5,7 +5,7 @@ use coracle_store::command::{
     UpdateSession,
 };
 use coracle_store::{
-    Action, Attach, Command, Condition, ContentType, Idempotency, Key, Millis, Operation, Principal,
+    Action, Attach, Command, Condition, ContentType, IdempotencyKey, Key, Millis, Operation, Principal,
     Revision, SessionId, Settings, Value,
 };
 use proptest::collection::vec;
@@ -47,7 +47,8 @@ fn command() -> impl Strategy<Value = Command> {
     let asked = prop::sample::select(&["k1", "k2", "k3", "k4", "k5"][..]);
     let guards = prop_oneof![5 => Just(Vec::new()), 1 => vec(condition(), 1..3)];
     (who, option::weighted(0.4, asked), guards, action()).prop_map(|(principal, asked, guards, action)| {
-        let idempotency = asked.map(|key| Idempotency { key: key.into(), fingerprint: fingerprint(&action) });
+        let idempotency =
+            asked.map(|key| IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
         Command { principal, idempotency, guards, action }
     })
 }
@@ -60,7 +61,7 @@ fn action() -> impl Strategy<Value = Action> {
         1 => Just(Action::Noop),
         4 => Just(Action::Advance),
         2 => (vec(expiry(), 0..4), vec(session(), 0..2))
-            .prop_map(|(missing, renewed)| Action::Doubt(missing, renewed)),
+            .prop_map(|(missing, renewed)| Action::MarkSuspect(missing, renewed)),
         30 => operation().prop_map(Action::One),
         15 => transaction.prop_map(Action::Transaction),
         4 => vec(expiry(), 0..4).prop_map(Action::Expire),

@@ -2,16 +2,16 @@
 //! below it they are checked before proposing.
 
 use coracle_store::command::{Precondition, Put, Transaction};
-use coracle_store::etcd::{self, Ask, Keys, Query, Sort, Step};
+use coracle_store::etcd::{self, EtcdCommand, EtcdKeyRange, EtcdOp, RangeQuery, SortField};
 use coracle_store::limits::{TRANSACTION_RESPONSE_BYTES, TRANSACTION_SCAN_KEYS, VALUE_BYTES};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Command, ContentType, Level, Operation, Principal, Refusal, Store, Timestamp,
+    Action, Attach, Command, ContentType, FeatureLevel, Operation, Principal, Rejection, Store, Timestamp,
 };
 
 use crate::words::kv;
 
-fn apply(store: &mut Store, action: Action) -> Result<(), Refusal> {
+fn apply(store: &mut Store, action: Action) -> Result<(), Rejection> {
     let command =
         Command { principal: Principal("ann".into()), idempotency: None, guards: Vec::new(), action };
     store.apply(Timestamp(1_000), &command.encode()).result.map(drop)
@@ -32,7 +32,7 @@ fn put(key: &str, bytes: usize) -> Operation {
 fn a_transaction_returns_up_to_its_limit_or_changes_nothing() {
     // Each get counts its key of two bytes, and 64 more.
     let largest = TRANSACTION_RESPONSE_BYTES / 64 - 66;
-    for level in [Level::SIX, Level::SEVEN] {
+    for level in [FeatureLevel::ACCESS_CONTROL, FeatureLevel::WAITER_EVICTION] {
         for bytes in [largest, largest + 1] {
             let mut store = Store::new(Box::new(NoProgram), level);
             let then = [vec![put("v", bytes)], vec![Operation::Get(kv("v")); 64]].concat();
@@ -40,7 +40,7 @@ fn a_transaction_returns_up_to_its_limit_or_changes_nothing() {
             let checked = store.check_response(&transaction);
             assert_eq!(checked.is_ok(), bytes == largest);
             let applied = apply(&mut store, Action::Transaction(transaction));
-            assert_eq!(applied, if level == Level::SEVEN { checked } else { Ok(()) });
+            assert_eq!(applied, if level == FeatureLevel::WAITER_EVICTION { checked } else { Ok(()) });
             assert_eq!(store.get(&kv("v")).is_some(), applied.is_ok());
         }
     }
@@ -50,18 +50,22 @@ fn a_transaction_returns_up_to_its_limit_or_changes_nothing() {
 fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
     // Sorting by a value of 1 MiB counts as 4,097 keys.
     let most = TRANSACTION_SCAN_KEYS / 4_097;
-    for level in [Level::SIX, Level::SEVEN] {
+    for level in [FeatureLevel::ACCESS_CONTROL, FeatureLevel::WAITER_EVICTION] {
         for count in [most, most + 1] {
             let mut store = Store::new(Box::new(NoProgram), level);
             apply(&mut store, Action::One(put("v", VALUE_BYTES))).unwrap();
-            let all = Query::of(Keys::Range(kv("a"), None));
-            let mut then = vec![Step::Range(Query { sort: Sort::Value, without_values: true, ..all }); count];
-            then.push(Step::Delete(Keys::One(kv("v")), false));
-            let transaction = etcd::Transaction { then, ..etcd::Transaction::default() };
+            let all = RangeQuery::all(EtcdKeyRange::Range(kv("a"), None));
+            let mut then =
+                vec![
+                    EtcdOp::Range(RangeQuery { sort: SortField::Value, without_values: true, ..all });
+                    count
+                ];
+            then.push(EtcdOp::Delete(EtcdKeyRange::One(kv("v")), false));
+            let transaction = etcd::EtcdTxn { then, ..etcd::EtcdTxn::default() };
             let checked = store.check_scans(&transaction);
             assert_eq!(checked.is_ok(), count == most);
-            let applied = apply(&mut store, Action::Etcd(Ask::Transact(transaction)));
-            assert_eq!(applied, if level == Level::SEVEN { checked } else { Ok(()) });
+            let applied = apply(&mut store, Action::Etcd(EtcdCommand::Transact(transaction)));
+            assert_eq!(applied, if level == FeatureLevel::WAITER_EVICTION { checked } else { Ok(()) });
             assert_eq!(store.get(&kv("v")).is_none(), applied.is_ok());
         }
     }
@@ -69,16 +73,19 @@ fn a_transaction_scans_up_to_its_limit_or_changes_nothing() {
 
 #[test]
 fn reads_of_the_past_count_the_keys_that_came_and_went() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     apply(&mut store, Action::One(put("a", 1))).unwrap();
-    let (before, all) = (store.revision(), Keys::Range(kv("j"), None));
+    let (before, all) = (store.revision(), EtcdKeyRange::Range(kv("j"), None));
     for number in 0..1_000 {
         apply(&mut store, Action::One(put(&format!("j{number}"), 1))).unwrap();
     }
-    apply(&mut store, Action::Etcd(Ask::Transact(etcd::Transaction::of(Step::Delete(all.clone(), false)))))
-        .unwrap();
-    let read = Step::Range(Query { at: Some(before), ..Query::of(all) });
-    let reads = |count| etcd::Transaction { then: vec![read.clone(); count], ..etcd::Transaction::default() };
+    apply(
+        &mut store,
+        Action::Etcd(EtcdCommand::Transact(etcd::EtcdTxn::single(EtcdOp::Delete(all.clone(), false)))),
+    )
+    .unwrap();
+    let read = EtcdOp::Range(RangeQuery { at: Some(before), ..RangeQuery::all(all) });
+    let reads = |count| etcd::EtcdTxn { then: vec![read.clone(); count], ..etcd::EtcdTxn::default() };
     let most = 1 + TRANSACTION_SCAN_KEYS / 2_000;
     assert!(store.check_scans(&reads(most)).is_ok() && store.check_scans(&reads(most + 1)).is_err());
 }

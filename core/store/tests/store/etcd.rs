@@ -6,13 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coracle_store::command::{Comparison, Expiry, UpdateSession};
 use coracle_store::etcd::{
-    ANSWER_BYTES, Ask, Compare, Keys, Put, Query, Sort, Step, Stepped, Target, Transaction, farthest,
+    EtcdCommand, EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn,
+    RangeQuery, SortField, TXN_RESPONSE_BYTES, max_bump_revision,
 };
 use coracle_store::limits::CHANGE_BYTES;
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Command, Delta, Key, Level, Loader, Millis, Operation, Outcome, Principal, Record, Refusal,
-    Reply, Revision, SessionId, Store, Table, Timestamp,
+    Action, Command, Delta, FeatureLevel, Key, Loader, Millis, Operation, Outcome, Principal, Record,
+    Rejection, Reply, Revision, SessionId, Store, Table, Timestamp,
 };
 use proptest::collection::vec;
 use proptest::option;
@@ -33,12 +34,12 @@ struct Node {
 impl Node {
     fn new() -> Self {
         let mut node = Self {
-            store: Store::new(Box::new(NoProgram), Level::FIVE),
+            store: Store::new(Box::new(NoProgram), FeatureLevel::ETCD_API),
             rows: BTreeMap::new(),
             failed: None,
             now: 0,
         };
-        node.ask(Ask::Leap(Revision(1)));
+        node.ask(EtcdCommand::BumpRevision(Revision(1)));
         node
     }
 
@@ -49,12 +50,12 @@ impl Node {
         self.store.apply(Timestamp(self.now), &command.encode())
     }
 
-    fn ask(&mut self, ask: Ask) -> Reply {
+    fn ask(&mut self, ask: EtcdCommand) -> Reply {
         self.act(Action::Etcd(ask))
     }
 
-    fn step(&mut self, step: Step) -> Reply {
-        self.ask(Ask::Transact(Transaction::of(step)))
+    fn step(&mut self, step: EtcdOp) -> Reply {
+        self.ask(EtcdCommand::Transact(EtcdTxn::single(step)))
     }
 
     fn fail_a_checkpoint(&mut self) {
@@ -81,18 +82,18 @@ impl Node {
     }
 }
 
-fn put(key: &str, value: &[u8], lease: Option<SessionId>) -> Step {
-    Step::Put(Put {
+fn put(key: &str, value: &[u8], lease: Option<SessionId>) -> EtcdOp {
+    EtcdOp::Put(EtcdPut {
         key: kv(key),
         value: Some(value.into()),
         lease,
         keeps_lease: false,
-        answers_previous: false,
+        return_previous: false,
     })
 }
 
-fn everything() -> Keys {
-    Keys::Range(kv("\0"), None)
+fn everything() -> EtcdKeyRange {
+    EtcdKeyRange::Range(kv("\0"), None)
 }
 
 /// Value, created, modified, version, lease.
@@ -104,7 +105,7 @@ fn item((key, record): &(Key, Record)) -> (Key, Item) {
     (key.clone(), (value.to_vec(), create_revision.0, mod_revision.0, *version, *session))
 }
 
-fn within(items: &Items, keys: &Keys) -> Vec<(Key, Item)> {
+fn within(items: &Items, keys: &EtcdKeyRange) -> Vec<(Key, Item)> {
     items.clone().into_iter().filter(|(key, _)| keys.selection().contains(key)).collect()
 }
 
@@ -115,18 +116,20 @@ enum Seen {
     Items(Vec<(Key, Item)>, u64, bool),
 }
 
-fn seen(done: &coracle_store::etcd::Transacted, all: &mut Vec<Seen>) {
+fn seen(done: &coracle_store::etcd::EtcdTxnResult, all: &mut Vec<Seen>) {
     all.push(Seen::Branch(done.succeeded));
-    for (_, stepped) in &done.steps {
+    for (_, stepped) in &done.results {
         match stepped {
-            Stepped::Range(found) => {
+            EtcdOpResult::Range(found) => {
                 all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more));
             }
-            Stepped::Put(previous) => all.push(Seen::Items(previous.iter().map(item).collect(), 0, false)),
-            Stepped::Delete(count, previous) => {
+            EtcdOpResult::Put(previous) => {
+                all.push(Seen::Items(previous.iter().map(item).collect(), 0, false))
+            }
+            EtcdOpResult::Delete(count, previous) => {
                 all.push(Seen::Items(previous.iter().map(item).collect(), *count, false));
             }
-            Stepped::Nested(done) => seen(done, all),
+            EtcdOpResult::Nested(done) => seen(done, all),
         }
     }
 }
@@ -149,27 +152,27 @@ impl Model {
         self.past.last().unwrap()
     }
 
-    fn holds(&self, Compare { keys, is, than }: &Compare) -> bool {
+    fn holds(&self, EtcdCompare { keys, comparison: is, target: than }: &EtcdCompare) -> bool {
         let mut items: Vec<Item> = within(self.now(), keys).into_iter().map(|(_, item)| item).collect();
         if items.is_empty() {
-            if matches!(than, Target::Value(_)) {
+            if matches!(than, EtcdCompareTarget::Value(_)) {
                 return false;
             }
             items.push(Item::default());
         }
         items.iter().all(|(value, created, modified, version, lease)| {
             let order = match than {
-                Target::Version(than) => version.cast_signed().cmp(than),
-                Target::Created(than) => created.cast_signed().cmp(than),
-                Target::Modified(than) => modified.cast_signed().cmp(than),
-                Target::Lease(than) => lease.map_or(0, |id| id.0.cast_signed()).cmp(than),
-                Target::Value(than) => value[..].cmp(than),
+                EtcdCompareTarget::Version(than) => version.cast_signed().cmp(than),
+                EtcdCompareTarget::Created(than) => created.cast_signed().cmp(than),
+                EtcdCompareTarget::Modified(than) => modified.cast_signed().cmp(than),
+                EtcdCompareTarget::Lease(than) => lease.map_or(0, |id| id.0.cast_signed()).cmp(than),
+                EtcdCompareTarget::Value(than) => value[..].cmp(than),
             };
             [order.is_eq(), order.is_ne(), order.is_lt(), order.is_gt()][*is as usize]
         })
     }
 
-    fn range(&self, query: &Query, now: &Items) -> Option<Seen> {
+    fn range(&self, query: &RangeQuery, now: &Items) -> Option<Seen> {
         let items = match query.at {
             None => now,
             Some(at) => self.past.get(usize::try_from(at.0).unwrap()).filter(|_| at.0 >= self.floor)?,
@@ -196,13 +199,13 @@ impl Model {
     }
 
     /// Returns `None` if the transaction is rejected.
-    fn transact(&mut self, transaction: &Transaction, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
+    fn transact(&mut self, transaction: &EtcdTxn, now: &mut Items, all: &mut Vec<Seen>) -> Option<()> {
         let (succeeded, next) = (transaction.compares.iter().all(|it| self.holds(it)), self.revision() + 1);
         all.push(Seen::Branch(succeeded));
         for step in if succeeded { &transaction.then } else { &transaction.otherwise } {
             match step {
-                Step::Range(query) => all.push(self.range(query, now)?),
-                Step::Put(Put { key, value, lease, .. }) => {
+                EtcdOp::Range(query) => all.push(self.range(query, now)?),
+                EtcdOp::Put(EtcdPut { key, value, lease, .. }) => {
                     if lease.is_some_and(|id| !self.leases.contains(&id))
                         || value.is_none() && !self.now().contains_key(key)
                     {
@@ -216,26 +219,30 @@ impl Model {
                     now.insert(key.clone(), (value, created, next, version, *lease));
                     all.push(Seen::Items(before.map(|it| (key.clone(), it)).into_iter().collect(), 0, false));
                 }
-                Step::Delete(keys, _) => {
+                EtcdOp::Delete(keys, _) => {
                     let gone = within(now, keys);
                     now.retain(|key, _| !keys.selection().contains(key));
                     all.push(Seen::Items(gone.clone(), gone.len() as u64, false));
                 }
-                Step::Nested(nested) => self.transact(nested, now, all)?,
+                EtcdOp::Nested(nested) => self.transact(nested, now, all)?,
             }
         }
         Some(())
     }
 
-    fn ask(&mut self, ask: &Ask) -> Option<Vec<Seen>> {
+    fn ask(&mut self, ask: &EtcdCommand) -> Option<Vec<Seen>> {
         let (mut now, mut all) = (self.now().clone(), Vec::new());
         self.has_put = false;
         match ask {
-            Ask::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
-            Ask::Grant(id, _) => self.leases.insert(*id).then_some(())?,
-            Ask::Revoke(id) => self.leases.remove(id).then(|| now.retain(|_, item| item.4 != Some(*id)))?,
-            Ask::Compact(to) => (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?,
-            Ask::Leap(_) => unreachable!("it has a test of its own"),
+            EtcdCommand::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
+            EtcdCommand::Grant(id, _) => self.leases.insert(*id).then_some(())?,
+            EtcdCommand::Revoke(id) => {
+                self.leases.remove(id).then(|| now.retain(|_, item| item.4 != Some(*id)))?
+            }
+            EtcdCommand::Compact(to) => {
+                (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?
+            }
+            EtcdCommand::BumpRevision(_) => unreachable!("it has a test of its own"),
         }
         if now != *self.now() || self.has_put {
             self.past.push(now);
@@ -252,20 +259,20 @@ fn any_key() -> impl Strategy<Value = Key> {
     "[a-f]".prop_map(|name| kv(&name))
 }
 
-fn any_keys() -> impl Strategy<Value = Keys> {
+fn any_keys() -> impl Strategy<Value = EtcdKeyRange> {
     prop_oneof![
-        any_key().prop_map(Keys::One),
-        (any_key(), option::of(any_key())).prop_map(|(a, b)| Keys::Range(a, b))
+        any_key().prop_map(EtcdKeyRange::One),
+        (any_key(), option::of(any_key())).prop_map(|(a, b)| EtcdKeyRange::Range(a, b))
     ]
 }
 
-fn any_transaction(step: impl Strategy<Value = Step> + Clone) -> impl Strategy<Value = Transaction> {
+fn any_transaction(step: impl Strategy<Value = EtcdOp> + Clone) -> impl Strategy<Value = EtcdTxn> {
     let than = prop_oneof![
-        (0..3_i64).prop_map(Target::Version),
-        (0..9_i64).prop_map(Target::Created),
-        (0..9_i64).prop_map(Target::Modified),
-        (-1..3_i64).prop_map(Target::Lease),
-        "[xy]".prop_map(|value| Target::Value(value.as_bytes().into())),
+        (0..3_i64).prop_map(EtcdCompareTarget::Version),
+        (0..9_i64).prop_map(EtcdCompareTarget::Created),
+        (0..9_i64).prop_map(EtcdCompareTarget::Modified),
+        (-1..3_i64).prop_map(EtcdCompareTarget::Lease),
+        "[xy]".prop_map(|value| EtcdCompareTarget::Value(value.as_bytes().into())),
     ];
     let is = prop::sample::select(vec![
         Comparison::Equal,
@@ -273,34 +280,51 @@ fn any_transaction(step: impl Strategy<Value = Step> + Clone) -> impl Strategy<V
         Comparison::Less,
         Comparison::Greater,
     ]);
-    let compare = (any_keys(), is, than).prop_map(|(keys, is, than)| Compare { keys, is, than });
+    let compare = (any_keys(), is, than).prop_map(|(keys, is, than)| EtcdCompare {
+        keys,
+        comparison: is,
+        target: than,
+    });
     (vec(compare, 0..2), vec(step.clone(), 0..4), vec(step, 0..3))
-        .prop_map(|(compares, then, otherwise)| Transaction { compares, then, otherwise })
+        .prop_map(|(compares, then, otherwise)| EtcdTxn { compares, then, otherwise })
 }
 
-fn any_ask() -> impl Strategy<Value = Ask> {
-    let sort =
-        prop::sample::select(vec![Sort::Key, Sort::Version, Sort::Created, Sort::Modified, Sort::Value]);
+fn any_ask() -> impl Strategy<Value = EtcdCommand> {
+    let sort = prop::sample::select(vec![
+        SortField::Key,
+        SortField::Version,
+        SortField::Created,
+        SortField::Modified,
+        SortField::Value,
+    ]);
     let (at, modified) = (option::weighted(0.2, 1..12_u64), option::weighted(0.2, (0..6_i64, 3..20_i64)));
     let range = (any_keys(), at, option::of(0..3_u64), sort, any::<bool>(), modified).prop_map(
         |(keys, at, limit, sort, descending, modified)| {
-            Step::Range(Query { at: at.map(Revision), limit, sort, descending, modified, ..Query::of(keys) })
+            EtcdOp::Range(RangeQuery {
+                at: at.map(Revision),
+                limit,
+                sort,
+                descending,
+                modified,
+                ..RangeQuery::all(keys)
+            })
         },
     );
     let put = (any_key(), option::weighted(0.9, "[xyz]"), option::weighted(0.3, any_lease())).prop_map(
         |(key, value, lease)| {
             let value = value.map(|value| value.as_bytes().into());
-            Step::Put(Put { key, value, lease, keeps_lease: false, answers_previous: true })
+            EtcdOp::Put(EtcdPut { key, value, lease, keeps_lease: false, return_previous: true })
         },
     );
     let plain =
-        prop_oneof![3 => range, 6 => put, 1 => any_keys().prop_map(|keys| Step::Delete(keys, true))].boxed();
-    let step = prop_oneof![5 => plain.clone(), 1 => any_transaction(plain).prop_map(Step::Nested)].boxed();
+        prop_oneof![3 => range, 6 => put, 1 => any_keys().prop_map(|keys| EtcdOp::Delete(keys, true))]
+            .boxed();
+    let step = prop_oneof![5 => plain.clone(), 1 => any_transaction(plain).prop_map(EtcdOp::Nested)].boxed();
     prop_oneof![
-        12 => any_transaction(step).prop_map(Ask::Transact),
-        3 => any_lease().prop_map(|id| Ask::Grant(id, Millis(5_000))),
-        1 => any_lease().prop_map(Ask::Revoke),
-        1 => (1..12_u64).prop_map(|to| Ask::Compact(Revision(to))),
+        12 => any_transaction(step).prop_map(EtcdCommand::Transact),
+        3 => any_lease().prop_map(|id| EtcdCommand::Grant(id, Millis(5_000))),
+        1 => any_lease().prop_map(EtcdCommand::Revoke),
+        1 => (1..12_u64).prop_map(|to| EtcdCommand::Compact(Revision(to))),
     ]
 }
 
@@ -334,11 +358,11 @@ proptest! {
 fn nothing_of_a_lease_takes_a_revision_or_changes_the_hash() {
     let (mut node, id) = (Node::new(), SessionId(7));
     let before = (node.store.revision(), node.store.hash());
-    node.ask(Ask::Grant(id, Millis(2_000))).result.unwrap();
+    node.ask(EtcdCommand::Grant(id, Millis(2_000))).result.unwrap();
     let update = UpdateSession { id, progress: Some(5), note: None, meta: None };
     node.act(Action::One(Operation::UpdateSession(update))).result.unwrap();
     let generation = node.store.session(id).unwrap().generation;
-    node.act(Action::Doubt(vec![Expiry { session: id, generation }], Vec::new()));
+    node.act(Action::MarkSuspect(vec![Expiry { session: id, generation }], Vec::new()));
     node.restart();
     assert!(node.store.session(id).is_some_and(|it| it.suspect.is_some() && it.progress == Some(5)));
     assert_eq!(
@@ -351,12 +375,12 @@ fn nothing_of_a_lease_takes_a_revision_or_changes_the_hash() {
 #[test]
 fn the_expiry_of_a_lease_spares_the_next_one_with_its_id() {
     let (mut node, id) = (Node::new(), SessionId(7));
-    node.ask(Ask::Grant(id, Millis(2_000)));
+    node.ask(EtcdCommand::Grant(id, Millis(2_000)));
     let late = Expiry { session: id, generation: node.store.session(id).unwrap().generation };
-    node.ask(Ask::Revoke(id));
-    node.ask(Ask::Grant(id, Millis(2_000)));
+    node.ask(EtcdCommand::Revoke(id));
+    node.ask(EtcdCommand::Grant(id, Millis(2_000)));
     assert_eq!(node.act(Action::Expire(vec![late])).result, Ok(Outcome::Expired(0)));
-    let (count, news) = node.store.leases_after(1);
+    let (count, news) = node.store.lease_events_after(1);
     assert_eq!((count, news.unwrap().collect()), (3, vec![(id, false), (id, true)]));
 }
 
@@ -367,11 +391,16 @@ fn a_leap_only_raises_the_revision_and_ends_the_history() {
     node.step(put("a", b"1", None));
     node.restart();
     node.step(put("a", b"2", None));
-    assert_eq!([2, 1_000, 999].map(|to| node.ask(Ask::Leap(Revision(to))).revision.0), [3, 1_000, 1_000]);
-    assert!(node.ask(Ask::Leap(farthest(Timestamp(node.now)).next())).result.is_err());
+    assert_eq!(
+        [2, 1_000, 999].map(|to| node.ask(EtcdCommand::BumpRevision(Revision(to))).revision.0),
+        [3, 1_000, 1_000]
+    );
+    assert!(
+        node.ask(EtcdCommand::BumpRevision(max_bump_revision(Timestamp(node.now)).next())).result.is_err()
+    );
     assert_eq!(node.step(put("b", b"1", None)).revision, Revision(1_001));
     node.restart();
-    assert_eq!(node.store.etcd_view(Some(Revision(3))).err(), Some(Refusal::Compacted(Revision(1_000))));
+    assert_eq!(node.store.etcd_view(Some(Revision(3))).err(), Some(Rejection::Compacted(Revision(1_000))));
 }
 
 #[test]
@@ -381,20 +410,20 @@ fn a_huge_delete_is_one_revision_whose_change_and_answer_are_not_kept() {
     for number in 0..count {
         node.step(put(&number.to_string(), &value, None));
     }
-    let refused = node.step(Step::Delete(everything(), true));
+    let refused = node.step(EtcdOp::Delete(everything(), true));
     assert_eq!(
         (refused.result, refused.revision.0),
-        (Err(Refusal::LongAnswer(ANSWER_BYTES as u64)), count + 1)
+        (Err(Rejection::ResponseTooLarge(TXN_RESPONSE_BYTES as u64)), count + 1)
     );
-    assert_eq!(node.step(Step::Delete(everything(), false)).revision.0, count + 2);
+    assert_eq!(node.step(EtcdOp::Delete(everything(), false)).revision.0, count + 2);
     assert_eq!((node.store.key_count(), node.store.compact_revision().0), (0, count + 2));
     node.restart();
 }
 
 #[test]
 fn below_its_level_and_beyond_the_keys_nothing_is_done() {
-    let mut node = Node { store: Store::new(Box::new(NoProgram), Level::FOUR), ..Node::new() };
-    assert_eq!(node.step(put("a", b"1", None)).result, Err(Refusal::Malformed));
-    let sessions = Keys::Range(coracle_store::session::key(SessionId(0)), None);
-    assert_eq!(Node::new().step(Step::Delete(sessions, false)).result, Err(Refusal::Malformed));
+    let mut node = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
+    assert_eq!(node.step(put("a", b"1", None)).result, Err(Rejection::Malformed));
+    let sessions = EtcdKeyRange::Range(coracle_store::session::key(SessionId(0)), None);
+    assert_eq!(Node::new().step(EtcdOp::Delete(sessions, false)).result, Err(Rejection::Malformed));
 }

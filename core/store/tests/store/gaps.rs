@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use coracle_store::command::{Attach, Precondition, Put};
-use coracle_store::etcd::{Ask, Keys, Step, Transaction};
-use coracle_store::gap::{Gap, GapCheck};
+use coracle_store::etcd::{EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn};
 use coracle_store::program::NoProgram;
+use coracle_store::watch::gap::{GapCheck, GapCheckResult};
 use coracle_store::{
-    Action, Cause, Change, Command, ContentType, Event, Family, Key, Level, Operation, Principal, Revision,
-    Selection, Store, Table, Timestamp, Value,
+    Action, Cause, Change, Command, ContentType, Event, FeatureLevel, Key, Operation, Principal,
+    ResourceType, Revision, Selection, Store, Table, Timestamp, Value,
 };
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ use crate::commands::entries;
 use crate::properties::{Disk, load_disk, write};
 
 fn key(name: &str) -> Key {
-    Key::new(Family::KV, name.as_bytes())
+    Key::new(ResourceType::KV, name.as_bytes())
 }
 
 fn prefix(name: &str) -> Selection {
@@ -45,7 +45,13 @@ fn put(store: &mut Store, name: &str) -> Revision {
 
 fn put_and_delete(store: &mut Store, name: &str) -> Revision {
     put(store, name);
-    apply(store, Action::Etcd(Ask::Transact(Transaction::of(Step::Delete(Keys::One(key(name)), false)))))
+    apply(
+        store,
+        Action::Etcd(EtcdCommand::Transact(EtcdTxn::single(EtcdOp::Delete(
+            EtcdKeyRange::One(key(name)),
+            false,
+        )))),
+    )
 }
 
 fn compact_all(store: &mut Store) {
@@ -54,18 +60,18 @@ fn compact_all(store: &mut Store) {
     }
 }
 
-fn finish(mut check: GapCheck, store: &Store) -> Gap {
-    std::iter::repeat_with(|| check.step(store)).find(|gap| *gap != Gap::Unfinished).unwrap()
+fn finish(mut check: GapCheck, store: &Store) -> GapCheckResult {
+    std::iter::repeat_with(|| check.step(store)).find(|gap| *gap != GapCheckResult::Unfinished).unwrap()
 }
 
 fn is_unchanged(store: &Store, selection: &Selection, from: Revision) -> bool {
-    finish(GapCheck::new(selection, from).unwrap(), store) != Gap::Changed
+    finish(GapCheck::new(selection, from).unwrap(), store) != GapCheckResult::Changed
 }
 
 proptest! {
     #[test]
     fn a_check_agrees_with_the_complete_history(entries in entries(60), kept in 0..5_u64) {
-        let (mut store, mut all) = (Store::new(Box::new(NoProgram), Level::NEWEST), BTreeMap::<_, Change>::new());
+        let (mut store, mut all) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), BTreeMap::<_, Change>::new());
         for entry in &entries {
             let before = store.revision();
             store.apply(Timestamp(store.now().0 + entry.pass), &entry.command.encode());
@@ -75,20 +81,20 @@ proptest! {
         let target = Revision(store.revision().0.saturating_sub(kept));
         apply(&mut store, Action::Compact(target));
         let keys = all.values().flat_map(|change| &change.events).map(|event| event.key.clone());
-        let mut keys: Vec<_> = keys.filter(|key| key.family() == Family::KV).collect();
+        let mut keys: Vec<_> = keys.filter(|key| key.resource_type() == ResourceType::KV).collect();
         keys.sort();
         keys.dedup();
         let ranges = keys.windows(3).map(|keys| Selection::Range(keys[0].clone(), keys[2].clone()));
         for selection in keys.iter().cloned().map(Selection::Key).chain(ranges) {
             let events_at = |at| all[&at].events.iter().filter(|event| selection.contains(&event.key));
-            for from in (store.floor().0.max(1)..=store.compact_revision().0).map(Revision) {
+            for from in (store.etcd_compact_revision().0.max(1)..=store.compact_revision().0).map(Revision) {
                 let next_change = (from.0 + 1..=store.revision().0).find(|at| events_at(Revision(*at)).count() > 0);
                 let until = next_change.map_or(store.revision(), |at| Revision(at - 1));
                 let rebuilt = |event: &Event| Event { previous: None, cause: Cause::Command, ..event.clone() };
                 let mut events: Vec<_> = events_at(from).map(rebuilt).collect();
                 events.sort_by(|a, b| a.key.cmp(&b.key));
                 let expected =
-                    if until < store.compact_revision() { Gap::Changed } else { Gap::Unchanged { events, until } };
+                    if until < store.compact_revision() { GapCheckResult::Changed } else { GapCheckResult::Unchanged { events, until } };
                 prop_assert_eq!(finish(GapCheck::new(&selection, from).unwrap(), &store), expected);
             }
         }
@@ -97,7 +103,7 @@ proptest! {
 
 #[test]
 fn busy_prefixes_are_merged_without_hiding_a_deletion_or_ending_a_quiet_watch() {
-    let (mut store, mut disk) = (Store::new(Box::new(NoProgram), Level::NEWEST), Disk::new());
+    let (mut store, mut disk) = (Store::new(Box::new(NoProgram), FeatureLevel::NEWEST), Disk::new());
     put(&mut store, "app/prod/eu/config/a");
     put(&mut store, "jobs/8-live");
     let from = put(&mut store, "other");
@@ -130,34 +136,38 @@ fn busy_prefixes_are_merged_without_hiding_a_deletion_or_ending_a_quiet_watch() 
 
 #[test]
 fn a_change_that_is_compacted_during_the_scan_is_not_skipped() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     for number in 0..3_000 {
         put(&mut store, &format!("k/{number:04}"));
     }
     let from = put(&mut store, "other");
     compact_all(&mut store);
     let mut check = GapCheck::new(&prefix("k/"), from).unwrap();
-    assert_eq!((check.step(&store), check.step(&store)), (Gap::Unfinished, Gap::Unfinished));
+    assert_eq!(
+        (check.step(&store), check.step(&store)),
+        (GapCheckResult::Unfinished, GapCheckResult::Unfinished)
+    );
     put(&mut store, "k/0000");
     compact_all(&mut store);
-    assert_eq!(finish(check, &store), Gap::Unchanged { events: Vec::new(), until: from });
+    assert_eq!(finish(check, &store), GapCheckResult::Unchanged { events: Vec::new(), until: from });
 }
 
 #[test]
 fn nothing_is_proven_before_level_7_a_revision_bump_or_a_compaction_by_a_client() {
-    let (mut store, quiet) = (Store::new(Box::new(NoProgram), Level::SIX), prefix("quiet/"));
+    let (mut store, quiet) =
+        (Store::new(Box::new(NoProgram), FeatureLevel::ACCESS_CONTROL), prefix("quiet/"));
     let at_six = put(&mut store, "other");
     put_and_delete(&mut store, "quiet/a");
     compact_all(&mut store);
-    apply(&mut store, Action::Raise(Level::SEVEN));
+    apply(&mut store, Action::RaiseLevel(FeatureLevel::WAITER_EVICTION));
     let at_seven = put(&mut store, "other");
     let later = put(&mut store, "other");
     compact_all(&mut store);
     assert!(!is_unchanged(&store, &quiet, at_six) && is_unchanged(&store, &quiet, at_seven));
 
-    apply(&mut store, Action::Etcd(Ask::Compact(later)));
+    apply(&mut store, Action::Etcd(EtcdCommand::Compact(later)));
     assert!(!is_unchanged(&store, &quiet, at_seven) && is_unchanged(&store, &quiet, later));
 
-    apply(&mut store, Action::Etcd(Ask::Leap(Revision(1_000))));
+    apply(&mut store, Action::Etcd(EtcdCommand::BumpRevision(Revision(1_000))));
     assert!(!is_unchanged(&store, &quiet, later));
 }

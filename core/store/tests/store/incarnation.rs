@@ -2,7 +2,7 @@
 
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Command, Incarnation, Level, Loader, Principal, Refusal, Reply, Store, Timestamp,
+    Action, Command, FeatureLevel, Incarnation, Loader, Principal, Rejection, Reply, Store, Timestamp,
 };
 
 fn set(store: &mut Store, id: u64) -> Reply {
@@ -12,7 +12,7 @@ fn set(store: &mut Store, id: u64) -> Reply {
 
 #[test]
 fn the_first_incarnation_stays_until_a_restore() {
-    let mut store = Store::new(Box::new(NoProgram), Level::SEVEN);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::WAITER_EVICTION);
     let (revision, hash) = (store.revision(), store.hash());
     assert_eq!(store.incarnation(), None);
     set(&mut store, 7);
@@ -34,7 +34,7 @@ fn the_first_incarnation_stays_until_a_restore() {
 
 #[test]
 fn below_level_seven_there_is_no_incarnation() {
-    let mut store = Store::new(Box::new(NoProgram), Level::SIX);
-    assert_eq!(set(&mut store, 7).result, Err(Refusal::Malformed));
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::ACCESS_CONTROL);
+    assert_eq!(set(&mut store, 7).result, Err(Rejection::Malformed));
     assert_eq!(store.incarnation(), None);
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use coracle_store::command::reply::{DeleteOutcome, PutOutcome, TransactionOutcome};
 use coracle_store::command::{Comparison, DeleteRange, OnExpire, OpenSession, Precondition, Put};
 use coracle_store::limits::KEY_OVERHEAD;
-use coracle_store::reply::{DeleteOutcome, PutOutcome, TransactionOutcome};
 use coracle_store::session;
 use coracle_store::{
-    Action, Attach, Command, Condition, ContentType, Family, Key, Operation, Outcome, Principal, Record,
-    Refusal, Reply, Revision, Session, SessionId, Settings, Timestamp,
+    Action, Attach, Command, Condition, ContentType, Key, Operation, Outcome, Principal, Record, Rejection,
+    Reply, ResourceType, Revision, Session, SessionId, Settings, Timestamp,
 };
 
 use crate::words::kv;
@@ -48,7 +48,7 @@ impl Model {
 
     /// When the next session stalls.
     pub fn due(&self) -> Option<Timestamp> {
-        let ours = self.keys().iter().filter(|(key, _)| key.family() == Family::SESSION);
+        let ours = self.keys().iter().filter(|(key, _)| key.resource_type() == ResourceType::SESSION);
         ours.filter_map(|(_, record)| stalls_at(&Session::decode(&record.value).expect("a session"))).min()
     }
 
@@ -62,14 +62,17 @@ impl Model {
             if *fingerprint == asked.fingerprint {
                 return Reply { replayed: true, ..reply.clone() };
             }
-            let result = Err(Refusal::IdempotencyKeyReused);
+            let result = Err(Rejection::IdempotencyKeyReused);
             return Reply { revision: self.revision(), replayed: false, result };
         }
         let result = self.run(command);
         let reply = Reply { revision: self.revision(), replayed: false, result };
         let kept = matches!(
             reply.result,
-            Ok(_) | Err(Refusal::SessionExpired(_) | Refusal::SessionExists(_) | Refusal::DuplicateKey(_))
+            Ok(_)
+                | Err(Rejection::SessionExpired(_)
+                    | Rejection::SessionExists(_)
+                    | Rejection::DuplicateKey(_))
         );
         if let (Some(asked), Some(name), true) = (asked, name, kept) {
             self.replies.insert(name, (asked.fingerprint, reply.clone()));
@@ -77,10 +80,10 @@ impl Model {
         reply
     }
 
-    fn run(&mut self, command: &Command) -> Result<Outcome, Refusal> {
+    fn run(&mut self, command: &Command) -> Result<Outcome, Rejection> {
         for (position, guard) in (0..).zip(&command.guards) {
             if !holds(self.keys(), guard) {
-                return Err(Refusal::GuardFailed(position));
+                return Err(Rejection::GuardFailed(position));
             }
         }
         let mut work = Work {
@@ -91,11 +94,11 @@ impl Model {
             who: command.principal.clone(),
         };
         let outcome = match &command.action {
-            Action::Noop | Action::Raise(_) | Action::SetIncarnation(_) | Action::BeginEpoch(_) => {
+            Action::Noop | Action::RaiseLevel(_) | Action::SetIncarnation(_) | Action::BeginEpoch(_) => {
                 Outcome::None
             }
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
-            Action::Etcd(_) | Action::Access(_) | Action::TakeBack(_) | Action::Proven(..) => {
+            Action::Etcd(_) | Action::Auth(_) | Action::Cleanup(_) | Action::WithCredential(..) => {
                 unreachable!("they have models of their own")
             }
             Action::Advance => {
@@ -106,7 +109,7 @@ impl Model {
                 }
                 Outcome::None
             }
-            Action::Doubt(missing, renewed) => {
+            Action::MarkSuspect(missing, renewed) => {
                 for doubt in missing {
                     let session = work.session(doubt.session).filter(|s| s.generation == doubt.generation);
                     if let Some(session) = session.filter(|s| !s.private && s.suspect.is_none()) {
@@ -165,7 +168,7 @@ impl Model {
 
 /// Returns when a session will stall, if it can.
 fn stalls_at(session: &Session) -> Option<Timestamp> {
-    let (moved, patience) = (session.moved?, session.stall_after?);
+    let (moved, patience) = (session.progressed_at?, session.stall_after?);
     (session.stalled.is_none() && session.progress != Some(100)).then_some(Timestamp(moved.0 + patience.0))
 }
 
@@ -207,7 +210,7 @@ fn holds(keys: &Keys, condition: &Condition) -> bool {
 }
 
 /// Checks that the key ranges that the operations declare to write do not overlap.
-fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Refusal> {
+fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Rejection> {
     let mut keys = Vec::new();
     let mut ranges = Vec::new();
     for operation in operations {
@@ -224,24 +227,26 @@ fn written_once(operations: &[Operation], revision: Revision) -> Result<(), Refu
     }
     keys.sort();
     if let Some(position) = (1..keys.len()).find(|position| keys[*position] == keys[position - 1]) {
-        return Err(Refusal::DuplicateKey(keys[position].clone()));
+        return Err(Rejection::DuplicateKey(keys[position].clone()));
     }
     ranges.sort_by(|a, b| a.start.cmp(&b.start));
     for range in &ranges {
         if let Some(key) = keys.iter().find(|key| inside(range, key)) {
-            return Err(Refusal::DuplicateKey(key.clone()));
+            return Err(Rejection::DuplicateKey(key.clone()));
         }
     }
     for (first, second) in ranges.iter().zip(ranges.iter().skip(1)) {
         if inside(first, &second.start) {
-            return Err(Refusal::DuplicateKey(second.start.clone()));
+            return Err(Rejection::DuplicateKey(second.start.clone()));
         }
     }
     Ok(())
 }
 
 fn inside(range: &DeleteRange, key: &Key) -> bool {
-    key.family() == Family::KV && *key >= range.start && range.end.as_ref().is_none_or(|end| key < end)
+    key.resource_type() == ResourceType::KV
+        && *key >= range.start
+        && range.end.as_ref().is_none_or(|end| key < end)
 }
 
 fn appended(directory: &Key, revision: Revision) -> Key {
@@ -258,7 +263,7 @@ struct Work {
 }
 
 impl Work {
-    fn all(&mut self, operations: &[Operation]) -> Result<Vec<Outcome>, Refusal> {
+    fn all(&mut self, operations: &[Operation]) -> Result<Vec<Outcome>, Rejection> {
         let mut results: Vec<Outcome> = Vec::new();
         let closing_id = |operation: &Operation| match operation {
             Operation::CloseSession(id) => Some(*id),
@@ -272,7 +277,7 @@ impl Work {
                 continue;
             };
             if outcomes.is_none() {
-                let ended: Result<_, Refusal> =
+                let ended: Result<_, Rejection> =
                     closing.iter().map(|id| Ok((*id, self.closed(*id)?))).collect();
                 outcomes = Some(ended?);
                 self.end(&closing);
@@ -282,7 +287,7 @@ impl Work {
         Ok(results)
     }
 
-    fn operate(&mut self, operation: &Operation) -> Result<Outcome, Refusal> {
+    fn operate(&mut self, operation: &Operation) -> Result<Outcome, Rejection> {
         match operation {
             Operation::Put(put) => self.put(put),
             Operation::Append(append) => self.put(&Put {
@@ -312,14 +317,18 @@ impl Work {
                 Ok(Outcome::Session(open.id))
             }
             Operation::UpdateSession(update) => {
-                let session = self.session(update.id).ok_or(Refusal::SessionExpired(update.id))?;
+                let session = self.session(update.id).ok_or(Rejection::SessionExpired(update.id))?;
                 let new_progress = update.progress.is_some() && update.progress != session.progress;
                 let new_note = update.note.is_some() && update.note != session.note;
                 let moves = new_progress || new_note;
                 let session = Session {
                     suspect: None,
                     stalled: session.stalled.filter(|_| !moves),
-                    moved: if moves && session.moved.is_some() { Some(self.now) } else { session.moved },
+                    progressed_at: if moves && session.progressed_at.is_some() {
+                        Some(self.now)
+                    } else {
+                        session.progressed_at
+                    },
                     generation: session.generation + 1,
                     progress: update.progress.or(session.progress),
                     note: update.note.clone().or(session.note),
@@ -334,17 +343,17 @@ impl Work {
                 self.end(&[*id]);
                 Ok(outcome)
             }
-            Operation::Program(_) | Operation::Etcd(_) => Err(Refusal::Malformed),
+            Operation::Program(_) | Operation::Etcd(_) => Err(Rejection::Malformed),
         }
     }
 
-    fn put(&mut self, put: &Put) -> Result<Outcome, Refusal> {
+    fn put(&mut self, put: &Put) -> Result<Outcome, Rejection> {
         let previous = self.keys.get(&put.key).cloned();
         self.precondition(&put.key, put.precondition)?;
         let session = match &put.attach {
             Attach::None => None,
             Attach::Keep => previous.as_ref().and_then(|previous| previous.session),
-            Attach::Session(id) => Some(self.session(*id).ok_or(Refusal::SessionExpired(*id))?.id),
+            Attach::Session(id) => Some(self.session(*id).ok_or(Rejection::SessionExpired(*id))?.id),
             Attach::Private(open) => {
                 self.open(open, true)?;
                 Some(open.id)
@@ -375,15 +384,15 @@ impl Work {
         version
     }
 
-    fn room(&self, after: u64, before: u64) -> Result<(), Refusal> {
+    fn room(&self, after: u64, before: u64) -> Result<(), Rejection> {
         let live = live_bytes(&self.keys);
         if after > before && live + (after - before) > self.quota {
-            return Err(Refusal::QuotaExceeded(live, self.quota));
+            return Err(Rejection::QuotaExceeded(live, self.quota));
         }
         Ok(())
     }
 
-    fn precondition(&self, key: &Key, precondition: Precondition) -> Result<(), Refusal> {
+    fn precondition(&self, key: &Key, precondition: Precondition) -> Result<(), Rejection> {
         let actual = self.keys.get(key).map_or(Revision(0), |record| record.mod_revision);
         let holds = match precondition {
             Precondition::None => true,
@@ -391,12 +400,12 @@ impl Work {
             Precondition::Absent => actual == Revision(0),
             Precondition::Present => actual != Revision(0),
         };
-        if holds { Ok(()) } else { Err(Refusal::RevisionMismatch(key.clone(), actual)) }
+        if holds { Ok(()) } else { Err(Rejection::RevisionMismatch(key.clone(), actual)) }
     }
 
-    fn open(&mut self, open: &OpenSession, private: bool) -> Result<(), Refusal> {
+    fn open(&mut self, open: &OpenSession, private: bool) -> Result<(), Rejection> {
         if self.session(open.id).is_some() {
-            return Err(Refusal::SessionExists(open.id));
+            return Err(Rejection::SessionExists(open.id));
         }
         let session = Session {
             id: open.id,
@@ -412,7 +421,7 @@ impl Work {
             private,
             lock_delay: open.lock_delay,
             stall_after: open.stall_after,
-            moved: open.stall_after.map(|_| self.now),
+            progressed_at: open.stall_after.map(|_| self.now),
             stalled: None,
             suspect: None,
         };
@@ -433,8 +442,8 @@ impl Work {
         self.write(&session::key(session.id), record);
     }
 
-    fn closed(&self, id: SessionId) -> Result<Outcome, Refusal> {
-        self.session(id).ok_or(Refusal::SessionExpired(id))?;
+    fn closed(&self, id: SessionId) -> Result<Outcome, Rejection> {
+        self.session(id).ok_or(Rejection::SessionExpired(id))?;
         let mut keys = self.attached(id);
         keys.sort_by_key(|key| (self.keys[key].mod_revision, key.clone()));
         Ok(Outcome::Closed(keys))
@@ -463,7 +472,7 @@ impl Work {
     }
 
     fn sessions(&self) -> impl Iterator<Item = Session> {
-        let ours = self.keys.iter().filter(|(key, _)| key.family() == Family::SESSION);
+        let ours = self.keys.iter().filter(|(key, _)| key.resource_type() == ResourceType::SESSION);
         ours.map(|(_, record)| Session::decode(&record.value).expect("a session"))
     }
 

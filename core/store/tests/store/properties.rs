@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Delta, Family, HistoryError, Key, Level, Loader, Order, Range, Record, Revision, Row, Session, SessionId,
-    Store, Table, Timestamp, View,
+    Delta, FeatureLevel, HistoryError, Key, Loader, Order, RangeRead, Record, ResourceType, Revision, Row,
+    Session, SessionId, Store, Table, Timestamp, View,
 };
 use proptest::prelude::*;
 use proptest::strategy::ValueTree as _;
@@ -16,12 +16,12 @@ use crate::model::{Keys, Model, live_bytes};
 use crate::rows_of;
 
 fn store() -> Store {
-    Store::new(Box::new(NoProgram), Level::NEWEST)
+    Store::new(Box::new(NoProgram), FeatureLevel::NEWEST)
 }
 
 fn load<'a>(rows: impl Iterator<Item = (Table, &'a [u8], &'a [u8])>) -> Store {
     let mut loader = Loader::new(Box::new(NoProgram));
-    let mut verifier = coracle_store::Verifier::default();
+    let mut verifier = coracle_store::RowVerifier::default();
     for (table, key, value) in rows {
         loader.row(table, key, value).expect("rows of a store");
         verifier.row(table, key, value).expect("rows of a store");
@@ -73,7 +73,7 @@ fn assert_same(a: &Store, b: &Store) {
 
 fn all_keys(store: &Store) -> Keys {
     let mut keys = Keys::new();
-    for family in [Family::KV, Family::SESSION] {
+    for family in [ResourceType::KV, ResourceType::SESSION] {
         keys.extend(store.view().scan(family, &[]).map(|(key, record)| (key.clone(), Record::clone(record))));
     }
     keys
@@ -145,7 +145,7 @@ fn assert_left(store: &Store, model: &Model, at: Revision, past: &Keys) {
         }
         expected.retain(|key, _| !hangs(model.keys(), key));
         let told: BTreeMap<_, _> =
-            store.left(id, at).map(|(revision, event)| (event.key.clone(), revision)).collect();
+            store.detached_keys(id, at).map(|(revision, event)| (event.key.clone(), revision)).collect();
         assert_eq!(told, expected, "what left {id} after {at}, {} keys then", past.len());
     }
 }
@@ -159,15 +159,15 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
         chosen.map(|(key, record)| ((*key).clone(), Record::clone(record))).collect()
     };
     let owned = |(key, record): (&Key, &Arc<Record>)| (key.clone(), Record::clone(record));
-    for family in [Family::KV, Family::SESSION] {
+    for family in [ResourceType::KV, ResourceType::SESSION] {
         for prefix in [&b""[..], b"a", b"a/", b"b"] {
-            let expected = of(&|key| key.family() == family && key.name().starts_with(prefix));
+            let expected = of(&|key| key.resource_type() == family && key.name().starts_with(prefix));
             assert_eq!(view.scan(family, prefix).map(owned).collect::<Vec<_>>(), expected);
             let mut backwards: Vec<_> = view.scan(family, prefix).rev().map(owned).collect();
             backwards.reverse();
             assert_eq!(backwards, expected);
             let start = Key::new(family, prefix);
-            let behind = of(&|key| key.family() == family && *key >= start);
+            let behind = of(&|key| key.resource_type() == family && *key >= start);
             assert_eq!(view.seek(&start).map(owned).collect::<Vec<_>>(), behind);
             // Iterate from both ends at once. Each key must be returned by exactly one end.
             let (mut ends, mut met) = (view.seek(&start), Vec::new());
@@ -179,7 +179,7 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
             assert_eq!(met, behind);
         }
     }
-    let living: Vec<Session> = of(&|key| key.family() == Family::SESSION)
+    let living: Vec<Session> = of(&|key| key.resource_type() == ResourceType::SESSION)
         .iter()
         .map(|(_, record)| Session::decode(&record.value).unwrap())
         .collect();
@@ -224,7 +224,7 @@ fn assert_change(change: &coracle_store::Change, model: &Model, revision: u64) {
 }
 
 /// Asserts that paging through a range returns each key of that revision exactly once, in order.
-fn assert_pages(store: &Store, model: &Model, asked: &Range) {
+fn assert_pages(store: &Store, model: &Model, asked: &RangeRead) {
     let at = asked.at.unwrap_or(model.revision());
     let Some(past) = model.at.get(usize::try_from(at.0).unwrap()).filter(|_| at.0 >= model.compacted) else {
         assert!(store.range(asked).is_err());
@@ -232,7 +232,9 @@ fn assert_pages(store: &Store, model: &Model, asked: &Range) {
         return;
     };
     let inside = |key: &Key| {
-        key.family() == Family::KV && *key >= asked.start && asked.end.as_ref().is_none_or(|end| key < end)
+        key.resource_type() == ResourceType::KV
+            && *key >= asked.start
+            && asked.end.as_ref().is_none_or(|end| key < end)
     };
     let mut expected: Vec<(Key, Record)> = past
         .iter()
@@ -253,7 +255,7 @@ fn assert_pages(store: &Store, model: &Model, asked: &Range) {
         let Some((last, _)) = page.items.last().filter(|_| page.more) else { break };
         match asked.order {
             Order::Ascending => {
-                page_asked.start = Key::new(Family::KV, &[last.name(), &[0]].concat());
+                page_asked.start = Key::new(ResourceType::KV, &[last.name(), &[0]].concat());
             }
             Order::Descending => page_asked.end = Some(last.clone()),
         }
@@ -261,11 +263,11 @@ fn assert_pages(store: &Store, model: &Model, asked: &Range) {
     assert_eq!(actual, expected);
 }
 
-fn range() -> impl Strategy<Value = Range> {
+fn range() -> impl Strategy<Value = RangeRead> {
     let order = prop_oneof![Just(Order::Ascending), Just(Order::Descending)];
     let at = proptest::option::of((0..40_u64).prop_map(Revision));
     (key(), proptest::option::of(key()), order, 1..5_usize, at)
-        .prop_map(|(start, end, order, limit, at)| Range { start, end, order, limit, at })
+        .prop_map(|(start, end, order, limit, at)| RangeRead { start, end, order, limit, at })
 }
 
 proptest! {
@@ -278,7 +280,7 @@ proptest! {
         for Entry { pass, command } in &entries {
             time.0 += pass;
             // A historical read builds an index, which outlives the compaction of the changes that it covers.
-            prop_assert!(store.view_at(store.compact_revision()).unwrap().scan(Family::KV, b"").count() < 100);
+            prop_assert!(store.view_at(store.compact_revision()).unwrap().scan(ResourceType::KV, b"").count() < 100);
             let before = (*pass == 0).then(|| store.rows());
             let reply = store.apply(time, &command.encode());
             prop_assert_eq!(&reply, &model.apply(time, command), "{:?}", command);
@@ -410,7 +412,7 @@ fn a_damaged_row_is_found() {
             loader.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
         }
         assert!(loader.finish().is_err());
-        let mut verifier = coracle_store::Verifier::default();
+        let mut verifier = coracle_store::RowVerifier::default();
         let mut rest = rows.iter().enumerate().filter(|(position, _)| *position != missing);
         let checked =
             rest.try_for_each(|(_, row)| verifier.row(row.table, &row.key, row.value.as_ref().unwrap()));

@@ -6,8 +6,8 @@ use coracle_store::command::{Precondition, Put, Transaction};
 use coracle_store::limits::{IDEMPOTENCY_MS, idempotency_bytes};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Command, ContentType, Idempotency, Level, Loader, Operation, Outcome, Principal, Refusal,
-    Reply, Settings, Store, Table, Timestamp,
+    Action, Attach, Command, ContentType, FeatureLevel, IdempotencyKey, Loader, Operation, Outcome,
+    Principal, Rejection, Reply, Settings, Store, Table, Timestamp,
 };
 
 use crate::rows_of;
@@ -16,7 +16,7 @@ use crate::words::{fingerprint, kv};
 const BEGIN: u64 = 1_800_000_000_000;
 
 fn ask(store: &mut Store, at: u64, key: &str, action: Action) -> Reply {
-    let idempotency = Some(Idempotency { key: key.into(), fingerprint: fingerprint(&action) });
+    let idempotency = Some(IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
     let command = Command { principal: Principal("ann".into()), idempotency, guards: Vec::new(), action };
     store.apply(Timestamp(at), &command.encode())
 }
@@ -45,7 +45,7 @@ fn timed(at: u64, number: u64) -> String {
 
 fn restarted(store: &Store) -> Store {
     let mut loader = Loader::new(Box::new(NoProgram));
-    let mut verifier = coracle_store::Verifier::default();
+    let mut verifier = coracle_store::RowVerifier::default();
     for row in store.rows() {
         loader.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
         verifier.row(row.table, &row.key, row.value.as_ref().unwrap()).unwrap();
@@ -63,7 +63,7 @@ fn others(store: &mut Store, at: u64) {
 
 #[test]
 fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     let keys = ["by hand".to_owned(), timed(BEGIN, 1)];
     for key in &keys {
@@ -88,7 +88,7 @@ fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
         "a name without a time is new again"
     );
     let refused = ask(&mut store, late, &keys[1], put(b"1", false)).result;
-    assert_eq!(refused, Err(Refusal::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
+    assert_eq!(refused, Err(Rejection::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
     assert!(
         ask(&mut store, late, &timed(late, 2), put(b"1", false)).result.is_ok(),
         "a new one is none of these"
@@ -98,7 +98,7 @@ fn a_key_is_known_for_an_hour_and_then_refused_or_new() {
 /// Regression test: log time follows the leader's clock, so a clock jump evicted all records and a retry applied twice.
 #[test]
 fn a_leap_of_the_clock_forgets_nothing() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     assert!(!ask(&mut store, BEGIN, "paid", put(b"1", false)).replayed);
     others(&mut store, BEGIN);
@@ -111,7 +111,7 @@ fn a_leap_of_the_clock_forgets_nothing() {
 /// Regression test: other clients' writes and long replies evicted a key within seconds.
 #[test]
 fn neither_many_others_nor_their_long_answers_push_a_key_out() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);
     let long = vec![b'v'; 1024 * 1024];
     ask(&mut store, BEGIN, "first", put(&long, false));
@@ -137,12 +137,12 @@ fn neither_many_others_nor_their_long_answers_push_a_key_out() {
     assert_eq!((again.replayed, again.revision, told.version), (true, replaced.revision, 2));
     assert_eq!(told.previous, None, "what was there before is not kept for ever");
     let again = ask(&mut store, BEGIN, "read", read());
-    assert_eq!((again.replayed, again.result), (true, Err(Refusal::ReplyForgotten(revision))));
+    assert_eq!((again.replayed, again.result), (true, Err(Rejection::ReplyForgotten(revision))));
 }
 
 #[test]
 fn the_oldest_go_for_want_of_room_and_are_refused() {
-    let mut store = Store::new(Box::new(NoProgram), Level::NEWEST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     let action = Action::Configure(Settings { quota_bytes: 1, ..Settings::default() });
     let principal = Principal("ann".into());
     let command = Command { principal, idempotency: None, guards: Vec::new(), action };
@@ -156,12 +156,12 @@ fn the_oldest_go_for_want_of_room_and_are_refused() {
     let newest = BEGIN + room + 199;
     assert!(ask(&mut store, newest, &timed(newest - room / 2, 0), nothing()).replayed);
     let refused = ask(&mut store, newest, &timed(BEGIN, 0), nothing()).result;
-    assert!(matches!(refused, Err(Refusal::IdempotencyKeyExpired(..))), "{refused:?}");
+    assert!(matches!(refused, Err(Rejection::IdempotencyKeyExpired(..))), "{refused:?}");
 }
 
 #[test]
 fn what_a_former_level_remembered_is_known_when_it_has_risen() {
-    let mut store = Store::new(Box::new(NoProgram), Level::FIRST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::FIRST);
     let first = ask(&mut store, BEGIN, &timed(BEGIN, 1), put(b"1", false));
     let mut disk = BTreeMap::new();
     for row in rows_of(&store.take_delta()) {
@@ -169,20 +169,20 @@ fn what_a_former_level_remembered_is_known_when_it_has_risen() {
     }
     assert!(disk.contains_key(&(Table::Replies, [b"\0\x03ann", timed(BEGIN, 1).as_bytes()].concat())));
     let mut store = restarted(&store);
-    ask(&mut store, BEGIN, "raise", Action::Raise(Level::TWO));
+    ask(&mut store, BEGIN, "raise", Action::RaiseLevel(FeatureLevel::UNIQUE_TOKENS));
     let again = ask(&mut store, BEGIN + IDEMPOTENCY_MS - 1, &timed(BEGIN, 1), put(b"1", false));
     assert_eq!(again, Reply { replayed: true, ..first });
     for second in 0..=IDEMPOTENCY_MS / 1_000 {
         noop(&mut store, BEGIN + IDEMPOTENCY_MS + second * 1_000);
     }
     let refused = ask(&mut restarted(&store), BEGIN, &timed(BEGIN, 1), put(b"1", false)).result;
-    assert_eq!(refused, Err(Refusal::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
+    assert_eq!(refused, Err(Rejection::IdempotencyKeyExpired(Timestamp(BEGIN), Timestamp(BEGIN))));
 }
 
 /// Regression test: a delta with only level 1 replies was treated as empty, so a retry after a restart applied twice.
 #[test]
 fn replies_of_level_1_outlast_a_checkpoint_that_failed() {
-    let mut store = Store::new(Box::new(NoProgram), Level::FIRST);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::FIRST);
     ask(&mut store, BEGIN, "once", Action::Noop);
     let failed = store.take_delta();
     noop(&mut store, BEGIN + 1);

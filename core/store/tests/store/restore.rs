@@ -1,7 +1,7 @@
 //! Tests that a restored state is unchanged until its epoch begins, and that the epoch begins only once.
 
 use coracle_store::program::NoProgram;
-use coracle_store::{Action, Command, Epoch, Level, Loader, Predecessor, Principal, Revision, Store};
+use coracle_store::{Action, Command, Epoch, FeatureLevel, Loader, Predecessor, Principal, Revision, Store};
 
 fn begin(store: &mut Store, epoch: u64) {
     let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(Epoch(epoch)));
@@ -11,7 +11,7 @@ fn begin(store: &mut Store, epoch: u64) {
 
 #[test]
 fn only_the_first_entry_after_a_restore_begins_an_epoch() {
-    let mut store = Store::new(Box::new(NoProgram), Level::SEVEN);
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::WAITER_EVICTION);
     begin(&mut store, 50);
     assert_eq!((store.epoch(), store.restored_epoch()), (Epoch::FIRST, None), "it was not restored");
 

@@ -11,9 +11,10 @@ use coracle_store::command::{
 };
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Cause, Command, Condition, ContentType, Event, Family, HistoryError, Idempotency, Key,
-    Level, Loader, Millis, Operation, Outcome, Page, Principal, Record, Reply, Revision, Selection, Session,
-    SessionId, Settings, Store, Table, Timestamp, WatcherId, Watchers,
+    Action, Attach, Cause, Command, Condition, ContentType, Event, FeatureLevel, HistoryError,
+    IdempotencyKey, Key, Loader, Millis, Operation, Outcome, Principal, RangePage, Record, Reply,
+    ResourceType, Revision, Selection, Session, SessionId, Settings, Store, Table, Timestamp, WatcherId,
+    Watchers,
 };
 use datadriven::TestCase;
 
@@ -33,7 +34,7 @@ pub struct Script {
 impl Script {
     pub fn new() -> Self {
         Self {
-            store: Store::new(Box::new(NoProgram), Level::NEWEST),
+            store: Store::new(Box::new(NoProgram), FeatureLevel::NEWEST),
             now: Timestamp(0),
             sessions: Vec::new(),
             watchers: Watchers::default(),
@@ -138,7 +139,7 @@ impl Script {
         } else if let Some(start) = words.maybe("start") {
             Selection::Range(kv(&start), kv(&words.text("end")))
         } else if words.flag("sessions") {
-            Selection::Prefix(vec![Family::SESSION.0])
+            Selection::Prefix(vec![ResourceType::SESSION.0])
         } else {
             assert!(words.flag("all"), "key=, prefix=, start= end=, sessions or all");
             Selection::All
@@ -213,7 +214,7 @@ impl Script {
             "advance" => Action::Advance,
             "doubt" => {
                 let missing = words.list("missing").iter().map(|name| self.expiry(name)).collect();
-                Action::Doubt(missing, words.list("renewed").iter().map(|name| self.id(name)).collect())
+                Action::MarkSuspect(missing, words.list("renewed").iter().map(|name| self.id(name)).collect())
             }
             "compact" => Action::Compact(Revision(words.number("to").expect("to="))),
             "configure" => Action::Configure(Settings {
@@ -222,7 +223,8 @@ impl Script {
             }),
             _ => Action::One(self.operation(words)),
         };
-        let idempotency = retry.map(|key| Idempotency { key: key.into(), fingerprint: fingerprint(&action) });
+        let idempotency =
+            retry.map(|key| IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
         let command = Command { principal, idempotency, guards, action };
         self.apply(&command.encode())
     }
@@ -360,8 +362,8 @@ impl Script {
     }
 
     fn name(&self, key: &Key) -> String {
-        match key.family() {
-            Family::SESSION => {
+        match key.resource_type() {
+            ResourceType::SESSION => {
                 let id = u64::from_be_bytes(key.name().try_into().expect("eight bytes"));
                 format!("session/{}", self.who(SessionId(id)))
             }
@@ -452,7 +454,7 @@ impl Script {
             Cause::Broken => " cause=broken",
         };
         match &event.record {
-            Some(record) if event.key.family() == Family::SESSION => {
+            Some(record) if event.key.resource_type() == ResourceType::SESSION => {
                 let session = Session::decode(&record.value).expect("a session");
                 format!("put session/{}{cause}", self.session(&session))
             }
@@ -464,7 +466,7 @@ impl Script {
         }
     }
 
-    fn page(&self, page: &Page) -> String {
+    fn page(&self, page: &RangePage) -> String {
         let line = |(key, record): &(Key, std::sync::Arc<Record>)| {
             format!("{}={}\n", self.name(key), self.record(record))
         };
@@ -476,7 +478,7 @@ impl Script {
 fn history_error(error: HistoryError) -> String {
     match error {
         HistoryError::Compacted(oldest) => format!("error: compacted, the oldest is {oldest}"),
-        HistoryError::Before(epoch) => format!("error: before epoch {epoch}"),
+        HistoryError::BeforeRestore(epoch) => format!("error: before epoch {epoch}"),
         HistoryError::Future(newest) => format!("error: in the future, the newest is {newest}"),
     }
 }

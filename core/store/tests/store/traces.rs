@@ -1,7 +1,7 @@
 //! Tests that the trace context after a command reaches the command's change and affects nothing else.
 
 use coracle_store::program::NoProgram;
-use coracle_store::{Command, Level, Store, Timestamp, Trace};
+use coracle_store::{Command, FeatureLevel, Store, Timestamp, Trace};
 use proptest::prelude::*;
 
 use crate::commands::entries;
@@ -11,8 +11,8 @@ proptest! {
 
     /// Some of the entries are retries, which have a different trace context than their first attempt.
     #[test]
-    fn replicas_that_know_of_traces_and_others_have_one_state(entries in entries(80), level in 1..=Level::NEWEST.0) {
-        let [mut plain, mut traced] = [(); 2].map(|()| Store::new(Box::new(NoProgram), Level(level)));
+    fn replicas_that_know_of_traces_and_others_have_one_state(entries in entries(80), level in 1..=FeatureLevel::NEWEST.0) {
+        let [mut plain, mut traced] = [(); 2].map(|()| Store::new(Box::new(NoProgram), FeatureLevel(level)));
         let mut now = 0;
         for (number, entry) in (0..).zip(entries) {
             now += entry.pass;

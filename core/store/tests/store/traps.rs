@@ -1,18 +1,18 @@
 //! Regression tests for known bugs, and tests of limits that the small golden tests do not reach.
 
 use coracle_store::command::{Delete, DeleteRange, Expiry, OpenSession, Precondition, Put};
-use coracle_store::limits::{COMPACT_SLICE, DELETE_SLICE, EXPIRE_SLICE, HOLDS, OPERATIONS, TRANSACTION_KEYS};
+use coracle_store::limits::{COMPACT_BATCH, DELETE_BATCH, EXPIRE_BATCH, HOLDS, OPERATIONS, TRANSACTION_KEYS};
 use coracle_store::program::NoProgram;
 use coracle_store::{
-    Action, Attach, Command, ContentType, Family, Key, Level, Loader, Millis, Operation, Outcome, Principal,
-    Refusal, Reply, Revision, RowSource, SessionId, Store, Timestamp, Value,
+    Action, Attach, Command, ContentType, FeatureLevel, Key, Loader, Millis, Operation, Outcome, Principal,
+    Rejection, Reply, ResourceType, Revision, RowSource, SessionId, Store, Timestamp, Value,
 };
 
 use crate::rows_of;
 use crate::words::kv;
 
 fn store() -> Store {
-    Store::new(Box::new(NoProgram), Level::NEWEST)
+    Store::new(Box::new(NoProgram), FeatureLevel::NEWEST)
 }
 
 fn apply(store: &mut Store, action: Action) -> Reply {
@@ -50,7 +50,7 @@ fn a_session_holds_so_much_and_no_more() {
         assert!(apply(&mut store, Action::One(held(number))).result.is_ok());
     }
     let refused = apply(&mut store, Action::One(held(HOLDS))).result;
-    assert_eq!(refused, Err(Refusal::TooManyHolds(SessionId(1), HOLDS as u64)));
+    assert_eq!(refused, Err(Rejection::TooManyHolds(SessionId(1), HOLDS as u64)));
     assert!(apply(&mut store, Action::One(held(0))).result.is_ok(), "what it holds it may write");
     let Ok(Outcome::Closed(keys)) =
         apply(&mut store, Action::One(Operation::CloseSession(SessionId(1)))).result
@@ -65,7 +65,7 @@ fn a_session_holds_so_much_and_no_more() {
 #[test]
 fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
     let mut store = store();
-    let many = EXPIRE_SLICE as u64 + 50;
+    let many = EXPIRE_BATCH as u64 + 50;
     for id in 1..=many {
         apply(
             &mut store,
@@ -74,7 +74,7 @@ fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
     }
     let all: Vec<_> = (1..=many).map(|id| Expiry { session: SessionId(id), generation: 1 }).collect();
     let first = apply(&mut store, Action::Expire(all.clone())).result;
-    assert_eq!(first, Ok(Outcome::Expired(EXPIRE_SLICE as u64)));
+    assert_eq!(first, Ok(Outcome::Expired(EXPIRE_BATCH as u64)));
     assert_eq!(store.key_count() as u64, 50);
     assert_eq!(store.sessions().count(), 50);
     assert_eq!(apply(&mut store, Action::Expire(all)).result, Ok(Outcome::Expired(50)));
@@ -99,13 +99,13 @@ fn mass_expiry_goes_in_slices_and_never_splits_a_session() {
 #[test]
 fn a_range_delete_and_a_compaction_go_in_slices() {
     let mut store = store();
-    let many = DELETE_SLICE + 5;
+    let many = DELETE_BATCH + 5;
     for number in 0..many {
         apply(&mut store, Action::One(put(kv(&format!("{number:06}")), Attach::None)));
     }
     let range = || Action::One(Operation::DeleteRange(DeleteRange { start: kv(""), end: None }));
     let Ok(Outcome::Deleted(first)) = apply(&mut store, range()).result else { panic!("deleted") };
-    assert_eq!((first.deleted, first.more), (DELETE_SLICE as u64, true));
+    assert_eq!((first.deleted, first.more), (DELETE_BATCH as u64, true));
     let newest = store.revision();
     assert_eq!(
         store.get_at(&kv("000007"), Revision(newest.0 - 1)).unwrap().unwrap().mod_revision,
@@ -114,14 +114,14 @@ fn a_range_delete_and_a_compaction_go_in_slices() {
     let Ok(Outcome::Deleted(rest)) = apply(&mut store, range()).result else { panic!("deleted") };
     assert_eq!((rest.deleted, rest.more), (5, false));
 
-    for number in 0..COMPACT_SLICE - many {
+    for number in 0..COMPACT_BATCH - many {
         apply(&mut store, Action::One(put(kv(&format!("{number:06}")), Attach::None)));
     }
     let target = store.revision();
     let compacted = |store: &mut Store| apply(store, Action::Compact(target)).result;
     // Large changes count towards the compaction batch by their number of events.
-    let events_beside = (DELETE_SLICE - 1) + (5 - 1);
-    let first = Revision((COMPACT_SLICE - events_beside) as u64);
+    let events_beside = (DELETE_BATCH - 1) + (5 - 1);
+    let first = Revision((COMPACT_BATCH - events_beside) as u64);
     assert_eq!(compacted(&mut store), Ok(Outcome::Compacted(first)));
     assert_eq!(compacted(&mut store), Ok(Outcome::Compacted(target)));
     assert_eq!(store.history().bytes, 0);
@@ -139,7 +139,7 @@ fn a_transaction_deletes_so_many_keys_or_none() {
     }
     let delete = |from, end| Operation::DeleteRange(DeleteRange { start: kv(from), end: Some(kv(end)) });
     let refused = apply(&mut store, transaction(vec![delete("a", "b"), delete("b", "d")])).result;
-    assert_eq!(refused, Err(Refusal::TooManyKeys(TRANSACTION_KEYS as u64)));
+    assert_eq!(refused, Err(Rejection::TooManyKeys(TRANSACTION_KEYS as u64)));
     assert_eq!(store.key_count(), 3 * part);
     let before = store.revision();
     assert!(apply(&mut store, transaction(vec![delete("a", "b"), delete("b", "c")])).result.is_ok());
@@ -152,7 +152,7 @@ fn a_transaction_has_so_many_operations_and_no_more() {
     let puts = |count: usize| (0..count).map(|number| put(kv(&number.to_string()), Attach::None)).collect();
     assert!(apply(&mut store, transaction(puts(OPERATIONS))).result.is_ok());
     let refused = apply(&mut store, transaction(puts(OPERATIONS + 1))).result;
-    assert_eq!(refused, Err(Refusal::TooManyOperations(OPERATIONS as u64)));
+    assert_eq!(refused, Err(Rejection::TooManyOperations(OPERATIONS as u64)));
 }
 
 #[test]
@@ -170,7 +170,7 @@ fn keys_of_other_families_are_out_of_reach() {
         Operation::Get(foreign),
     ] {
         let refusal = apply(&mut store, Action::One(operation)).result.unwrap_err();
-        assert!(matches!(refusal, Refusal::OutOfBounds(ref what, ..) if &**what == "family"), "{refusal}");
+        assert!(matches!(refusal, Rejection::OutOfBounds(ref what, ..) if &**what == "family"), "{refusal}");
     }
     // A key range stops at the end of its resource type, even if its end key is beyond that.
     let range = DeleteRange { start: kv(""), end: Key::from_bytes(b"z") };
@@ -248,7 +248,8 @@ fn the_past_is_whole_after_a_compaction_to_any_revision() {
         for number in 0..60 {
             apply(&mut store, Action::One(put(kv(&format!("{number:03}")), Attach::None)));
         }
-        let keys = |store: &Store, at| store.view_at(Revision(at)).unwrap().scan(Family::KV, b"").count();
+        let keys =
+            |store: &Store, at| store.view_at(Revision(at)).unwrap().scan(ResourceType::KV, b"").count();
         assert_eq!(keys(&store, 1), 1);
         apply(&mut store, Action::Compact(Revision(target)));
         for at in target..=60 {

@@ -85,7 +85,7 @@ proptest! {
         let once: BTreeSet<_> = found.iter().copied().collect();
         prop_assert_eq!(once.len(), found.len(), "each once");
         for selection in expected.values() {
-            prop_assert!(events.iter().all(|event| selection.concerns(event) == concerns(selection, event)));
+            prop_assert!(events.iter().all(|event| selection.matches(event) == concerns(selection, event)));
         }
         expected.retain(|_, selection| events.iter().any(|event| concerns(selection, event)));
         prop_assert_eq!(once, expected.into_keys().collect::<BTreeSet<_>>());

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use coracle_store::command::Precondition;
-use coracle_store::{Action, Family, Key, Order, Range, Revision, Value};
+use coracle_store::{Action, Key, Order, RangeRead, ResourceType, Revision, Value};
 use datadriven::TestCase;
 
 /// Stands in for the server's request fingerprint, which is the same for a retry.
@@ -69,7 +69,7 @@ impl Words {
 }
 
 pub fn kv(name: &str) -> Key {
-    Key::new(Family::KV, name.as_bytes())
+    Key::new(ResourceType::KV, name.as_bytes())
 }
 
 pub fn value(words: &mut Words) -> Value {
@@ -89,8 +89,8 @@ pub fn precondition(words: &mut Words) -> Precondition {
     }
 }
 
-pub fn range(words: &mut Words) -> Range {
-    Range {
+pub fn range(words: &mut Words) -> RangeRead {
+    RangeRead {
         start: kv(&words.maybe("start").unwrap_or_default()),
         end: words.maybe("end").map(|end| kv(&end)),
         order: if words.flag("descending") { Order::Descending } else { Order::Ascending },

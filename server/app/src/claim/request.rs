@@ -2,19 +2,21 @@
 
 use std::time::Duration;
 
-use coracle_recipes::{self as recipes, Turn};
-use coracle_store::{Asker, Flaw, Operation, Outcome, Refusal, Revision, SessionId, Stake, Step};
+use coracle_recipes::{self as recipes, ClaimState};
+use coracle_store::{
+    ClaimStep, ClaimedResource, InjectedBug, Operation, Outcome, Rejection, Requester, Revision, SessionId,
+};
 
-use super::{Claim, Patience, TurnOf};
-use crate::hand_out::{GiveBack, HandedOut};
-use crate::withdrawal::{Undo, Withdrawal};
-use crate::{App, Caller, Done, Fault};
+use super::{Claim, ClaimStatusOf, WaitOptions};
+use crate::request::delivery::{DeliveryReply, DeliveryUndo};
+use crate::request::undo::{Undo, UndoGuard};
+use crate::{ApiError, App, AppReply, Caller};
 
 /// The state of one request for a claim.
-pub struct Request {
+pub struct ClaimRequest {
     pub caller: Caller,
     /// The request's identity in the log. `None` if no other request can refer to the same claim.
-    asker: Option<Asker>,
+    requester: Option<Requester>,
     /// The session that the request names or opens.
     session: SessionId,
     is_private: bool,
@@ -23,44 +25,45 @@ pub struct Request {
     /// The time between the request's arrival and its latest proposal.
     pub waited: Duration,
     /// Armed until the client gets a response, or as long as the claim may still be queued after an error.
-    pub withdrawal: Withdrawal,
+    pub undo_guard: UndoGuard,
 }
 
-type Asked<C> = Result<Done<TurnOf<C>>, Fault>;
+type ProposalResult<C> = Result<AppReply<ClaimStatusOf<C>>, ApiError>;
 
-impl Request {
+impl ClaimRequest {
     /// Creates a request that has not proposed anything yet.
     pub async fn new<C: Claim>(
         app: &App,
         caller: Caller,
-        patience: &Patience,
+        options: &WaitOptions,
         claim: &C,
-    ) -> Result<Self, Fault> {
-        let (session, is_private) = (patience.session(), patience.private.is_some());
+    ) -> Result<Self, ApiError> {
+        let (session, is_private) = (options.session(), options.private.is_some());
         // No other request can learn the ID of this private session.
         let is_alone = is_private && caller.idempotency.is_none();
-        let stakes = if is_alone { Vec::new() } else { claim.stakes(session) };
-        let asker = if stakes.is_empty() { None } else { app.asker(&caller).await? };
-        let asker = asker.map(|asker| Asker { request: asker.request.filter(|_| !patience.keep), ..asker });
-        let by = |undo| Withdrawal::new(app, caller.unconditional(), undo);
-        let withdrawal = match asker {
-            _ if C::IS_HANDED || patience.keep || Flaw::GhostInLine.is_on() => by(None),
+        let resources = if is_alone { Vec::new() } else { claim.claimed_resources(session) };
+        let requester = if resources.is_empty() { None } else { app.new_requester(&caller).await? };
+        let requester = requester
+            .map(|requester| Requester { request: requester.request.filter(|_| !options.keep), ..requester });
+        let by = |undo| UndoGuard::new(app, caller.unconditional(), undo);
+        let undo_guard = match requester {
+            _ if C::IS_DELIVERY || options.keep || InjectedBug::GhostInLine.is_on() => by(None),
             // With an idempotency key, the session stays for a retry to find, or else expires.
             _ if is_private => by(is_alone.then_some(Undo::Close(session))),
-            Some(asker) => app.abandonment(&caller, asker, stakes),
-            None => by(Some(Undo::Program(claim.withdrawal(session).into()))),
+            Some(requester) => app.abandon_guard(&caller, requester, resources),
+            None => by(Some(Undo::Program(claim.withdraw_operation(session).into()))),
         };
-        Ok(Self { caller, asker, session, is_private, entries: 0, waited: Duration::ZERO, withdrawal })
+        Ok(Self { caller, requester, session, is_private, entries: 0, waited: Duration::ZERO, undo_guard })
     }
 
     /// Proposes the claim, or queries its status if it exists. The result is current even if the reply is a replay of
     /// an earlier request's.
-    pub async fn ask<C: Claim>(&mut self, app: &App, claim: &mut C) -> Asked<C> {
+    pub async fn propose<C: Claim>(&mut self, app: &App, claim: &mut C) -> ProposalResult<C> {
         loop {
             let caller = self.next_entry::<C>(app);
-            let done = match claim.give_back() {
-                Some(give_back) => self.be_handed(app, claim, caller, give_back).await?,
-                None => self.stand(app, claim, caller).await?,
+            let done = match claim.delivery_undo() {
+                Some(give_back) => self.propose_delivery(app, claim, caller, give_back).await?,
+                None => self.propose_claim(app, claim, caller).await?,
             };
             if let Some(done) = done {
                 return Ok(done);
@@ -76,125 +79,136 @@ impl Request {
         self.waited = self.caller.received.elapsed();
         // A retry goes through the same derived keys, and so finds what this request got.
         let mut caller = self.caller.part(self.entries - 1);
-        if C::IS_HANDED {
+        if C::IS_DELIVERY {
             caller.guards.clear();
         }
-        caller.until(app.deadline())
+        caller.with_deadline(app.deadline())
     }
 
     /// Proposes one entry of a delivery. `None` means that the caller must propose again.
-    async fn be_handed<C: Claim>(
+    async fn propose_delivery<C: Claim>(
         &mut self,
         app: &App,
         claim: &mut C,
         caller: Caller,
-        give_back: GiveBack,
-    ) -> Result<Option<Done<TurnOf<C>>>, Fault> {
-        let HandedOut { done, withdrawal, was_given_back } =
-            match app.hand_out(caller, &claim.operation(), give_back).await {
-                Err(fault) if claim.has_lost_its_place(&fault) => {
-                    claim.begin_anew(app);
+        give_back: DeliveryUndo,
+    ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
+        let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
+            match app.deliver(caller, &claim.operation(), give_back).await {
+                Err(error) if claim.is_position_lost(&error) => {
+                    claim.reset_for_retry(app);
                     return Ok(None);
                 }
                 handed => handed?,
             };
-        std::mem::replace(&mut self.withdrawal, withdrawal).settle();
-        let mut done = done.and_then(|outcome| turn_of(claim, outcome))?;
+        std::mem::replace(&mut self.undo_guard, undo_guard).disarm();
+        let mut done = done.and_then(|outcome| status_of(claim, outcome))?;
         match &mut done.outcome {
-            Turn::Granted(_) if was_given_back => {
-                claim.begin_anew(app);
+            ClaimState::Granted(_) if was_given_back => {
+                claim.reset_for_retry(app);
                 return Ok(None);
             }
-            Turn::Granted(grant) if done.replayed => {
-                app.node.read(|store| claim.still_has(store, grant));
+            ClaimState::Granted(grant) if done.replayed => {
+                app.node.read(|store| claim.revalidate_grant(store, grant));
             }
-            Turn::Waiting(_) if done.replayed => {
-                self.withdrawal.arm(Some(Undo::Program(claim.withdrawal(self.session).into())));
+            ClaimState::Waiting(_) if done.replayed => {
+                self.undo_guard.arm(Some(Undo::Program(claim.withdraw_operation(self.session).into())));
             }
             _ => {}
         }
-        if matches!(&done.outcome, Turn::Granted(grant) if claim.is_told_from_state(grant)) {
-            app.catch_up(done.revision).await.map_err(Fault::after_entry)?;
+        if matches!(&done.outcome, ClaimState::Granted(grant) if claim.response_needs_state(grant)) {
+            app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
         }
         Ok(Some(done))
     }
 
     /// Proposes one entry of a claim that is granted or queued. `None` means that the caller must propose again.
-    async fn stand<C: Claim>(
+    async fn propose_claim<C: Claim>(
         &mut self,
         app: &App,
         claim: &mut C,
         caller: Caller,
-    ) -> Result<Option<Done<TurnOf<C>>>, Fault> {
-        let stakes = self.stakes(claim, self.session);
-        let reply = app.step(caller, (Step::Ask, self.asker), stakes, claim.operation().encode()).await?;
-        if let Err(refusal) = &reply.result {
-            if let Refusal::Program(bytes) = refusal
-                && let Some(missed) = recipes::Refusal::decode(bytes).ok().and_then(|it| claim.in_the_way(it))
+    ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
+        let resources = self.claimed_resources(claim, self.session);
+        let reply = app
+            .propose_claim_step(
+                caller,
+                (ClaimStep::Request, self.requester),
+                resources,
+                claim.operation().encode(),
+            )
+            .await?;
+        if let Err(rejection) = &reply.result {
+            if let Rejection::Program(bytes) = rejection
+                && let Some(conflict) =
+                    recipes::Rejection::decode(bytes).ok().and_then(|it| claim.conflict_from_rejection(it))
             {
-                self.withdrawal.settle();
-                return Err(app.in_words(claim, missed, reply.revision).await);
+                self.undo_guard.disarm();
+                return Err(app.conflict_error(claim, conflict, reply.revision).await);
             }
-            if *refusal == Refusal::ClaimEnded {
-                self.withdrawal.settle();
+            if *rejection == Rejection::ClaimEnded {
+                self.undo_guard.disarm();
                 app.catch_up(reply.revision).await?;
-                if app.node.read(|store| claim.asks_of_the_past(store)) {
-                    self.asker = None;
+                if app.node.read(|store| claim.queries_past_outcome(store)) {
+                    self.requester = None;
                     return Ok(None);
                 }
             }
         }
-        let done = Done::of(reply)?.any_recipe()?.and_then(|outcome| turn_of(claim, outcome))?;
-        if done.replayed { Box::pin(self.take_up(app, claim, done)).await } else { Ok(Some(done)) }
+        let done = AppReply::of(reply)?.any_recipe()?.and_then(|outcome| status_of(claim, outcome))?;
+        if done.replayed { Box::pin(self.resume_replayed(app, claim, done)).await } else { Ok(Some(done)) }
     }
 
     /// Handles the replayed reply of an earlier request with the same idempotency key: this request joins that claim,
     /// if it still exists.
-    async fn take_up<C: Claim>(
+    async fn resume_replayed<C: Claim>(
         &self,
         app: &App,
         claim: &mut C,
-        mut done: Done<TurnOf<C>>,
-    ) -> Result<Option<Done<TurnOf<C>>>, Fault> {
-        app.barrier(app.deadline()).await.map_err(Fault::after_entry)?;
+        mut done: AppReply<ClaimStatusOf<C>>,
+    ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
+        app.read_barrier(app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
         match &mut done.outcome {
-            Turn::Granted(grant) if !claim.ends(app, grant) => {
+            ClaimState::Granted(grant) if !claim.ends_on_grant(app, grant) => {
                 let holder = claim.holder(grant);
-                if !app.node.read(|store| claim.still_has(store, grant))
+                if !app.node.read(|store| claim.revalidate_grant(store, grant))
                     || !self.join(app, claim, holder).await?
                 {
                     return if app.was_abandoned(&self.caller).await? {
                         Ok(None)
                     } else {
-                        Err(app.over(holder))
+                        Err(app.grant_ended_error(holder))
                     };
                 }
             }
             // The wait loop finds out what has happened to the position since.
-            Turn::Waiting(place) => {
-                let session = claim.standing(place).session;
-                let now = app.node.read(|store| claim.poll(store, session, None));
-                if !matches!(now, Turn::Gone) && claim.fits(&now) {
+            ClaimState::Waiting(place) => {
+                let session = claim.wait_position(place).session;
+                let now = app.node.read(|store| claim.current_status(store, session, None));
+                if !matches!(now, ClaimState::Gone) && claim.matches_request(&now) {
                     self.join(app, claim, session).await?;
                 }
             }
-            Turn::Granted(_) | Turn::Gone => {}
+            ClaimState::Granted(_) | ClaimState::Gone => {}
         }
         Ok(Some(done))
     }
 
-    async fn join<C: Claim>(&self, app: &App, claim: &C, session: SessionId) -> Result<bool, Fault> {
-        let Some(asker) = self.asker else { return Ok(true) };
-        app.join(&self.caller, asker, self.stakes(claim, session)).await.map_err(Fault::after_entry)
+    async fn join<C: Claim>(&self, app: &App, claim: &C, session: SessionId) -> Result<bool, ApiError> {
+        let Some(requester) = self.requester else { return Ok(true) };
+        app.join_claim(&self.caller, requester, self.claimed_resources(claim, session))
+            .await
+            .map_err(ApiError::with_unknown_effect)
     }
 
     /// Whether this request is a requester of what the session has. If only other requests are, they may release it.
-    pub fn has_a_share<C: Claim>(&self, app: &App, claim: &C) -> bool {
-        let Some(asker) = self.asker.filter(|_| !self.is_private) else { return true };
-        let counts = |other: &Asker| *other == asker || *other == Asker { request: None, ..asker };
-        let is_among = |askers: &[Asker]| askers.is_empty() || askers.iter().any(counts);
-        let stakes = self.stakes(claim, self.session);
-        app.node.read(|store| stakes.iter().all(|stake| is_among(store.askers(stake))))
+    pub fn is_requester<C: Claim>(&self, app: &App, claim: &C) -> bool {
+        let Some(requester) = self.requester.filter(|_| !self.is_private) else { return true };
+        let counts =
+            |other: &Requester| *other == requester || *other == Requester { request: None, ..requester };
+        let is_among = |askers: &[Requester]| askers.is_empty() || askers.iter().any(counts);
+        let resources = self.claimed_resources(claim, self.session);
+        app.node.read(|store| resources.iter().all(|resource| is_among(store.requesters(resource))))
     }
 
     /// Leaves the wait queue. The flag is true if the position stays for other requesters, in which case a later grant
@@ -204,26 +218,32 @@ impl Request {
         app: &App,
         claim: &C,
         session: SessionId,
-    ) -> Result<(Revision, bool), Fault> {
+    ) -> Result<(Revision, bool), ApiError> {
         // A delivery that a retry has taken over must not be undone. See `App::deliver`.
-        let caller = if C::IS_HANDED { self.withdrawal.caller.clone() } else { self.caller.unconditional() };
-        let operation = if C::IS_HANDED && self.withdrawal.closes() {
+        let caller =
+            if C::IS_DELIVERY { self.undo_guard.caller.clone() } else { self.caller.unconditional() };
+        let operation = if C::IS_DELIVERY && self.undo_guard.closes_session() {
             Operation::CloseSession(session)
         } else {
-            claim.withdrawal(session).encode()
+            claim.withdraw_operation(session).encode()
         };
-        let (caller, stakes) = (caller.until(app.deadline()), self.stakes(claim, session));
-        let reply = app.step(caller, (Step::Withdraw, self.asker), stakes, operation).await?;
+        let (caller, resources) =
+            (caller.with_deadline(app.deadline()), self.claimed_resources(claim, session));
+        let reply = app
+            .propose_claim_step(caller, (ClaimStep::Withdraw, self.requester), resources, operation)
+            .await?;
         app.catch_up(reply.revision).await?;
         Ok((reply.revision, reply.result == Ok(Outcome::None)))
     }
 
-    fn stakes<C: Claim>(&self, claim: &C, session: SessionId) -> Vec<Stake> {
-        let stakes = self.asker.map(|_| claim.stakes(session)).unwrap_or_default();
-        stakes.into_iter().map(|(stake, _)| stake).collect()
+    fn claimed_resources<C: Claim>(&self, claim: &C, session: SessionId) -> Vec<ClaimedResource> {
+        let resources = self.requester.map(|_| claim.claimed_resources(session)).unwrap_or_default();
+        resources.into_iter().map(|(resource, _)| resource).collect()
     }
 }
 
-fn turn_of<C: Claim>(claim: &mut C, outcome: recipes::Outcome) -> Result<TurnOf<C>, Fault> {
-    claim.answered(outcome).ok_or_else(|| Fault::odd(&"the outcome of another operation"))
+fn status_of<C: Claim>(claim: &mut C, outcome: recipes::Outcome) -> Result<ClaimStatusOf<C>, ApiError> {
+    claim
+        .status_from_outcome(outcome)
+        .ok_or_else(|| ApiError::unexpected_outcome(&"the outcome of another operation"))
 }

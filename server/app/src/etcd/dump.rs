@@ -8,21 +8,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coracle_api::Code;
-use coracle_store::etcd::Keys;
-use coracle_store::{Change, Family, Key, Millis, Record, Revision, Selection, SessionId, Store, session};
+use coracle_store::etcd::EtcdKeyRange;
+use coracle_store::{
+    Change, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,
+};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::{kv, settle_if_led};
-use crate::rest::Leave;
-use crate::{App, Caller, Fault};
+use super::{kv, prepare_read_or_local};
+use crate::wait::wakeup::EvictionReason;
+use crate::{ApiError, App, Caller};
 
 /// The number of sessions read per acquisition of the state lock.
-const SLICE: usize = 2_000;
+const BATCH_SIZE: usize = 2_000;
 /// An attempt fails if its revision is compacted before it finishes.
 const ATTEMPTS: usize = 5;
 
 /// The keys and lease TTLs at one revision.
-pub struct Dump {
+pub struct EtcdDump {
     pub revision: Revision,
     pub keys: Vec<(Key, Arc<Record>)>,
     /// The changes of that revision, if the history has them.
@@ -36,28 +38,28 @@ pub struct Dump {
 /// # Errors
 /// This node is shutting down, cannot prepare the read or is serving too many backups, or every attempt was overtaken
 /// by compaction.
-pub async fn take(app: &App, caller: &Caller) -> Result<(Dump, OwnedSemaphorePermit), Fault> {
+pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphorePermit), ApiError> {
     if app.is_draining() {
-        return Err(Leave::Draining.into());
+        return Err(EvictionReason::Draining.into());
     }
-    let place = app.backups.place()?;
-    settle_if_led(app, caller, &Selection::Prefix(Vec::new())).await?;
+    let slot = app.backups.acquire_slot()?;
+    prepare_read_or_local(app, caller, &Selection::Prefix(Vec::new())).await?;
     for _ in 0..ATTEMPTS {
         if let Some(dump) = attempt(app).await {
-            return Ok((dump, place));
+            return Ok((dump, slot));
         }
     }
-    Err(Fault::new(
+    Err(ApiError::new(
         Code::Compacted,
         "the history was compacted during every attempt to take the snapshot; retry, or keep more history",
     ))
 }
 
-async fn attempt(app: &App) -> Option<Dump> {
-    let seen = app.node.read(|store| store.leases_after(0).0);
+async fn attempt(app: &App) -> Option<EtcdDump> {
+    let seen = app.node.read(|store| store.lease_events_after(0).0);
     let mut ttls = leases(app).await;
     let (revision, change) = app.node.read(|store| {
-        for (id, _) in store.leases_after(seen).1? {
+        for (id, _) in store.lease_events_after(seen).1? {
             ttls.remove(&id);
             ttls.extend(lease(store, id));
         }
@@ -65,13 +67,13 @@ async fn attempt(app: &App) -> Option<Dump> {
         Some((store.revision(), store.changes_after(before).ok().and_then(|mut last| last.next().cloned())))
     })?;
     let (mut keys, mut others) = (Vec::with_capacity(app.node.read(Store::key_count)), BTreeSet::new());
-    let all = Keys::Range(Key::new(Family::KV, &[]), None);
+    let all = EtcdKeyRange::Range(Key::new(ResourceType::KV, &[]), None);
     let scan = kv::scan(app, &all, Some(revision), |key, record| {
         others.extend(record.session.filter(|id| !ttls.contains_key(id)));
         keys.push((key.clone(), record.clone()));
     });
     scan.await.ok()?;
-    for slice in Vec::from_iter(others).chunks(SLICE) {
+    for slice in Vec::from_iter(others).chunks(BATCH_SIZE) {
         let found: Option<Vec<_>> = app.node.read(|store| {
             let view = store.view_at(revision).ok()?;
             slice.iter().map(|id| Some((*id, view.session(*id)?.ttl))).collect()
@@ -79,7 +81,7 @@ async fn attempt(app: &App) -> Option<Dump> {
         ttls.extend(found?);
         tokio::task::yield_now().await;
     }
-    Some(Dump { revision, keys, change, ttls })
+    Some(EtcdDump { revision, keys, change, ttls })
 }
 
 /// Reads the TTLs of all leases in batches, so not as of a single revision.
@@ -87,9 +89,10 @@ async fn leases(app: &App) -> BTreeMap<SessionId, Millis> {
     let (mut ttls, mut last) = (BTreeMap::new(), None);
     loop {
         last = app.node.read(|store| {
-            let ids: Vec<_> = store.view().sessions(last).take(SLICE).map(|session| session.id).collect();
+            let ids: Vec<_> =
+                store.view().sessions(last).take(BATCH_SIZE).map(|session| session.id).collect();
             ttls.extend(ids.iter().filter_map(|id| lease(store, *id)));
-            ids.get(SLICE - 1).copied()
+            ids.get(BATCH_SIZE - 1).copied()
         });
         if last.is_none() {
             return ttls;

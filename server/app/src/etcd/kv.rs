@@ -1,23 +1,26 @@
 //! The operations of etcd's KV service: ranges, transactions, compaction and hashing.
 
-mod reading;
+mod read_txn;
 
 use std::sync::Arc;
 
 use coracle_api::Code;
-use coracle_store::etcd::{Ask, Found, Gathering, Keys, Query, Step, Transacted, Transaction, farthest};
-use coracle_store::gap::{Gap, GapCheck};
-use coracle_store::{Family, Key, Level, Outcome, Record, Revision, Selection, Store};
+use coracle_store::etcd::{
+    EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeCollector, RangeQuery, RangeResult,
+    max_bump_revision,
+};
+use coracle_store::watch::gap::{GapCheck, GapCheckResult};
+use coracle_store::{FeatureLevel, Key, Outcome, Record, ResourceType, Revision, Selection, Store};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{ask, ready, revision, settle};
-use crate::refusal::{refused, too_large};
-use crate::write::Done;
-use crate::{App, Caller, Fault};
+use super::{ensure_ready, prepare_read, propose_request, revision};
+use crate::error::rejection::{rejection_to_error, too_large};
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
 
 /// The number of keys scanned per acquisition of the state lock.
-const SLICE: usize = 2_000;
+const BATCH_SIZE: usize = 2_000;
 
 /// Reads a range. Also returns the newest revision, whichever revision was read.
 ///
@@ -26,52 +29,52 @@ const SLICE: usize = 2_000;
 pub async fn range(
     app: &App,
     caller: &Caller,
-    query: &Query,
+    query: &RangeQuery,
     is_local: bool,
-) -> Result<(Found, Revision), Fault> {
-    settle(app, caller, &query.keys.selection(), is_local).await?;
+) -> Result<(RangeResult, Revision), ApiError> {
+    prepare_read(app, caller, &query.keys.selection(), is_local).await?;
     match query.at {
         Some(at) if at < app.node.read(Store::compact_revision) => {
             let at = Box::pin(same_state_later(app, &query.keys, at)).await;
-            find(app, &Query { at: Some(at), ..query.clone() }).await
+            range_local(app, &RangeQuery { at: Some(at), ..query.clone() }).await
         }
-        _ => find(app, query).await,
+        _ => range_local(app, query).await,
     }
 }
 
 /// A retained revision at which the keys were the same as at the compacted revision `at`. Returns `at` if there is
 /// none.
-async fn same_state_later(app: &App, keys: &Keys, at: Revision) -> Revision {
+async fn same_state_later(app: &App, keys: &EtcdKeyRange, at: Revision) -> Revision {
     let Some(mut check) = GapCheck::new(&keys.selection(), at) else { return at };
     loop {
         match app.node.read(|store| check.step(store)) {
-            Gap::Unfinished => tokio::task::yield_now().await,
-            Gap::Changed => return at,
-            Gap::Unchanged { until, .. } => return until,
+            GapCheckResult::Unfinished => tokio::task::yield_now().await,
+            GapCheckResult::Changed => return at,
+            GapCheckResult::Unchanged { until, .. } => return until,
         }
     }
 }
 
 /// Reads a range from this node's state as it is.
-pub(super) async fn find(app: &App, query: &Query) -> Result<(Found, Revision), Fault> {
+pub(super) async fn range_local(app: &App, query: &RangeQuery) -> Result<(RangeResult, Revision), ApiError> {
     let mut deadline = None;
     loop {
-        let mut gathering = Gathering::new(query);
-        match scan(app, &query.keys, query.at, |key, record| gathering.take(key, record)).await {
+        let mut gathering = RangeCollector::new(query);
+        match scan(app, &query.keys, query.at, |key, record| gathering.push(key, record)).await {
             Ok(newest) => return Ok((gathering.finish(), newest)),
             // The revision of the first batch was compacted. A query without a revision must not fail for that, so
             // retry.
-            Err(_) if query.at.is_none() => in_time(*deadline.get_or_insert_with(|| app.deadline()))?,
-            Err(fault) => return Err(fault),
+            Err(_) if query.at.is_none() => check_deadline(*deadline.get_or_insert_with(|| app.deadline()))?,
+            Err(error) => return Err(error),
         }
     }
 }
 
-fn in_time(deadline: Instant) -> Result<(), Fault> {
+fn check_deadline(deadline: Instant) -> Result<(), ApiError> {
     if Instant::now() < deadline {
         return Ok(());
     }
-    Err(Fault::new(Code::CommitTimeout, "the keys could not be read before the request timed out"))
+    Err(ApiError::new(Code::CommitTimeout, "the keys could not be read before the request timed out"))
 }
 
 /// Visits keys as of one revision: `at`, or else the current one. Returns the newest revision at the start of the scan.
@@ -80,19 +83,22 @@ fn in_time(deadline: Instant) -> Result<(), Fault> {
 /// The revision is compacted or in the future.
 pub async fn scan(
     app: &App,
-    keys: &Keys,
+    keys: &EtcdKeyRange,
     at: Option<Revision>,
     mut take: impl FnMut(&Key, &Arc<Record>),
-) -> Result<Revision, Fault> {
-    let mut slice = |store: &Store, keys: &Keys, at| {
-        let view = store.etcd_view(at).map_err(|refusal| refused(&refusal, store.revision()))?;
-        let mut all = keys.of(view);
-        all.by_ref().take(SLICE).for_each(|(key, record)| take(key, record));
+) -> Result<Revision, ApiError> {
+    let mut slice = |store: &Store, keys: &EtcdKeyRange, at| {
+        let view =
+            store.etcd_view(at).map_err(|rejection| rejection_to_error(&rejection, store.revision()))?;
+        let mut all = keys.records(view);
+        all.by_ref().take(BATCH_SIZE).for_each(|(key, record)| take(key, record));
         let rest = match (all.next(), keys) {
-            (Some((next, _)), Keys::Range(_, end)) => Some(Keys::Range(next.clone(), end.clone())),
+            (Some((next, _)), EtcdKeyRange::Range(_, end)) => {
+                Some(EtcdKeyRange::Range(next.clone(), end.clone()))
+            }
             _ => None,
         };
-        Ok::<_, Fault>((store.revision(), rest))
+        Ok::<_, ApiError>((store.revision(), rest))
     };
     let (newest, mut rest) = app.node.read(|store| slice(store, keys, at))?;
     while let Some(keys) = rest {
@@ -109,20 +115,24 @@ pub async fn scan(
 pub async fn transact(
     app: &App,
     caller: Caller,
-    transaction: Transaction,
+    transaction: EtcdTxn,
     is_local: bool,
-) -> Result<(Transacted, Revision), Fault> {
-    if !transaction.has(&|step| !matches!(step, Step::Range(_))) {
+) -> Result<(EtcdTxnResult, Revision), ApiError> {
+    if !transaction.any_op(&|step| !matches!(step, EtcdOp::Range(_))) {
         return read(app, &caller, &transaction, is_local).await;
     }
     // From level 7 the state machine makes this check.
     app.node.read(|store| {
-        let checked = if store.level() < Level::SEVEN { store.check_scans(&transaction) } else { Ok(()) };
-        checked.map_err(|refusal| refused(&refusal, store.revision()))
+        let checked = if store.level() < FeatureLevel::WAITER_EVICTION {
+            store.check_scans(&transaction)
+        } else {
+            Ok(())
+        };
+        checked.map_err(|rejection| rejection_to_error(&rejection, store.revision()))
     })?;
-    match ask(app, caller, Ask::Transact(transaction)).await? {
-        Done { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
-        other => Err(Fault::odd(&other)),
+    match propose_request(app, caller, EtcdCommand::Transact(transaction)).await? {
+        AppReply { outcome: Outcome::Etcd(done), revision, .. } => Ok((done, revision)),
+        other => Err(ApiError::unexpected_outcome(&other)),
     }
 }
 
@@ -133,52 +143,52 @@ pub async fn transact(
 pub async fn read(
     app: &App,
     caller: &Caller,
-    transaction: &Transaction,
+    transaction: &EtcdTxn,
     is_local: bool,
-) -> Result<(Transacted, Revision), Fault> {
-    settle(app, caller, &Selection::Prefix(vec![Family::KV.0]), is_local).await?;
-    Box::pin(reading::read(app, transaction, caller.deadline)).await
+) -> Result<(EtcdTxnResult, Revision), ApiError> {
+    prepare_read(app, caller, &Selection::Prefix(vec![ResourceType::KV.0]), is_local).await?;
+    Box::pin(read_txn::read(app, transaction, caller.deadline)).await
 }
 
 /// Compacts the history before `floor`. Returns the newest revision.
 ///
 /// # Errors
 /// The revision is already compacted or in the future, or the write fails.
-pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revision, Fault> {
+pub async fn compact(app: &App, caller: Caller, floor: Revision) -> Result<Revision, ApiError> {
     let deadline = caller.deadline;
-    let revision = ask(app, caller, Ask::Compact(floor)).await?.revision;
+    let revision = propose_request(app, caller, EtcdCommand::Compact(floor)).await?.revision;
     // A compaction creates no revision to wait for.
-    app.barrier(deadline).await.map_err(Fault::after_entry)?;
+    app.read_barrier(deadline).await.map_err(ApiError::with_unknown_effect)?;
     Ok(revision)
 }
 
 /// The revision up to which a client has compacted, or 0.
 #[must_use]
-pub fn floor(app: &App) -> Revision {
-    app.node.read(Store::floor)
+pub fn compaction_floor(app: &App) -> Revision {
+    app.node.read(Store::etcd_compact_revision)
 }
 
 /// Raises the revision to at least `to`. Returns the resulting revision.
 ///
 /// # Errors
 /// `to` is too high, or the write fails.
-pub async fn leap(app: &App, caller: Caller, to: Revision) -> Result<Revision, Fault> {
-    Ok(ask(app, caller, Ask::Leap(to)).await?.revision)
+pub async fn bump_revision(app: &App, caller: Caller, to: Revision) -> Result<Revision, ApiError> {
+    Ok(propose_request(app, caller, EtcdCommand::BumpRevision(to)).await?.revision)
 }
 
 /// Checks whether [`bump_revision`] would accept `to` now. Returns the current revision.
 ///
 /// # Errors
 /// `to` is too high, or not all members support the operation.
-pub async fn try_leap(app: &App, caller: &Caller, to: Revision) -> Result<Revision, Fault> {
-    ready(app, caller).await?;
-    let most = farthest(app.node.figures().now);
+pub async fn check_revision_bump(app: &App, caller: &Caller, to: Revision) -> Result<Revision, ApiError> {
+    ensure_ready(app, caller).await?;
+    let most = max_bump_revision(app.node.metrics().now);
     if to > most { Err(too_large("revision", most.0, Some(to.0))) } else { Ok(revision(app)) }
 }
 
 /// A hash of all keys at a revision. It is the same on all nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Hashed {
+pub struct KeysHash {
     pub hash: u64,
     pub at: Revision,
     /// The revision up to which a client has compacted, or 0.
@@ -190,9 +200,9 @@ pub struct Hashed {
 ///
 /// # Errors
 /// The revision is compacted or in the future.
-pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Hashed, Fault> {
-    let all = Keys::Range(Key::new(Family::KV, &[]), None);
-    settle(app, caller, &all.selection(), true).await?;
+pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<KeysHash, ApiError> {
+    let all = EtcdKeyRange::Range(Key::new(ResourceType::KV, &[]), None);
+    prepare_read(app, caller, &all.selection(), true).await?;
     let mut hasher = Box::new(Xxh3::new());
     let newest = scan(app, &all, at, |key, record| {
         let Record { value, create_revision, mod_revision, version, session, .. } = &**record;
@@ -204,5 +214,5 @@ pub async fn hash(app: &App, caller: &Caller, at: Option<Revision>) -> Result<Ha
         hasher.update(value);
     });
     let newest = newest.await?;
-    Ok(Hashed { hash: hasher.digest(), at: at.unwrap_or(newest), floor: floor(app), newest })
+    Ok(KeysHash { hash: hasher.digest(), at: at.unwrap_or(newest), floor: compaction_floor(app), newest })
 }

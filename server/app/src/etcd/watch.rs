@@ -13,19 +13,19 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Wake, Waker};
 use std::time::Duration;
 
-use coracle_store::etcd::Keys;
-use coracle_store::{Event, Flaw, Revision, Selection};
+use coracle_store::etcd::EtcdKeyRange;
+use coracle_store::{Event, InjectedBug, Revision, Selection};
 use futures::task::AtomicWaker;
 use tokio::time::Instant;
 
-use super::settle;
-use crate::rest::{Leave, Woken};
-use crate::{Admitted, App, Caller, Fault};
-use watcher::{Looked, Watcher};
+use super::prepare_read;
+use crate::wait::wakeup::{EvictionReason, WakeReason};
+use crate::{AdmissionSlot, ApiError, App, Caller};
+use watcher::{Watcher, WatcherRead};
 
 /// The parameters of one watch.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct WatcherOptions {
     pub selection: Selection,
     /// The first revision to report. `None` starts with the next revision.
     pub from: Option<Revision>,
@@ -34,27 +34,27 @@ pub struct Wanted {
     /// Send progress notifications while there are no events.
     pub progress: bool,
     /// The maximum size of the changes in one response, in bytes. A larger change is sent alone.
-    pub together: usize,
+    pub max_batch_bytes: usize,
 }
 
-impl Wanted {
+impl WatcherOptions {
     /// Watches all future events on these keys.
     #[must_use]
-    pub fn all_of(keys: &Keys) -> Self {
+    pub fn all_of(keys: &EtcdKeyRange) -> Self {
         Self {
             selection: keys.selection(),
             from: None,
             puts: true,
             deletes: true,
             progress: false,
-            together: 1 << 20,
+            max_batch_bytes: 1 << 20,
         }
     }
 }
 
 /// One response on a watch stream.
 #[derive(Debug)]
-pub enum Told {
+pub enum EtcdWatchUpdate {
     /// The events of whole revisions, in order. The watch has no other event up to `revision`.
     Events { id: i64, events: Vec<(Revision, Event)>, revision: Revision },
     /// The watch has ended because its next revision is compacted. A new watch can start at `oldest`.
@@ -64,22 +64,22 @@ pub enum Told {
 }
 
 /// The watches of one stream.
-pub struct Watches {
+pub struct WatchSet {
     app: App,
     watchers: BTreeMap<i64, Watcher>,
-    woken: Arc<Bell>,
+    woken: Arc<WokenWatches>,
     /// The watches to read for, in order.
     due: VecDeque<i64>,
-    round: Option<Round>,
+    round: Option<ProgressRound>,
     /// The client has requested the progress of all watches, and that round has not started.
-    is_asked: bool,
+    is_progress_requested: bool,
     /// The interval of periodic progress notifications, and when the next is due.
-    beat: Option<(Duration, Instant)>,
+    progress_timer: Option<(Duration, Instant)>,
     leaves_when_cut_off: bool,
-    _place: Admitted,
+    _slot: AdmissionSlot,
 }
 
-struct Round {
+struct ProgressRound {
     revision: Revision,
     left: Vec<i64>,
     is_for_all: bool,
@@ -87,36 +87,37 @@ struct Round {
 
 /// The IDs of the watches that were woken, and the waker of their stream's task.
 #[derive(Default)]
-struct Bell {
+struct WokenWatches {
     ids: Mutex<Vec<i64>>,
     task: AtomicWaker,
 }
 
-struct Ring(Arc<Bell>, i64);
+struct WatchWaker(Arc<WokenWatches>, i64);
 
-impl Wake for Ring {
+impl Wake for WatchWaker {
     fn wake(self: Arc<Self>) {
         self.0.ids.lock().unwrap_or_else(PoisonError::into_inner).push(self.1);
         self.0.task.wake();
     }
 }
 
-impl Watches {
+impl WatchSet {
     /// Opens a stream without watches. `beat` is the interval of progress notifications.
     ///
     /// # Errors
     /// The node has too many streams.
-    pub fn open(app: &App, beat: Option<Duration>) -> Result<Self, Fault> {
+    pub fn open(app: &App, progress_interval: Option<Duration>) -> Result<Self, ApiError> {
         Ok(Self {
             app: app.clone(),
             watchers: BTreeMap::new(),
             woken: Arc::default(),
             due: VecDeque::new(),
             round: None,
-            is_asked: false,
-            beat: beat.map(|beat| (beat, Instant::now() + beat)),
+            is_progress_requested: false,
+            progress_timer: progress_interval
+                .map(|progress_interval| (progress_interval, Instant::now() + progress_interval)),
             leaves_when_cut_off: false,
-            _place: app.open_stream()?,
+            _slot: app.admit_stream()?,
         })
     }
 
@@ -136,14 +137,19 @@ impl Watches {
     ///
     /// # Errors
     /// The node has too many watches, or has not applied a revision that it already returned.
-    pub async fn add(&mut self, caller: &Caller, id: i64, wanted: Wanted) -> Result<Revision, Fault> {
-        settle(&self.app, caller, &wanted.selection, true).await?;
-        let waker = Waker::from(Arc::new(Ring(self.woken.clone(), id)));
-        let (watcher, revision) = Watcher::new(&self.app, wanted, waker)?;
+    pub async fn add(
+        &mut self,
+        caller: &Caller,
+        id: i64,
+        request: WatcherOptions,
+    ) -> Result<Revision, ApiError> {
+        prepare_read(&self.app, caller, &request.selection, true).await?;
+        let waker = Waker::from(Arc::new(WatchWaker(self.woken.clone(), id)));
+        let (watcher, revision) = Watcher::new(&self.app, request, waker)?;
         self.watchers.insert(id, watcher);
         self.due.push_back(id);
         // Clients would apply the progress of all watches to the new one too, so restart that round.
-        self.is_asked |= self.round.take().is_some_and(|round| round.is_for_all);
+        self.is_progress_requested |= self.round.take().is_some_and(|round| round.is_for_all);
         Ok(revision)
     }
 
@@ -154,32 +160,33 @@ impl Watches {
 
     /// Requests a progress notification for all watches. None is sent if there is no watch, or if one starts in the
     /// future.
-    pub fn ask_progress(&mut self) {
-        self.is_asked = true;
+    pub fn request_progress(&mut self) {
+        self.is_progress_requested = true;
     }
 
     /// Returns the next response. Cancel-safe: dropping the future loses nothing.
     ///
     /// # Errors
     /// The client should move to another node, because this one is shutting down or has lost its leader.
-    pub async fn next(&mut self) -> Result<Told, Fault> {
+    pub async fn next(&mut self) -> Result<EtcdWatchUpdate, ApiError> {
         loop {
             tokio::task::consume_budget().await;
             if self.app.is_draining() {
-                return Err(Leave::Draining.into());
+                return Err(EvictionReason::Draining.into());
             }
             if self.round.is_none()
-                && (self.is_asked || self.beat.is_some_and(|(_, at)| at <= Instant::now()))
+                && (self.is_progress_requested
+                    || self.progress_timer.is_some_and(|(_, at)| at <= Instant::now()))
             {
                 self.begin_round().await?;
             }
             self.due.extend(self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
             let told = if self.round.is_some() {
-                self.go_round()
+                self.advance_round()
             } else if let Some(id) = self.due.pop_front() {
-                self.look(id, None).0
+                self.read_watch(id, None).0
             } else {
-                self.rest().await.map(|()| None)?
+                self.wait_for_wakeup().await.map(|()| None)?
             };
             if let Some(told) = told {
                 return Ok(told);
@@ -187,72 +194,76 @@ impl Watches {
         }
     }
 
-    async fn rest(&self) -> Result<(), Fault> {
+    async fn wait_for_wakeup(&self) -> Result<(), ApiError> {
         let rung = poll_fn(|context| {
             self.woken.task.register(context.waker());
             let is_quiet = self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
             if is_quiet { Poll::Pending } else { Poll::Ready(()) }
         });
-        match self.app.rest(rung, self.beat.map(|(_, at)| at)).await {
-            Woken::Leave(Leave::CutOff)
+        match self.app.wait_for_wakeup(rung, self.progress_timer.map(|(_, at)| at)).await {
+            WakeReason::Evicted(EvictionReason::CutOff)
                 if !(self.leaves_when_cut_off && super::has_lost_leader(&self.app)) =>
             {
                 Ok(())
             }
-            Woken::Leave(why) => Err(why.into()),
-            Woken::Changed(()) | Woken::Time => Ok(()),
+            WakeReason::Evicted(why) => Err(why.into()),
+            WakeReason::Changed(()) | WakeReason::Timeout => Ok(()),
         }
     }
 
-    async fn begin_round(&mut self) -> Result<(), Fault> {
+    async fn begin_round(&mut self) -> Result<(), ApiError> {
         let revision = self.app.revision().max(super::revision(&self.app));
         if !self.watchers.is_empty() {
             self.app.catch_up(revision).await?;
         }
-        let is_for_all = std::mem::take(&mut self.is_asked);
+        let is_for_all = std::mem::take(&mut self.is_progress_requested);
         let left = if is_for_all {
             let have_begun = self.watchers.values().all(|watcher| watcher.has_begun(revision));
             self.watchers.keys().copied().filter(|_| have_begun).collect()
         } else {
-            self.beat = self.beat.map(|(beat, _)| (beat, Instant::now() + beat));
+            self.progress_timer = self
+                .progress_timer
+                .map(|(progress_interval, _)| (progress_interval, Instant::now() + progress_interval));
             let quiet =
                 self.watchers.iter_mut().filter_map(|(id, it)| it.wants_progress(revision).then_some(*id));
             quiet.collect()
         };
-        self.round = Some(Round { revision, left, is_for_all }).filter(|round| !round.left.is_empty());
+        self.round =
+            Some(ProgressRound { revision, left, is_for_all }).filter(|round| !round.left.is_empty());
         Ok(())
     }
 
-    fn go_round(&mut self) -> Option<Told> {
+    fn advance_round(&mut self) -> Option<EtcdWatchUpdate> {
         let mut round = self.round.take()?;
-        let Round { revision, is_for_all, .. } = round;
-        let Some(&id) = round.left.last().filter(|_| !Flaw::ProgressBeforeEvents.is_on()) else {
+        let ProgressRound { revision, is_for_all, .. } = round;
+        let Some(&id) = round.left.last().filter(|_| !InjectedBug::ProgressBeforeEvents.is_on()) else {
             return (is_for_all && !self.watchers.is_empty())
-                .then_some(Told::Progress { id: None, revision });
+                .then_some(EtcdWatchUpdate::Progress { id: None, revision });
         };
-        let (mut told, is_there) = self.look(id, Some(revision));
-        if is_there && told.is_none() {
+        let (mut told, exists) = self.read_watch(id, Some(revision));
+        if exists && told.is_none() {
             round.left.pop();
-            told = (!is_for_all && self.has(id)).then_some(Told::Progress { id: Some(id), revision });
+            told =
+                (!is_for_all && self.has(id)).then_some(EtcdWatchUpdate::Progress { id: Some(id), revision });
         }
         self.round = Some(round);
         told
     }
 
     /// Reads once for one watch, at most up to `upto`. The flag says that the watch has nothing left up to there.
-    fn look(&mut self, id: i64, upto: Option<Revision>) -> (Option<Told>, bool) {
+    fn read_watch(&mut self, id: i64, upto: Option<Revision>) -> (Option<EtcdWatchUpdate>, bool) {
         let Some(watcher) = self.watchers.get_mut(&id) else { return (None, true) };
-        match watcher.look(&self.app, upto) {
-            Looked::Quiet => (None, true),
-            Looked::Found(events, revision) => {
+        match watcher.read_next(&self.app, upto) {
+            WatcherRead::Idle => (None, true),
+            WatcherRead::Events(events, revision) => {
                 self.due.push_back(id);
-                let is_there = upto.is_some_and(|upto| revision >= upto);
-                ((!events.is_empty()).then_some(Told::Events { id, events, revision }), is_there)
+                let exists = upto.is_some_and(|upto| revision >= upto);
+                ((!events.is_empty()).then_some(EtcdWatchUpdate::Events { id, events, revision }), exists)
             }
-            Looked::Gone(oldest) => {
+            WatcherRead::Compacted(oldest) => {
                 self.watchers.remove(&id);
                 self.app.etcd.compacted_watches.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                (Some(Told::Compacted { id, oldest }), true)
+                (Some(EtcdWatchUpdate::Compacted { id, oldest }), true)
             }
         }
     }

@@ -12,14 +12,14 @@ const PAGE_BYTES: usize = 4096;
 const FIRST_PAGES: usize = 3;
 
 /// The rows of a bucket, in key order.
-pub trait Rows: Send {
+pub trait BucketRows: Send {
     fn count(&self) -> usize;
     fn key(&self, row: usize) -> Vec<u8>;
     fn value_len(&self, row: usize) -> usize;
     fn append_value(&self, row: usize, to: &mut Vec<u8>);
 }
 
-impl Rows for Vec<(Vec<u8>, Vec<u8>)> {
+impl BucketRows for Vec<(Vec<u8>, Vec<u8>)> {
     fn count(&self) -> usize {
         self.len()
     }
@@ -35,18 +35,18 @@ impl Rows for Vec<(Vec<u8>, Vec<u8>)> {
 }
 
 /// An iterator over the encoded nodes of a database file.
-pub struct Pages {
+pub struct BoltWriter {
     /// One tree per bucket. The last is the root bucket, which lists the others.
-    trees: Vec<Box<dyn Rows>>,
+    trees: Vec<Box<dyn BucketRows>>,
     /// All nodes, with children before their parent.
-    nodes: Vec<Node>,
+    nodes: Vec<BoltNode>,
     /// The number of pages laid out so far.
     used: usize,
     /// The next item to yield, counting the first pages and then the nodes.
     next: usize,
 }
 
-struct Node {
+struct BoltNode {
     tree: usize,
     kind: u16,
     /// For a leaf, the indexes of its rows. For a branch, those of its child nodes.
@@ -55,13 +55,13 @@ struct Node {
     page: usize,
 }
 
-impl Pages {
+impl BoltWriter {
     /// Lays out the file. The buckets must be sorted by name.
-    pub fn new(buckets: Vec<(&[u8], Box<dyn Rows>)>) -> Self {
+    pub fn new(buckets: Vec<(&[u8], Box<dyn BucketRows>)>) -> Self {
         let mut file = Self { trees: Vec::new(), nodes: Vec::new(), used: FIRST_PAGES, next: 0 };
         let roots: Vec<_> =
-            buckets.into_iter().map(|(name, rows)| (name.to_vec(), file.plant(rows))).collect();
-        file.plant(Box::new(roots));
+            buckets.into_iter().map(|(name, rows)| (name.to_vec(), file.lay_out_tree(rows))).collect();
+        file.lay_out_tree(Box::new(roots));
         file
     }
 
@@ -70,7 +70,7 @@ impl Pages {
     }
 
     /// Lays out a tree from its leaves up, and returns the bucket value that points to it.
-    fn plant(&mut self, rows: Box<dyn Rows>) -> Vec<u8> {
+    fn lay_out_tree(&mut self, rows: Box<dyn BucketRows>) -> Vec<u8> {
         let (tree, mut kind, mut level) = (self.trees.len(), LEAF, 0..rows.count());
         while kind == LEAF || level.len() > 1 {
             let size = |element: usize| match kind {
@@ -78,10 +78,10 @@ impl Pages {
                 _ => rows.key(self.nodes[element].first_row).len(),
             };
             let begun = self.nodes.len();
-            for (elements, bytes) in divide(level, size) {
+            for (elements, bytes) in split_into_nodes(level, size) {
                 let first_row =
                     if kind == LEAF { elements.start } else { self.nodes[elements.start].first_row };
-                self.nodes.push(Node { tree, kind, elements, first_row, page: self.used });
+                self.nodes.push(BoltNode { tree, kind, elements, first_row, page: self.used });
                 self.used += bytes.div_ceil(PAGE_BYTES);
             }
             (kind, level) = (BRANCH, begun..self.nodes.len());
@@ -91,48 +91,48 @@ impl Pages {
     }
 
     fn newest_bucket(&self) -> Vec<u8> {
-        [wide(self.nodes.last().map_or(0, |root| root.page)), wide(0)].concat()
+        [le64(self.nodes.last().map_or(0, |root| root.page)), le64(0)].concat()
     }
 
     fn meta(&self, page: usize) -> Vec<u8> {
-        let mut meta = [MAGIC.to_le_bytes(), VERSION.to_le_bytes(), narrow(PAGE_BYTES), narrow(0)].concat();
+        let mut meta = [MAGIC.to_le_bytes(), VERSION.to_le_bytes(), le32(PAGE_BYTES), le32(0)].concat();
         meta.extend(self.newest_bucket());
         // bbolt writes transaction N to meta page N % 2, so use the page number as the transaction ID.
-        meta.extend([FIRST_PAGES - 1, self.used, page].into_iter().flat_map(wide));
+        meta.extend([FIRST_PAGES - 1, self.used, page].into_iter().flat_map(le64));
         meta.extend(fnv1a(&meta).to_le_bytes());
-        framed(page, META, 0, &meta)
+        encode_page(page, META, 0, &meta)
     }
 
-    fn node(&self, node: &Node) -> Vec<u8> {
+    fn node(&self, node: &BoltNode) -> Vec<u8> {
         let (rows, count) = (&self.trees[node.tree], node.elements.len());
         let flags = if node.tree + 1 == self.trees.len() { IS_BUCKET } else { 0 };
         let mut body = vec![0; count * ELEMENT_BYTES];
         for (element, at) in node.elements.clone().zip((0..).step_by(ELEMENT_BYTES)) {
-            let distance = narrow(body.len() - at);
+            let distance = le32(body.len() - at);
             let described = if node.kind == LEAF {
                 let key = rows.key(element);
                 body.extend(&key);
                 rows.append_value(element, &mut body);
-                [flags.to_le_bytes(), distance, narrow(key.len()), narrow(rows.value_len(element))].concat()
+                [flags.to_le_bytes(), distance, le32(key.len()), le32(rows.value_len(element))].concat()
             } else {
                 let child = &self.nodes[element];
                 let key = rows.key(child.first_row);
                 body.extend(&key);
-                [&distance[..], &narrow(key.len()), &wide(child.page)].concat()
+                [&distance[..], &le32(key.len()), &le64(child.page)].concat()
             };
             body[at..at + ELEMENT_BYTES].copy_from_slice(&described);
         }
-        framed(node.page, node.kind, count, &body)
+        encode_page(node.page, node.kind, count, &body)
     }
 }
 
-impl Iterator for Pages {
+impl Iterator for BoltWriter {
     type Item = Vec<u8>;
 
     fn next(&mut self) -> Option<Vec<u8>> {
         let bytes = match self.next {
             page @ (0 | 1) => self.meta(page),
-            page @ 2 => framed(page, FREE_LIST, 0, &[]),
+            page @ 2 => encode_page(page, FREE_LIST, 0, &[]),
             node => self.node(self.nodes.get(node - FIRST_PAGES)?),
         };
         self.next += 1;
@@ -142,7 +142,7 @@ impl Iterator for Pages {
 
 /// Splits elements into nodes, and returns each node's elements and size. A node fills the pages that its first two
 /// elements need, because bbolt requires at least two in a branch.
-fn divide(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
+fn split_into_nodes(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<usize>, usize)> {
     let mut nodes = Vec::new();
     let (mut start, mut bytes) = (elements.start, HEADER_BYTES);
     for element in elements.clone() {
@@ -159,18 +159,18 @@ fn divide(elements: Range<usize>, size: impl Fn(usize) -> usize) -> Vec<(Range<u
 }
 
 /// Prepends the page header to `body`, and pads it to whole pages.
-fn framed(page: usize, kind: u16, count: usize, body: &[u8]) -> Vec<u8> {
+fn encode_page(page: usize, kind: u16, count: usize, body: &[u8]) -> Vec<u8> {
     let pages = (HEADER_BYTES + body.len()).div_ceil(PAGE_BYTES);
     let count = u16::try_from(count).expect("a page has at most a few hundred elements").to_le_bytes();
-    let mut bytes = [&wide(page)[..], &kind.to_le_bytes(), &count, &narrow(pages - 1), body].concat();
+    let mut bytes = [&le64(page)[..], &kind.to_le_bytes(), &count, &le32(pages - 1), body].concat();
     bytes.resize(pages * PAGE_BYTES, 0);
     bytes
 }
 
-fn narrow(number: usize) -> [u8; 4] {
+fn le32(number: usize) -> [u8; 4] {
     u32::try_from(number).expect("a node is no larger than three values").to_le_bytes()
 }
 
-fn wide(number: usize) -> [u8; 8] {
+fn le64(number: usize) -> [u8; 8] {
     (number as u64).to_le_bytes()
 }

@@ -3,49 +3,49 @@
 use coracle_api::Code::{
     InvalidArgument, LimitReached, PermissionDenied, RateLimited, TooLarge, Unauthenticated,
 };
-use coracle_app::Fault;
-use coracle_app::v2::No;
-use coracle_recipes::v2::{Reason, Refusal};
+use coracle_app::ApiError;
+use coracle_app::etcd_v2::V2RequestError;
+use coracle_recipes::etcd_v2::{Reason, Rejection};
 use http::StatusCode;
 use serde::Serialize;
 
-use super::say::{self, text};
-use crate::message::{Response, with_retry};
+use super::response::{self, text};
+use crate::http_message::{Response, with_retry_after};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Code {
+pub enum V2ErrorCode {
     NotFound = 100,
-    Differs = 101,
+    CompareFailed = 101,
     IsDirectory = 102,
-    NoDirectory = 104,
+    NotDirectory = 104,
     Exists = 105,
-    Root = 107,
+    RootReadOnly = 107,
     NotEmpty = 108,
     Unauthorized = 110,
     NoPreviousValue = 201,
-    NoTtl = 202,
-    NoIndex = 203,
+    InvalidTtl = 202,
+    InvalidIndex = 203,
     InvalidField = 209,
     InvalidForm = 210,
     RefreshWithValue = 211,
     RefreshWithoutTtl = 212,
-    Circumstance = 300,
-    Cleared = 401,
+    RaftInternal = 300,
+    IndexCleared = 401,
 }
 
 #[derive(Debug)]
 pub struct Error {
-    code: Code,
+    code: V2ErrorCode,
     cause: String,
     /// The v2 index, or 0 if the request failed before it read the tree.
     index: u64,
     /// The underlying error, if the cause is not one of etcd's own.
-    pub fault: Option<Fault>,
+    pub api_error: Option<ApiError>,
 }
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-struct Body<'a> {
+struct V2ErrorBody<'a> {
     error_code: u16,
     message: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -54,81 +54,88 @@ struct Body<'a> {
 }
 
 impl Error {
-    pub fn new(code: Code, cause: impl Into<String>) -> Self {
-        Self { code, cause: cause.into(), index: 0, fault: None }
+    pub fn new(code: V2ErrorCode, cause: impl Into<String>) -> Self {
+        Self { code, cause: cause.into(), index: 0, api_error: None }
     }
 
     pub fn response(&self) -> Response {
-        let Self { code, cause, index, fault } = self;
-        let is_limited = fault.as_ref().is_some_and(|it| matches!(it.code, RateLimited | LimitReached));
+        let Self { code, cause, index, api_error: error } = self;
+        let is_limited = error.as_ref().is_some_and(|it| matches!(it.code, RateLimited | LimitReached));
         let (status, message) = match code {
-            Code::NotFound => (StatusCode::NOT_FOUND, "Key not found"),
-            Code::Differs => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
-            Code::IsDirectory => (StatusCode::FORBIDDEN, "Not a file"),
-            Code::NoDirectory => (StatusCode::BAD_REQUEST, "Not a directory"),
-            Code::Exists => (StatusCode::PRECONDITION_FAILED, "Key already exists"),
-            Code::Root => (StatusCode::BAD_REQUEST, "Root is read only"),
-            Code::NotEmpty => (StatusCode::FORBIDDEN, "Directory not empty"),
-            Code::Unauthorized => (StatusCode::UNAUTHORIZED, "The request requires user authentication"),
-            Code::NoPreviousValue => (StatusCode::BAD_REQUEST, "PrevValue is Required in POST form"),
-            Code::NoTtl => (StatusCode::BAD_REQUEST, "The given TTL in POST form is not a number"),
-            Code::NoIndex => (StatusCode::BAD_REQUEST, "The given index in POST form is not a number"),
-            Code::InvalidField => (StatusCode::BAD_REQUEST, "Invalid field"),
-            Code::InvalidForm => (StatusCode::BAD_REQUEST, "Invalid POST form"),
-            Code::RefreshWithValue => (StatusCode::BAD_REQUEST, "Value provided on refresh"),
-            Code::RefreshWithoutTtl => (StatusCode::BAD_REQUEST, "A TTL must be provided on refresh"),
-            Code::Circumstance if is_limited => (StatusCode::TOO_MANY_REQUESTS, "Raft Internal Error"),
-            Code::Circumstance => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
-            Code::Cleared => {
+            V2ErrorCode::NotFound => (StatusCode::NOT_FOUND, "Key not found"),
+            V2ErrorCode::CompareFailed => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
+            V2ErrorCode::IsDirectory => (StatusCode::FORBIDDEN, "Not a file"),
+            V2ErrorCode::NotDirectory => (StatusCode::BAD_REQUEST, "Not a directory"),
+            V2ErrorCode::Exists => (StatusCode::PRECONDITION_FAILED, "Key already exists"),
+            V2ErrorCode::RootReadOnly => (StatusCode::BAD_REQUEST, "Root is read only"),
+            V2ErrorCode::NotEmpty => (StatusCode::FORBIDDEN, "Directory not empty"),
+            V2ErrorCode::Unauthorized => {
+                (StatusCode::UNAUTHORIZED, "The request requires user authentication")
+            }
+            V2ErrorCode::NoPreviousValue => (StatusCode::BAD_REQUEST, "PrevValue is Required in POST form"),
+            V2ErrorCode::InvalidTtl => {
+                (StatusCode::BAD_REQUEST, "The given TTL in POST form is not a number")
+            }
+            V2ErrorCode::InvalidIndex => {
+                (StatusCode::BAD_REQUEST, "The given index in POST form is not a number")
+            }
+            V2ErrorCode::InvalidField => (StatusCode::BAD_REQUEST, "Invalid field"),
+            V2ErrorCode::InvalidForm => (StatusCode::BAD_REQUEST, "Invalid POST form"),
+            V2ErrorCode::RefreshWithValue => (StatusCode::BAD_REQUEST, "Value provided on refresh"),
+            V2ErrorCode::RefreshWithoutTtl => (StatusCode::BAD_REQUEST, "A TTL must be provided on refresh"),
+            V2ErrorCode::RaftInternal if is_limited => (StatusCode::TOO_MANY_REQUESTS, "Raft Internal Error"),
+            V2ErrorCode::RaftInternal => (StatusCode::INTERNAL_SERVER_ERROR, "Raft Internal Error"),
+            V2ErrorCode::IndexCleared => {
                 (StatusCode::BAD_REQUEST, "The event in requested index is outdated and cleared")
             }
         };
         let mut response =
-            say::json(status, &Body { error_code: *code as u16, message, cause, index: *index });
-        response.headers_mut().insert(say::INDEX, (*index).into());
-        with_retry(response, fault.as_ref())
+            response::json(status, &V2ErrorBody { error_code: *code as u16, message, cause, index: *index });
+        response.headers_mut().insert(response::INDEX_HEADER, (*index).into());
+        with_retry_after(response, error.as_ref())
     }
 }
 
-impl From<Refusal> for Error {
-    fn from(Refusal { reason, index }: Refusal) -> Self {
+impl From<Rejection> for Error {
+    fn from(Rejection { reason, index }: Rejection) -> Self {
         let (code, cause) = match reason {
-            Reason::NotFound(path) => (Code::NotFound, path.as_str().to_owned()),
-            Reason::IsDirectory(path) => (Code::IsDirectory, path.as_str().to_owned()),
-            Reason::NoDirectory(path) => (Code::NoDirectory, path.as_str().to_owned()),
-            Reason::Exists(path) => (Code::Exists, path.as_str().to_owned()),
-            Reason::NotEmpty(path) => (Code::NotEmpty, path.as_str().to_owned()),
-            Reason::Root => (Code::Root, "/".to_owned()),
+            Reason::NotFound(path) => (V2ErrorCode::NotFound, path.as_str().to_owned()),
+            Reason::IsDirectory(path) => (V2ErrorCode::IsDirectory, path.as_str().to_owned()),
+            Reason::NoDirectory(path) => (V2ErrorCode::NotDirectory, path.as_str().to_owned()),
+            Reason::Exists(path) => (V2ErrorCode::Exists, path.as_str().to_owned()),
+            Reason::NotEmpty(path) => (V2ErrorCode::NotEmpty, path.as_str().to_owned()),
+            Reason::Root => (V2ErrorCode::RootReadOnly, "/".to_owned()),
             Reason::Differs(values, indexes) => {
                 let values = values.map(|(expected, is)| format!("[{} != {}]", text(&expected), text(&is)));
                 let indexes = indexes.map(|(expected, is)| format!("[{expected} != {is}]"));
-                (Code::Differs, values.into_iter().chain(indexes).collect::<Vec<_>>().join(" "))
+                (V2ErrorCode::CompareFailed, values.into_iter().chain(indexes).collect::<Vec<_>>().join(" "))
             }
-            Reason::Cleared(oldest, asked) => {
-                (Code::Cleared, format!("the requested history has been cleared [{oldest}/{asked}]"))
-            }
+            Reason::Cleared(oldest, asked) => (
+                V2ErrorCode::IndexCleared,
+                format!("the requested history has been cleared [{oldest}/{asked}]"),
+            ),
         };
-        Self { code, cause, index, fault: None }
+        Self { code, cause, index, api_error: None }
     }
 }
 
 /// Errors of the node become status 500, the only status after which clients try another member.
-impl From<Fault> for Error {
-    fn from(fault: Fault) -> Self {
-        let (code, cause) = match fault.code {
-            Unauthenticated | PermissionDenied => (Code::Unauthorized, "Insufficient credentials"),
-            TooLarge | InvalidArgument => (Code::InvalidField, &*fault.detail),
-            _ => (Code::Circumstance, &*fault.detail),
+impl From<ApiError> for Error {
+    fn from(error: ApiError) -> Self {
+        let (code, cause) = match error.code {
+            Unauthenticated | PermissionDenied => (V2ErrorCode::Unauthorized, "Insufficient credentials"),
+            TooLarge | InvalidArgument => (V2ErrorCode::InvalidField, &*error.detail),
+            _ => (V2ErrorCode::RaftInternal, &*error.detail),
         };
-        Self { code, cause: cause.to_owned(), index: 0, fault: Some(fault) }
+        Self { code, cause: cause.to_owned(), index: 0, api_error: Some(error) }
     }
 }
 
-impl From<No> for Error {
-    fn from(no: No) -> Self {
+impl From<V2RequestError> for Error {
+    fn from(no: V2RequestError) -> Self {
         match no {
-            No::Refused(refusal) => refusal.into(),
-            No::Fault(fault) => fault.into(),
+            V2RequestError::Rejected(rejection) => rejection.into(),
+            V2RequestError::Api(error) => error.into(),
         }
     }
 }

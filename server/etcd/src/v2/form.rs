@@ -6,10 +6,10 @@ use std::borrow::Cow;
 
 use percent_encoding::percent_decode;
 
-use super::error::{Code, Error};
+use super::error::{Error, V2ErrorCode};
 
 #[derive(Debug, Default)]
-pub struct Form(Vec<(Vec<u8>, Vec<u8>)>);
+pub struct FormOptions(Vec<(Vec<u8>, Vec<u8>)>);
 
 /// The known options. Others are not stored, so a request with many of them uses no extra memory.
 const NAMES: [&str; 14] = [
@@ -29,13 +29,13 @@ const NAMES: [&str; 14] = [
     "waitIndex",
 ];
 
-impl Form {
+impl FormOptions {
     /// Adds the name-value pairs of a form body or a query string.
     pub fn read(&mut self, text: &[u8]) -> Result<(), Error> {
         for pair in text.split(|byte| *byte == b'&') {
             let mut parts = pair.splitn(2, |byte| *byte == b'=');
-            let name = spaced(parts.next().unwrap_or_default())?;
-            let value = spaced(parts.next().unwrap_or_default())?;
+            let name = decode_field(parts.next().unwrap_or_default())?;
+            let value = decode_field(parts.next().unwrap_or_default())?;
             if NAMES.iter().any(|known| known.as_bytes() == name && self.bytes(known).is_none()) {
                 self.0.push((name, value));
             }
@@ -49,46 +49,46 @@ impl Form {
     }
 
     /// Parses a boolean in any spelling that Go accepts.
-    pub fn truth(&self, name: &str) -> Result<Option<bool>, Error> {
+    pub fn optional_bool(&self, name: &str) -> Result<Option<bool>, Error> {
         match self.bytes(name) {
             None => Ok(None),
             Some(b"true" | b"True" | b"TRUE" | b"t" | b"T" | b"1") => Ok(Some(true)),
             Some(b"false" | b"False" | b"FALSE" | b"f" | b"F" | b"0") => Ok(Some(false)),
-            Some(_) => Err(invalid(Code::InvalidField, name)),
+            Some(_) => Err(invalid(V2ErrorCode::InvalidField, name)),
         }
     }
 
     pub fn flag(&self, name: &str) -> Result<bool, Error> {
-        self.truth(name).map(Option::unwrap_or_default)
+        self.optional_bool(name).map(Option::unwrap_or_default)
     }
 
     /// Parses a number that consists only of digits. Anything else is rejected with `code`.
-    pub fn number(&self, name: &str, code: Code) -> Result<Option<u64>, Error> {
+    pub fn number(&self, name: &str, code: V2ErrorCode) -> Result<Option<u64>, Error> {
         let Some(text) = self.bytes(name) else { return Ok(None) };
         let digits = str::from_utf8(text).ok().filter(|text| !text.starts_with('+'));
         digits.and_then(|digits| digits.parse().ok()).map(Some).ok_or_else(|| invalid(code, name))
     }
 }
 
-fn invalid(code: Code, name: &str) -> Error {
+fn invalid(code: V2ErrorCode, name: &str) -> Error {
     let quote = if matches!(name, "prevExist" | "refresh") { "" } else { "\"" };
     Error::new(code, format!("invalid value for {quote}{name}{quote}"))
 }
 
 /// Decodes a form field, in which `+` stands for a space.
-fn spaced(text: &[u8]) -> Result<Vec<u8>, Error> {
+fn decode_field(text: &[u8]) -> Result<Vec<u8>, Error> {
     let text: Vec<u8> = text.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();
-    unescaped(&text).map(Cow::into_owned)
+    decode_percent(&text).map(Cow::into_owned)
 }
 
 /// Decodes percent-encoding. A `%` that does not start an escape is an error, so that an unescaped value is not stored
 /// in altered form.
-pub fn unescaped(text: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
+pub fn decode_percent(text: &[u8]) -> Result<Cow<'_, [u8]>, Error> {
     for (at, _) in text.iter().enumerate().filter(|(_, byte)| **byte == b'%') {
         let escape = &text[at..text.len().min(at + 3)];
         if escape.len() < 3 || !escape[1..].iter().all(u8::is_ascii_hexdigit) {
             let cause = format!("invalid URL escape {:?}", String::from_utf8_lossy(escape));
-            return Err(Error::new(Code::InvalidForm, cause));
+            return Err(Error::new(V2ErrorCode::InvalidForm, cause));
         }
     }
     Ok(percent_decode(text).into())

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::{Header, Nothing, messages};
+use super::{EmptyMessage, Header, messages};
 
 messages! {
     Member {
@@ -46,7 +46,7 @@ messages! {
         10 is_learner "isLearner": bool = [bool];
         11 storage_version "storageVersion": String = [string];
         12 db_size_quota "dbSizeQuota": i64 = [int64];
-        13 downgrade_info "downgradeInfo": Option<Nothing> = [message, optional];
+        13 downgrade_info "downgradeInfo": Option<EmptyMessage> = [message, optional];
     }
     AlarmRequest {
         1 action: i32 = [int32] (GET ACTIVATE DEACTIVATE);

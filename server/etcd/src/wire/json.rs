@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::{Map, Value};
 
 /// A base64 decoder that is as lenient as etcd's.
-const READER: GeneralPurpose =
+const BASE64_DECODER: GeneralPurpose =
     GeneralPurpose::new(&alphabet::STANDARD, NO_PAD.with_decode_allow_trailing_bits(true));
 
 /// The JSON encoding of a field type. For an enum, `names` lists the names of its values, starting at 0.
@@ -57,13 +57,13 @@ fn quoted(out: &mut Vec<u8>, text: &str) {
 }
 
 /// Reads the fields of a JSON object. Unknown fields are ignored, as in etcd.
-pub struct Members<'a>(&'a Map<String, Value>);
+pub struct JsonFields<'a>(&'a Map<String, Value>);
 
-pub fn members(value: &Value) -> Result<Members<'_>, String> {
-    value.as_object().map(Members).ok_or_else(|| "not an object".to_owned())
+pub fn members(value: &Value) -> Result<JsonFields<'_>, String> {
+    value.as_object().map(JsonFields).ok_or_else(|| "not an object".to_owned())
 }
 
-impl Members<'_> {
+impl JsonFields<'_> {
     /// Reads a field, ignoring case and underscores: `rangeEnd` matches `range_end`, and `ttl` matches `TTL`.
     pub fn get<T: Json + Default>(&self, name: &str, names: &[&str]) -> Result<T, String> {
         self.find(name).map_or_else(
@@ -176,8 +176,9 @@ impl Json for Bytes {
     fn read(value: &Value, _: &[&str]) -> Result<Self, String> {
         let text = value.as_str().ok_or_else(|| not("base64", value))?.replace(['\r', '\n'], "");
         let bare = if text.len() % 4 == 0 { text.trim_end_matches('=') } else { &text };
-        let decoded =
-            READER.decode(bare).or_else(|_| READER.decode(bare.replace('-', "+").replace('_', "/")));
+        let decoded = BASE64_DECODER
+            .decode(bare)
+            .or_else(|_| BASE64_DECODER.decode(bare.replace('-', "+").replace('_', "/")));
         decoded.map(Into::into).map_err(|_| not("base64", value))
     }
 

@@ -12,7 +12,7 @@ messages! {
     Lease {
         1 id "ID": i64 = [int64];
     }
-    Granted {
+    LeaseTtlResponse {
         1 header: Option<Header> = [message, optional];
         2 id "ID": i64 = [int64];
         3 ttl "TTL": i64 = [int64];

@@ -3,15 +3,15 @@
 use bytes::Bytes;
 
 use super::kv::KeyValue;
-use super::{Header, Nothing, messages};
+use super::{EmptyMessage, Header, messages};
 
 messages! {
     WatchRequest {
-        1 create "create_request": Option<Create> = [message, optional];
-        2 cancel "cancel_request": Option<Cancel> = [message, optional];
-        3 progress "progress_request": Option<Nothing> = [message, optional];
+        1 create "create_request": Option<WatchCreateRequest> = [message, optional];
+        2 cancel "cancel_request": Option<WatchCancelRequest> = [message, optional];
+        3 progress "progress_request": Option<EmptyMessage> = [message, optional];
     }
-    Create {
+    WatchCreateRequest {
         1 key: Bytes = [bytes = "bytes"];
         2 range_end: Bytes = [bytes = "bytes"];
         3 start_revision: i64 = [int64];
@@ -21,7 +21,7 @@ messages! {
         7 watch_id: i64 = [int64];
         8 fragment: bool = [bool];
     }
-    Cancel {
+    WatchCancelRequest {
         1 watch_id: i64 = [int64];
     }
     WatchResponse {

@@ -5,34 +5,34 @@ fn config(settings: &[(&str, &str)]) -> Config {
     Config::load(settings, [], None).unwrap()
 }
 
-fn told(settings: &[(&str, &str)], own: Option<&str>) -> (Option<String>, Option<String>) {
+fn advertised(settings: &[(&str, &str)], own: Option<&str>) -> (Option<String>, Option<String>) {
     let config = config(settings);
-    let told = Told::new(&config, own.map(|ip| ip.parse().unwrap()));
-    (told.peer, told.client)
+    let advertised = AdvertisedAddresses::new(&config, own.map(|ip| ip.parse().unwrap()));
+    (advertised.peer, advertised.client)
 }
 
 #[test]
-fn who_listens_on_all_addresses_tells_one_that_others_can_use() {
+fn a_wildcard_listener_advertises_a_reachable_address() {
     let some = |peer: &str, client: &str| (Some(peer.to_owned()), Some(client.to_owned()));
     let all = [("listen", "0.0.0.0:7070"), ("peer_listen", "[::]:7071")];
-    assert_eq!(told(&[], Some("10.0.0.2")), some("127.0.0.1:7071", "http://127.0.0.1:7070"));
-    assert_eq!(told(&all, Some("10.0.0.2")), some("10.0.0.2:7071", "http://10.0.0.2:7070"));
-    assert_eq!(told(&all, Some("fd00::2")), some("[fd00::2]:7071", "http://[fd00::2]:7070"));
-    assert_eq!(told(&all, None), (None, None));
+    assert_eq!(advertised(&[], Some("10.0.0.2")), some("127.0.0.1:7071", "http://127.0.0.1:7070"));
+    assert_eq!(advertised(&all, Some("10.0.0.2")), some("10.0.0.2:7071", "http://10.0.0.2:7070"));
+    assert_eq!(advertised(&all, Some("fd00::2")), some("[fd00::2]:7071", "http://[fd00::2]:7070"));
+    assert_eq!(advertised(&all, None), (None, None));
     let named = [all[0], all[1], ("advertise_peer", "db1:9")];
-    assert_eq!(told(&named, None), some("db1:9", "http://db1:7070"));
+    assert_eq!(advertised(&named, None), some("db1:9", "http://db1:7070"));
     let listed = [all[0], all[1], ("initial_cluster", "n1=db1:9,n2=db2:9")];
-    assert_eq!(told(&listed, Some("10.0.0.2")), some("db1:9", "http://db1:7070"));
+    assert_eq!(advertised(&listed, Some("10.0.0.2")), some("db1:9", "http://db1:7070"));
     let url = [all[0], all[1], ("advertise_url", "https://c.example")];
-    assert_eq!(told(&url, None), (None, Some("https://c.example".to_owned())));
+    assert_eq!(advertised(&url, None), (None, Some("https://c.example".to_owned())));
 }
 
 #[test]
-fn who_joins_elsewhere_listens_where_it_is_reached() {
+fn a_joining_node_listens_on_its_routed_address() {
     let mut config = config(&[("listen", "127.0.0.1:9")]);
-    listen_at(&mut config, "127.0.0.1".parse().unwrap());
+    default_listen_addresses(&mut config, "127.0.0.1".parse().unwrap());
     assert_eq!(config.peer_listen.to_string(), "127.0.0.1:7071");
-    listen_at(&mut config, "10.0.0.2".parse().unwrap());
+    default_listen_addresses(&mut config, "10.0.0.2".parse().unwrap());
     assert_eq!(
         (config.listen.to_string(), config.peer_listen.to_string()),
         ("127.0.0.1:9".into(), "10.0.0.2:7071".into())
@@ -49,5 +49,5 @@ async fn a_node_knows_its_own_address() {
     assert!(is_own("127.0.0.1:7", "0.0.0.0:7").await);
     assert!(!is_own("127.0.0.1:8", "127.0.0.1:7").await);
     assert!(!is_own("127.0.0.2:7", "127.0.0.1:7").await);
-    assert_eq!(towards(&["127.0.0.2:7".to_owned()]).await.unwrap().to_string(), "127.0.0.1");
+    assert_eq!(local_address_towards(&["127.0.0.2:7".to_owned()]).await.unwrap().to_string(), "127.0.0.1");
 }

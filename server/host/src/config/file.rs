@@ -3,16 +3,17 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use super::layers::short;
+use super::layers::truncate;
 use super::{ConfigError, SETTINGS};
 
-const KINDS: &str = "a setting must be a string, a number, a boolean or a list of strings";
+const EXPECTED_TYPES: &str = "a setting must be a string, a number, a boolean or a list of strings";
 
 /// Returns the file's values as text, by setting name. A list becomes comma-separated text.
 pub fn read(path: &Path) -> Result<BTreeMap<String, String>, ConfigError> {
     let bytes = std::fs::read(path)
         .map_err(|error| ConfigError::Unreadable { path: path.to_owned(), reason: error.to_string() })?;
-    values(&bytes).map_err(|reason| ConfigError::Malformed { path: path.to_owned(), reason: short(&reason) })
+    values(&bytes)
+        .map_err(|reason| ConfigError::Malformed { path: path.to_owned(), reason: truncate(&reason) })
 }
 
 fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
@@ -29,8 +30,8 @@ fn values(bytes: &[u8]) -> Result<BTreeMap<String, String>, String> {
             toml::Value::Array(items) if is_single && items.len() > 1 => {
                 Err("expected one value, not a list")
             }
-            toml::Value::Float(_) | toml::Value::Datetime(_) => as_written(&text, &key).ok_or(KINDS),
-            _ => plain(&value).ok_or(KINDS),
+            toml::Value::Float(_) | toml::Value::Datetime(_) => as_written(&text, &key).ok_or(EXPECTED_TYPES),
+            _ => plain(&value).ok_or(EXPECTED_TYPES),
         };
         if values.insert(name, text.map_err(|reason| format!("{reason} name={key}"))?).is_some() {
             return Err(format!("given twice, with - and with _ name={key}"));

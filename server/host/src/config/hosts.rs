@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 use std::str::FromStr;
 
-use super::text::Text;
+use super::value::SettingValue;
 
 /// `coracle.example`, `*.svc.local` for all subdomains, or `*`. Case, a port and a trailing dot are ignored.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -62,7 +62,7 @@ impl FromStr for HostPattern {
     }
 }
 
-impl Text for Vec<HostPattern> {
+impl SettingValue for Vec<HostPattern> {
     fn parse(text: &str) -> Result<Self, String> {
         text.split(',').map(str::trim).filter(|item| !item.is_empty()).map(str::parse).collect()
     }
@@ -76,13 +76,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_can_match_is_taken() {
+    fn valid_patterns_are_accepted() {
         let taken = Vec::<HostPattern>::parse("A.example.:80, *.svc.local,*,my_app:*,::1,[::1]:7,").unwrap();
         assert_eq!(taken.show(), "a.example,*.svc.local,*,my_app,::1,::1");
     }
 
     #[test]
-    fn what_cannot_is_refused_with_the_right_spelling() {
+    fn invalid_patterns_are_rejected_with_advice() {
         for (text, advice) in [
             ("https://a.example:7070/", "alone, a.example"),
             ("a.example/coracle", "alone, a.example"),
@@ -96,8 +96,8 @@ mod tests {
             ("*example", "*.svc.local"),
             (":7070", "a name"),
         ] {
-            let said = text.parse::<HostPattern>().unwrap_err();
-            assert!(said.contains(advice), "{said}");
+            let message = text.parse::<HostPattern>().unwrap_err();
+            assert!(message.contains(advice), "{message}");
         }
     }
 }

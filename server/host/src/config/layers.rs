@@ -3,8 +3,8 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use super::text::Text;
-use super::{ConfigError, Origin, SETTINGS, file, misspelt, paths};
+use super::value::SettingValue;
+use super::{ConfigError, SETTINGS, SettingOrigin, file, paths, suggestions};
 
 const FILE_VARIABLE: &str = "CORACLE_CONFIG";
 
@@ -14,20 +14,21 @@ const ETCD_HISTORY: [(&str, &str); 3] =
 
 /// The unparsed value of one setting, and its origin.
 #[derive(Clone)]
-pub struct Given {
+pub struct RawSetting {
     pub text: OsString,
-    pub origin: Origin,
+    pub origin: SettingOrigin,
 }
 
 pub struct Layers {
     /// In the order of [`SETTINGS`].
-    given: Vec<Given>,
+    given: Vec<RawSetting>,
     pub warnings: Vec<String>,
 }
 
 impl Layers {
     pub fn defaults() -> Self {
-        let given = SETTINGS.iter().map(|s| Given { text: s.default.into(), origin: Origin::Default });
+        let given =
+            SETTINGS.iter().map(|s| RawSetting { text: s.default.into(), origin: SettingOrigin::Default });
         Self { given: given.collect(), warnings: Vec::new() }
     }
 
@@ -36,12 +37,12 @@ impl Layers {
         variables: Vec<(OsString, OsString)>,
         file: Option<&Path>,
     ) -> Result<Self, ConfigError> {
-        let (layers, errors) = Self::gather(flags, variables, file);
+        let (layers, errors) = Self::merge_lenient(flags, variables, file);
         errors.into_iter().next().map_or(Ok(layers), Err)
     }
 
     /// Merges everything that is valid, and returns the errors for the rest.
-    pub fn gather(
+    pub fn merge_lenient(
         flags: Vec<(String, String)>,
         variables: Vec<(OsString, OsString)>,
         file: Option<&Path>,
@@ -49,30 +50,35 @@ impl Layers {
         let (mut layers, mut errors) = (Self::defaults(), Vec::new());
         let named = variables.iter().find(|(name, path)| name == FILE_VARIABLE && !path.is_empty());
         if let Some(path) = file.or(named.map(|(_, path)| Path::new(path))) {
-            errors.extend(layers.lay_file(path.to_owned()).err());
+            errors.extend(layers.apply_file(path.to_owned()).err());
         }
         for (name, text) in variables.into_iter().filter(|(name, _)| name != FILE_VARIABLE) {
             let name = name.to_string_lossy().into_owned();
             match SETTINGS.iter().position(|setting| setting.variable() == name) {
-                Some(index) => layers.given[index] = Given { text, origin: Origin::Environment(name) },
-                None => layers.warnings.extend(misspelt::variable(&name, &text)),
+                Some(index) => {
+                    layers.given[index] = RawSetting { text, origin: SettingOrigin::Environment(name) }
+                }
+                None => layers.warnings.extend(suggestions::variable(&name, &text)),
             }
         }
         for (name, text) in flags {
-            errors.extend(layers.lay(name, Given { text: text.into(), origin: Origin::Flag }).err());
+            errors.extend(
+                layers.set(name, RawSetting { text: text.into(), origin: SettingOrigin::Flag }).err(),
+            );
         }
         if layers.read("etcd_history", bool::read) == Ok(true) {
             for (name, text) in ETCD_HISTORY {
-                if layers.of(name).origin == Origin::Default {
-                    let preset = Given { text: text.into(), origin: Origin::Preset("--etcd-history") };
-                    errors.extend(layers.lay(name.to_owned(), preset).err());
+                if layers.of(name).origin == SettingOrigin::Default {
+                    let preset =
+                        RawSetting { text: text.into(), origin: SettingOrigin::Preset("--etcd-history") };
+                    errors.extend(layers.set(name.to_owned(), preset).err());
                 }
             }
         }
         (layers, errors)
     }
 
-    fn lay_file(&mut self, path: PathBuf) -> Result<(), ConfigError> {
+    fn apply_file(&mut self, path: PathBuf) -> Result<(), ConfigError> {
         let path = paths::path(path.clone()).map_err(|reason| ConfigError::Unreadable { path, reason })?;
         let values = file::read(&path)?;
         if values.is_empty() {
@@ -81,12 +87,14 @@ impl Layers {
         }
         let mut laid = Ok(());
         for (name, text) in values {
-            laid = laid.and(self.lay(name, Given { text: text.into(), origin: Origin::File(path.clone()) }));
+            laid = laid.and(
+                self.set(name, RawSetting { text: text.into(), origin: SettingOrigin::File(path.clone()) }),
+            );
         }
         laid
     }
 
-    fn lay(&mut self, name: String, given: Given) -> Result<(), ConfigError> {
+    fn set(&mut self, name: String, given: RawSetting) -> Result<(), ConfigError> {
         let Some(index) = SETTINGS.iter().position(|setting| setting.name == name) else {
             return Err(ConfigError::Unknown { name, origin: given.origin });
         };
@@ -94,7 +102,7 @@ impl Layers {
         Ok(())
     }
 
-    pub fn of(&self, name: &str) -> &Given {
+    pub fn of(&self, name: &str) -> &RawSetting {
         &self.given
             [SETTINGS.iter().position(|setting| setting.name == name).expect("the name is in SETTINGS")]
     }
@@ -105,25 +113,25 @@ impl Layers {
         name: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<T, ConfigError> {
-        let Given { text, origin } = self.of(name);
+        let RawSetting { text, origin } = self.of(name);
         text.to_str().ok_or_else(|| "not UTF-8".to_owned()).and_then(parse).map_err(|reason| {
             let value =
-                if name == "otlp_headers" { "…".to_owned() } else { short(&text.to_string_lossy()) };
-            ConfigError::Bad { name, value, origin: origin.clone(), reason: short(&reason) }
+                if name == "otlp_headers" { "…".to_owned() } else { truncate(&text.to_string_lossy()) };
+            ConfigError::Bad { name, value, origin: origin.clone(), reason: truncate(&reason) }
         })
     }
 }
 
 /// Strips what files tend to add around a value: whitespace, a newline, a byte-order mark, and quotes, which a shell
 /// removes but `docker --env-file` does not.
-pub fn bare(text: &str) -> &str {
+pub fn unquote(text: &str) -> &str {
     let text = text.trim_start_matches('\u{feff}').trim();
     let within = |quote| text.strip_prefix(quote)?.strip_suffix(quote).filter(|rest| !rest.contains(quote));
     ['"', '\''].into_iter().find_map(within).map_or(text, str::trim)
 }
 
 /// Truncates text to 600 characters for an error message.
-pub fn short(text: &str) -> String {
+pub fn truncate(text: &str) -> String {
     match text.char_indices().nth(600) {
         Some((end, _)) => format!("{}…", &text[..end]),
         None => text.to_owned(),

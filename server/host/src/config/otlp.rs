@@ -5,21 +5,21 @@ use std::fmt;
 use coracle_api::Ratio;
 use percent_encoding::percent_decode_str;
 
-use super::former::Former;
-use super::places;
-use super::text::Text;
+use super::address_syntax;
+use super::legacy::LegacySettings;
+use super::value::SettingValue;
 
 const PATH: &str = "/v1/traces";
 
 /// `name=value,name=value`, with values that may be percent-encoded.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Pairs(pub Vec<(String, String)>);
+pub struct OtlpPairs(pub Vec<(String, String)>);
 
 /// HTTP headers in the same syntax. Their values are secrets and are never displayed.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub struct Headers(pub Pairs);
+pub struct OtlpHeaders(pub OtlpPairs);
 
-impl Text for Pairs {
+impl SettingValue for OtlpPairs {
     fn parse(text: &str) -> Result<Self, String> {
         let pair = |item: &String| {
             let pair = item.split_once('=').filter(|(name, _)| !name.trim().is_empty());
@@ -39,9 +39,9 @@ impl Text for Pairs {
     }
 }
 
-impl Text for Headers {
+impl SettingValue for OtlpHeaders {
     fn parse(text: &str) -> Result<Self, String> {
-        let pairs = Pairs::parse(text)?;
+        let pairs = OtlpPairs::parse(text)?;
         for (name, value) in &pairs.0 {
             if !name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c)) {
                 return Err(
@@ -61,13 +61,13 @@ impl Text for Headers {
     }
 }
 
-impl fmt::Debug for Headers {
+impl fmt::Debug for OtlpHeaders {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.show())
     }
 }
 
-impl Text for Ratio {
+impl SettingValue for Ratio {
     fn parse(text: &str) -> Result<Self, String> {
         text.parse().map_err(|error| format!("not {error}"))
     }
@@ -78,9 +78,9 @@ impl Text for Ratio {
 }
 
 /// The URL to post spans to. `text` is that URL or the collector's base URL.
-pub fn url(_: &Former, text: &str) -> Result<Option<String>, String> {
+pub fn url(_: &LegacySettings, text: &str) -> Result<Option<String>, String> {
     let Some(url) = Option::<String>::read(text)? else { return Ok(None) };
-    if !url.contains("://") || places::url(&url).is_err() {
+    if !url.contains("://") || address_syntax::url(&url).is_err() {
         return Err(
             "expected the URL of a collector's OTLP/HTTP port, such as http://localhost:4318".to_owned()
         );
@@ -111,14 +111,14 @@ mod tests {
     }
 
     #[test]
-    fn values_of_headers_are_never_shown() {
+    fn header_values_are_never_displayed() {
         let config = load("otlp_headers", "authorization=Basic%20hidden==, x-team = a%2Cb").unwrap();
         let pair = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         assert_eq!(config.otlp_headers.0.0, [pair("authorization", "Basic hidden=="), pair("x-team", "a,b")]);
         assert!(!format!("{config:?} {:?}", config.values()).contains("hidden"));
         for wrong in ["hidden", "authorization: Basic hidden==", "a=hidden%0A", "=hidden", "a=hidden%FF"] {
-            let said = load("otlp_headers", wrong).unwrap_err();
-            assert!(said.contains("otlp_headers") && !said.contains("hidden"), "{said}");
+            let message = load("otlp_headers", wrong).unwrap_err();
+            assert!(message.contains("otlp_headers") && !message.contains("hidden"), "{message}");
         }
     }
 }

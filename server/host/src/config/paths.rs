@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use super::layers::bare;
+use super::layers::unquote;
 
 const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
 
@@ -14,13 +14,13 @@ const QUOTES: [char; 7] = ['"', '\'', '“', '”', '„', '‘', '’'];
 /// The path is empty, or contains syntax that only a shell understands.
 pub fn path(written: PathBuf) -> Result<PathBuf, String> {
     match written.to_str() {
-        Some(text) if !written.exists() => meant(text),
+        Some(text) if !written.exists() => normalize(text),
         _ => Ok(written),
     }
 }
 
-pub(super) fn meant(text: &str) -> Result<PathBuf, String> {
-    let text = bare(text);
+pub(super) fn normalize(text: &str) -> Result<PathBuf, String> {
+    let text = unquote(text);
     let wrong = if text.is_empty() {
         "the path is empty"
     } else if text.starts_with(QUOTES) || text.ends_with(QUOTES) {
@@ -33,8 +33,8 @@ pub(super) fn meant(text: &str) -> Result<PathBuf, String> {
         "expected a path, found a flag"
     } else if let Some(rest) = text.strip_prefix('~') {
         let is_own = rest.is_empty() || rest.starts_with('/');
-        match std::env::home_dir().filter(|home| is_own && home.is_absolute()) {
-            Some(home) => return Ok(home.join(rest.trim_start_matches('/'))),
+        match std::env::home_dir().filter(|identity| is_own && identity.is_absolute()) {
+            Some(identity) => return Ok(identity.join(rest.trim_start_matches('/'))),
             None => "cannot determine that home directory: write the full path",
         }
     } else {

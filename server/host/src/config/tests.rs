@@ -48,19 +48,19 @@ fn every_default_is_valid_and_shown_as_written() {
     let config = Config::default();
     config.check().unwrap();
     for (setting, value, origin) in config.values() {
-        assert_eq!((value.as_str(), origin), (setting.default, &Origin::Default), "{}", setting.name);
+        assert_eq!((value.as_str(), origin), (setting.default, &SettingOrigin::Default), "{}", setting.name);
     }
 }
 
 #[test]
-fn a_quota_is_wished_for_by_whoever_gives_one() {
+fn an_explicit_quota_counts_as_given() {
     assert!(!load(&[("name", "a")], &[], None).unwrap().is_given("quota"));
     assert!(load(&[("quota", "2GiB")], &[], None).unwrap().is_given("quota"), "the same as the default");
     assert!(load(&[], &[], Some("quota = '1GiB'")).unwrap().is_given("quota"));
 }
 
 #[test]
-fn the_history_of_etcd_is_shown_as_it_is_wished_for() {
+fn etcd_history_presets_the_unset_history_settings() {
     let config = load(&[("history_count", "7")], &[("CORACLE_ETCD_HISTORY", "true")], None).unwrap();
     let of_history = config.values().into_iter().filter(|(setting, ..)| setting.name.starts_with("history_"));
     let lines: Vec<_> = of_history.map(|(_, value, origin)| format!("{value} {origin}")).collect();
@@ -69,7 +69,7 @@ fn the_history_of_etcd_is_shown_as_it_is_wished_for() {
 }
 
 #[test]
-fn bad_configurations_are_refused_with_the_setting_named() {
+fn errors_name_the_setting() {
     for (flags, file, expect) in [
         (
             &[("whatch", "1")][..],
@@ -122,8 +122,8 @@ fn shown(config: &Config, name: &str) -> String {
 }
 
 #[test]
-fn what_has_a_plain_meaning_is_taken() {
-    for (name, text, meant) in [
+fn unambiguous_spellings_are_accepted() {
+    for (name, text, normalized) in [
         ("data", "\"/srv/my data\"\r", "/srv/my data"),
         ("data", "/srv/it's~", "/srv/it's~"),
         ("tls_client_ca", "\"\"", ""),
@@ -141,16 +141,16 @@ fn what_has_a_plain_meaning_is_taken() {
         ("log_format", "JSON", "json"),
         ("log_level", "WARNING", "warn"),
     ] {
-        assert_eq!(shown(&load(&[(name, text)], &[], None).expect(text), name), meant);
+        assert_eq!(shown(&load(&[(name, text)], &[], None).expect(text), name), normalized);
     }
     let data = load(&[], &[], Some("data = '~/coracle'")).ok().map(|config| config.data);
-    assert_eq!(data, std::env::home_dir().map(|home| home.join("coracle")));
+    assert_eq!(data, std::env::home_dir().map(|identity| identity.join("coracle")));
     let tls = [("advertise_url", "db1:7070"), ("tls_cert", "c"), ("tls_key", "k")];
     assert_eq!(load(&tls, &[], None).unwrap().advertise_url.unwrap(), "https://db1:7070");
 }
 
 #[test]
-fn what_would_do_something_else_is_refused_with_its_spelling() {
+fn misleading_spellings_are_rejected_with_advice() {
     for (name, text, advice) in [
         ("initial_cluster", "n1=a:1;n2=b:1", "write n1=a:1,n2=b:1"),
         ("initial_cluster", "n1=a:1 n2=b:1", "write n1=a:1,n2=b:1"),
@@ -183,7 +183,7 @@ fn what_would_do_something_else_is_refused_with_its_spelling() {
 }
 
 #[test]
-fn a_file_is_read_whatever_saved_it() {
+fn files_may_have_any_encoding_and_line_ending() {
     let file = tempfile::NamedTempFile::new().unwrap();
     for end in ["\n", "\r\n", "\r"] {
         let text = format!("\u{feff}# ours{end}peer-listen = 81{end}name = 'café'{end}");
@@ -196,7 +196,7 @@ fn a_file_is_read_whatever_saved_it() {
 }
 
 #[test]
-fn a_variable_that_is_not_utf8_is_refused_where_it_counts() {
+fn a_non_utf8_variable_is_rejected_unless_overridden() {
     use std::os::unix::ffi::OsStringExt;
     let latin = || [("CORACLE_DATA".into(), OsString::from_vec(b"/srv/caf\xe9".to_vec()))];
     let error = Config::load([], latin(), None).unwrap_err().to_string();
@@ -205,9 +205,9 @@ fn a_variable_that_is_not_utf8_is_refused_where_it_counts() {
 }
 
 #[test]
-fn what_does_nothing_is_warned_of() {
+fn ineffective_settings_cause_warnings() {
     let warned = |name, value| load(&[], &[(name, value)], None).unwrap().warnings().join("\n");
-    for (name, value, words) in [
+    for (name, value, message) in [
         ("CORACLE_QOUTA", "1g", "closest match is CORACLE_QUOTA"),
         ("coracle_quota", "1g", "closest match is CORACLE_QUOTA"),
         ("CORACEL_QUOTA", "1g", "closest match is CORACLE_QUOTA"),
@@ -220,7 +220,7 @@ fn what_does_nothing_is_warned_of() {
         ("CORACLE_LOG_LEVEL", "opnraft=debug", "openraft"),
         ("CORACLE_ADVERTISE_URL", "0.0.0.0:7070", "other machines cannot reach"),
     ] {
-        assert!(warned(name, value).contains(words), "{name}: {}", warned(name, value));
+        assert!(warned(name, value).contains(message), "{name}: {}", warned(name, value));
     }
     for name in
         ["CORACLE_PORT", "CORACLE_PORT_7070_TCP", "CORACLE_A_SERVICE_HOST", "CORACLE_URL", "ORACLE_DATA"]

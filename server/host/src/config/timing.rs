@@ -7,9 +7,9 @@ use coracle_api::Span;
 use coracle_raft::Timing;
 
 use super::Config;
-use super::former::Former;
-use super::layers::bare;
-use super::text::Text;
+use super::layers::unquote;
+use super::legacy::LegacySettings;
+use super::value::SettingValue;
 
 const HEARTBEAT_MILLIS: RangeInclusive<u64> = 10..=5_000;
 const ELECTION_MILLIS: RangeInclusive<u64> = 50..=30_000;
@@ -30,11 +30,11 @@ impl Config {
     }
 }
 
-pub fn heartbeat_interval(_: &Former, text: &str) -> Result<Span, String> {
+pub fn heartbeat_interval(_: &LegacySettings, text: &str) -> Result<Span, String> {
     within(text, &HEARTBEAT_MILLIS)
 }
 
-pub fn election_timeout(_: &Former, text: &str) -> Result<Span, String> {
+pub fn election_timeout(_: &LegacySettings, text: &str) -> Result<Span, String> {
     within(text, &ELECTION_MILLIS)
 }
 
@@ -44,7 +44,7 @@ fn within(text: &str, millis: &RangeInclusive<u64>) -> Result<Span, String> {
         return Ok(span);
     }
     let [min, max] = [*millis.start(), *millis.end()].map(Span::from_millis_saturating);
-    let advice = match bare(text).parse::<u64>() {
+    let advice = match unquote(text).parse::<u64>() {
         // etcd's flags of the same names take milliseconds without a unit.
         Ok(number) if millis.contains(&number) => {
             format!("a number without a unit is seconds, so write {number}ms for milliseconds")

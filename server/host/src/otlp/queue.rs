@@ -13,23 +13,23 @@ const BATCHES: usize = 16;
 
 /// The encoded spans of one request to the collector.
 #[derive(Debug, Default)]
-pub struct Batch {
+pub struct SpanBatch {
     pub bytes: Vec<u8>,
     pub spans: u64,
 }
 
 /// The batches that await export, with counters of sent and dropped spans.
 #[derive(Debug, Default)]
-pub struct Queue {
-    batches: Mutex<VecDeque<Batch>>,
+pub struct SpanQueue {
+    batches: Mutex<VecDeque<SpanBatch>>,
     filled: Notify,
     sent: AtomicU64,
     dropped: AtomicU64,
 }
 
-impl Queue {
+impl SpanQueue {
     /// Adds the spans of one call. They are queued or dropped together.
-    pub fn put(&self, call: Batch) {
+    pub fn put(&self, call: SpanBatch) {
         let mut batches = self.batches();
         let waiting = batches.len();
         match batches.back_mut() {
@@ -59,7 +59,7 @@ impl Queue {
 
     /// Removes the oldest batch. The caller must [count](Self::count) its spans as sent or dropped.
     #[must_use]
-    pub fn take(&self) -> Option<Batch> {
+    pub fn take(&self) -> Option<SpanBatch> {
         self.batches().pop_front()
     }
 
@@ -80,7 +80,7 @@ impl Queue {
         self.dropped.load(Ordering::Relaxed)
     }
 
-    fn batches(&self) -> MutexGuard<'_, VecDeque<Batch>> {
+    fn batches(&self) -> MutexGuard<'_, VecDeque<SpanBatch>> {
         self.batches.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -90,9 +90,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_has_no_room_is_counted_and_the_oldest_stays() {
-        let queue = Queue::default();
-        let call = |mark: usize| Batch { bytes: vec![mark.to_le_bytes()[0]; BATCH_BYTES / 2], spans: 3 };
+    fn a_full_queue_drops_and_counts_new_spans() {
+        let queue = SpanQueue::default();
+        let call = |mark: usize| SpanBatch { bytes: vec![mark.to_le_bytes()[0]; BATCH_BYTES / 2], spans: 3 };
         (0..2 * BATCHES + 5).for_each(|mark| queue.put(call(mark)));
         assert_eq!((queue.waiting(), queue.dropped()), (BATCHES, 15));
         let oldest = queue.take().unwrap();

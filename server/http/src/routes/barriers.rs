@@ -6,24 +6,25 @@ use coracle_api::Code::{
 };
 use coracle_api::{Barrier, Deleted, Entered, Entering, Gate, HoldFrame, Leaving, NewBarrier, Page};
 
-use crate::barriers;
-use crate::routes::endpoint::{Endpoint, Family, delete, get, post, put};
-use crate::routes::params::{ALL, KEEP, PREFIX, Param, WAIT};
+use crate::handlers::barriers;
+use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
+use crate::routes::params::{ALL, KEEP, PREFIX, ParamSpec, WAIT};
 
-const ID: Param =
-    Param::name("id").says("The party's ID, which counts once per generation. Defaults to the session ID.");
-const GENERATION: Param = Param::number("generation", 1)
-    .says("When repeating a request, the `generation` from the previous response.")
+const ID: ParamSpec = ParamSpec::name("id")
+    .description("The party's ID, which counts once per generation. Defaults to the session ID.");
+const GENERATION: ParamSpec = ParamSpec::number("generation", 1)
+    .description("When repeating a request, the `generation` from the previous response.")
     .example("1");
-const AFTER: Param = Param::number("after", 0)
-    .says("Succeed if the gate was open at any time after this revision.")
+const AFTER: ParamSpec = ParamSpec::number("after", 0)
+    .description("Succeed if the gate was open at any time after this revision.")
     .example("0");
-const SESSION: Param = Param::session("session").says("The session with which the party entered.");
+const SESSION: ParamSpec =
+    ParamSpec::session("session").description("The session with which the party entered.");
 
-pub fn family() -> Family {
-    Family {
+pub fn group() -> RouteGroup {
+    RouteGroup {
         name: "Barriers",
-        says: "Gates that block clients until they are opened, and barriers at which parties wait until all have arrived or left.",
+        description: "Gates that block clients until they are opened, and barriers at which parties wait until all have arrived or left.",
         rows: rows(),
     }
 }
@@ -31,34 +32,34 @@ pub fn family() -> Family {
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/barriers", barriers::list).says("List barriers.")
-            .takes(&[PREFIX]).pages().waits().watches::<Barrier>().answers::<Page<Barrier>>(200).problems(&[CursorExpired]),
-        delete("/v1/barriers", barriers::delete_named).named("barriers.delete_many").says("Delete all barriers whose names start with a prefix.")
-            .takes(&[PREFIX, ALL]).needs("prefix=app/").changes().answers::<Deleted>(200),
-        get("/v1/barriers/{name}", barriers::show).says("Get a barrier with its present and missing parties.")
-            .waits().watches::<Barrier>().answers::<Barrier>(200).problems(&[BarrierNotFound]),
-        put("/v1/barriers/{name}", barriers::create).says("Create a barrier, or reconfigure one that has no parties.")
-            .json_required::<NewBarrier>().sample(r#"{"kind":"cyclic","parties":3}"#).changes()
-            .answers::<Barrier>(200).answers::<Barrier>(201).problems(&[AlreadyExists]),
-        delete("/v1/barriers/{name}", barriers::delete).says("Delete a barrier, which breaks it for waiting parties.")
-            .changes().answers::<Deleted>(200).problems(&[BarrierNotFound]),
-        post("/v1/barriers/{name}/enter", barriers::enter).says("Enter a barrier and wait until all parties have arrived.")
-            .more("Without `session`, `ttl` or `hold=true`, `id` is required and the arrival is not attached to any \
+        get("/v1/barriers", barriers::list).summary("List barriers.")
+            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Barrier>().responses::<Page<Barrier>>(200).problems(&[CursorExpired]),
+        delete("/v1/barriers", barriers::delete_by_prefix).operation_id("barriers.delete_many").summary("Delete all barriers whose names start with a prefix.")
+            .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
+        get("/v1/barriers/{name}", barriers::show).summary("Get a barrier with its present and missing parties.")
+            .with_long_poll().with_watch::<Barrier>().responses::<Barrier>(200).problems(&[BarrierNotFound]),
+        put("/v1/barriers/{name}", barriers::create).summary("Create a barrier, or reconfigure one that has no parties.")
+            .json_required::<NewBarrier>().example_body(r#"{"kind":"cyclic","parties":3}"#).mutating()
+            .responses::<Barrier>(200).responses::<Barrier>(201).problems(&[AlreadyExists]),
+        delete("/v1/barriers/{name}", barriers::delete).summary("Delete a barrier, which breaks it for waiting parties.")
+            .mutating().responses::<Deleted>(200).problems(&[BarrierNotFound]),
+        post("/v1/barriers/{name}/enter", barriers::enter).summary("Enter a barrier and wait until all parties have arrived.")
+            .description("Without `session`, `ttl` or `hold=true`, `id` is required and the arrival is not attached to any \
                 session. 202 means that the arrival is kept: repeat the request with its `generation`, on any node.")
-            .takes(&[ID, WAIT, KEEP.with(""), GENERATION]).trio().needs("id=a").claims().changes()
-            .answers::<Entered>(200).answers::<Entering>(202).streams::<HoldFrame>("hold=true")
+            .params(&[ID, WAIT, KEEP.requires(""), GENERATION]).with_lifetime().example_query("id=a").with_claim_name().mutating()
+            .responses::<Entered>(200).responses::<Entering>(202).streams::<HoldFrame>("hold=true")
             .problems(&[BarrierNotFound, BarrierWaiting, BarrierBroken, MemberNotFound, TooManyWaiters, AlreadyExists]),
-        post("/v1/barriers/{name}/leave", barriers::leave).says("Leave a double barrier and wait until all parties have left.")
-            .more("A party that is still waiting to enter stops waiting. In a cyclic barrier, that breaks the barrier for the other parties.")
-            .takes(&[ID, SESSION, WAIT, GENERATION]).needs("id=a").claims().changes()
-            .answers::<Leaving>(200).answers::<Leaving>(202)
+        post("/v1/barriers/{name}/leave", barriers::leave).summary("Leave a double barrier and wait until all parties have left.")
+            .description("A party that is still waiting to enter stops waiting. In a cyclic barrier, that breaks the barrier for the other parties.")
+            .params(&[ID, SESSION, WAIT, GENERATION]).example_query("id=a").with_claim_name().mutating()
+            .responses::<Leaving>(200).responses::<Leaving>(202)
             .problems(&[BarrierNotFound, NotHolder, SessionExpired, AlreadyExists]),
-        post("/v1/barriers/{name}/open", barriers::open).says("Open a gate, creating it if necessary.")
-            .changes().answers::<Gate>(200).problems(&[AlreadyExists]),
-        post("/v1/barriers/{name}/close", barriers::close).says("Close a gate, creating it if necessary.")
-            .changes().answers::<Gate>(200).problems(&[AlreadyExists]),
-        post("/v1/barriers/{name}/await", barriers::wait).says("Wait until a gate is open.")
-            .takes(&[WAIT, KEEP.with(""), AFTER]).answers::<Gate>(200).answers::<Gate>(202)
+        post("/v1/barriers/{name}/open", barriers::open).summary("Open a gate, creating it if necessary.")
+            .mutating().responses::<Gate>(200).problems(&[AlreadyExists]),
+        post("/v1/barriers/{name}/close", barriers::close).summary("Close a gate, creating it if necessary.")
+            .mutating().responses::<Gate>(200).problems(&[AlreadyExists]),
+        post("/v1/barriers/{name}/await", barriers::wait).summary("Wait until a gate is open.")
+            .params(&[WAIT, KEEP.requires(""), AFTER]).responses::<Gate>(200).responses::<Gate>(202)
             .problems(&[BarrierNotFound, BarrierWaiting, AlreadyExists, TooManyWaiters]),
     ]
 }

@@ -9,41 +9,47 @@ use coracle_api::{
     StateHash, Version,
 };
 
-use crate::routes::endpoint::{Content, Endpoint, Family, delete, get, post};
-use crate::routes::params::{Kind, Param};
-use crate::say::respond::HTML;
-use crate::{cluster, guide, members, operations, snapshot};
+use crate::docs;
+use crate::handlers::{cluster, members, operations, snapshot};
+use crate::response::respond::HTML;
+use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post};
+use crate::routes::params::{ParamKind, ParamSpec};
 
-const ID: Param = Param::new("id", Kind::Pattern("^[0-9]{1,20}$")).says("The member's ID.").in_path();
-const REVISION: Param = Param::number("revision", 0).says("Discard the history up to this revision.");
-const KEEP: Param = Param::number("keep", 0).says("Discard all history except this many recent revisions.");
-const CHECKS: &[Param] = &[
-    Param::flag("verbose").says("Return one line for each check."),
-    Param::text("exclude").says("Comma-separated names of checks to ignore.").example("read"),
+const ID: ParamSpec =
+    ParamSpec::new("id", ParamKind::Pattern("^[0-9]{1,20}$")).description("The member's ID.").in_path();
+const REVISION: ParamSpec =
+    ParamSpec::number("revision", 0).description("Discard the history up to this revision.");
+const KEEP: ParamSpec =
+    ParamSpec::number("keep", 0).description("Discard all history except this many recent revisions.");
+const CHECKS: &[ParamSpec] = &[
+    ParamSpec::flag("verbose").description("Return one line for each check."),
+    ParamSpec::text("exclude").description("Comma-separated names of checks to ignore.").example("read"),
 ];
-const PAGE: Param = Param::new("page", Kind::Pattern("^[A-Za-z0-9_/-]+$"))
-    .says("The page's path in the manual.")
+const PAGE: ParamSpec = ParamSpec::new("page", ParamKind::Pattern("^[A-Za-z0-9_/-]+$"))
+    .description("The page's path in the manual.")
     .in_path()
     .example("recipes/locks");
-const SEARCH: Param = Param::text("q")
-    .says("Search the manual for sections that contain all of these words.")
+const SEARCH: ParamSpec = ParamSpec::text("q")
+    .description("Search the manual for sections that contain all of these words.")
     .example("fencing token");
-const CODE: Param =
-    Param::new("code", Kind::Pattern("^[a-z_]+$")).says("An error code.").in_path().example("lock_held");
-const TEXT: Content = Content::Text("text/plain; charset=utf-8");
+const CODE: ParamSpec = ParamSpec::new("code", ParamKind::Pattern("^[a-z_]+$"))
+    .description("An error code.")
+    .in_path()
+    .example("lock_held");
+const TEXT: ResponseContent = ResponseContent::Text("text/plain; charset=utf-8");
 
-pub fn cluster_family() -> Family {
-    Family {
+pub fn cluster_group() -> RouteGroup {
+    RouteGroup {
         name: "Cluster",
-        says: "Cluster status, membership, settings, maintenance and backups.",
+        description: "Cluster status, membership, settings, maintenance and backups.",
         rows: cluster_rows(),
     }
 }
 
-pub fn operations_family() -> Family {
-    Family {
+pub fn operations_group() -> RouteGroup {
+    RouteGroup {
         name: "Operations",
-        says: "Health checks, limits, metrics and documentation.",
+        description: "Health checks, limits, metrics and documentation.",
         rows: operations_rows(),
     }
 }
@@ -51,55 +57,55 @@ pub fn operations_family() -> Family {
 #[rustfmt::skip]
 fn cluster_rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/cluster", cluster::show).says("Get this node's view of the cluster, even without a leader.")
-            .reads().answers::<Cluster>(200),
-        get("/v1/members", members::list).says("List members.")
-            .answers::<Page<Member>>(200),
-        post("/v1/members", members::add).says("Add a node as a learner.")
-            .json_required::<members::Add>().sample(r#"{"name":"n4","peer":"127.0.0.1:7081","client_url":"http://127.0.0.1:7080"}"#).changes().answers::<MemberAdded>(201).problems(&[AlreadyExists]),
-        get("/v1/members/{id}", members::show).says("Get a member.")
-            .takes(&[ID]).answers::<Member>(200).problems(&[MemberNotFound]),
-        delete("/v1/members/{id}", members::remove).says("Remove a member permanently.")
-            .takes(&[ID]).changes().answers::<members::Removed>(200).problems(&[MemberNotFound, WouldLoseQuorum]),
-        post("/v1/members/{id}/promote", members::promote).says("Promote a learner to a voter.")
-            .takes(&[ID]).changes().answers::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
-        post("/v1/members/{id}/transfer", members::transfer).says("Transfer Raft leadership to a voter.")
-            .takes(&[ID]).changes().answers::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
-        post("/v1/settings", cluster::configure).says("Change the cluster's settings.")
-            .more("Give at least one setting; the others keep their values. If all voters set a value with a flag, change the flag instead.")
-            .json_required::<SettingsChange>().sample(r#"{"history_count":50000}"#).changes().answers::<ClusterSettings>(200).problems(&[SetByFlags]),
-        post("/v1/maintenance/compact", cluster::compact).says("Compact the history.")
-            .more("Exactly one of `revision` and `keep` is required.")
-            .takes(&[REVISION, KEEP]).needs("keep=1000").changes().answers::<HistoryCompacted>(200).problems(&[Compacted]),
-        get("/v1/maintenance/hash", cluster::hash).says("Get the state hash, which is equal on all nodes at the same revision.")
-            .answers::<StateHash>(200),
-        get("/v1/snapshot", snapshot::save).says("Download a backup of the whole state at one revision.")
-            .more("The backup is created while it is sent. `Coracle-Revision` is its revision, and `Coracle-Raw-Bytes` \
+        get("/v1/cluster", cluster::show).summary("Get this node's view of the cluster, even without a leader.")
+            .with_consistency().responses::<Cluster>(200),
+        get("/v1/members", members::list).summary("List members.")
+            .responses::<Page<Member>>(200),
+        post("/v1/members", members::add).summary("Add a node as a learner.")
+            .json_required::<members::Add>().example_body(r#"{"name":"n4","peer":"127.0.0.1:7081","client_url":"http://127.0.0.1:7080"}"#).mutating().responses::<MemberAdded>(201).problems(&[AlreadyExists]),
+        get("/v1/members/{id}", members::show).summary("Get a member.")
+            .params(&[ID]).responses::<Member>(200).problems(&[MemberNotFound]),
+        delete("/v1/members/{id}", members::remove).summary("Remove a member permanently.")
+            .params(&[ID]).mutating().responses::<members::Removed>(200).problems(&[MemberNotFound, WouldLoseQuorum]),
+        post("/v1/members/{id}/promote", members::promote).summary("Promote a learner to a voter.")
+            .params(&[ID]).mutating().responses::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
+        post("/v1/members/{id}/transfer", members::transfer).summary("Transfer Raft leadership to a voter.")
+            .params(&[ID]).mutating().responses::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
+        post("/v1/settings", cluster::configure).summary("Change the cluster's settings.")
+            .description("Give at least one setting; the others keep their values. If all voters set a value with a flag, change the flag instead.")
+            .json_required::<SettingsChange>().example_body(r#"{"history_count":50000}"#).mutating().responses::<ClusterSettings>(200).problems(&[SetByFlags]),
+        post("/v1/maintenance/compact", cluster::compact).summary("Compact the history.")
+            .description("Exactly one of `revision` and `keep` is required.")
+            .params(&[REVISION, KEEP]).example_query("keep=1000").mutating().responses::<HistoryCompacted>(200).problems(&[Compacted]),
+        get("/v1/maintenance/hash", cluster::hash).summary("Get the state hash, which is equal on all nodes at the same revision.")
+            .responses::<StateHash>(200),
+        get("/v1/snapshot", snapshot::save).summary("Download a backup of the whole state at one revision.")
+            .description("The backup is created while it is sent. `Coracle-Revision` is its revision, and `Coracle-Raw-Bytes` \
                 is its approximate uncompressed size. An interrupted download is not a valid backup; check the file \
                 with `coracle snapshot verify`.")
-            .reads().answers_with(200, Content::File).problems(&[TooManyStreams, DiskFull]),
+            .with_consistency().response_with(200, ResponseContent::File).problems(&[TooManyStreams, DiskFull]),
     ]
 }
 
 #[rustfmt::skip]
 fn operations_rows() -> Vec<Endpoint> {
     vec![
-        get("/", guide::home::show).named("home").says("Show a human-readable status page.")
-            .answers_with(200, TEXT).answers_with(200, Content::Text(HTML)),
-        get("/v1/limits", operations::limits).says("Get the limits that apply to clients.").answers::<LimitsV2>(200),
-        get("/version", operations::version).says("Get the server and API versions.").answers::<Version>(200),
-        get("/livez", operations::livez).says("Check whether the process is alive.")
-            .takes(CHECKS).answers_with(200, TEXT).answers_with(503, TEXT),
-        get("/readyz", operations::readyz).says("Check whether the node is ready to serve requests.")
-            .takes(CHECKS).answers_with(200, TEXT).answers_with(503, TEXT),
-        get("/metrics", operations::metrics).says("Get metrics in the Prometheus format.")
-            .answers_with(200, Content::Text(operations::OPENMETRICS)),
-        get("/problems/{code}", guide::problem).says("Explain an error code and what to do about it.")
-            .takes(&[CODE]).answers_with(200, TEXT).answers_with(200, Content::Text(HTML)).problems(&[RouteNotFound]),
-        get("/docs", guide::docs).says("Show the API reference as HTML, or search the manual.")
-            .takes(&[SEARCH]).answers_with(200, Content::Text(HTML)),
-        get("/docs/{*page}", guide::page).says("Show a page of the manual.")
-            .takes(&[PAGE]).answers_with(200, Content::Text(HTML)).problems(&[RouteNotFound]),
-        get("/openapi.json", operations::openapi).says("Get the OpenAPI document.").answers_with(200, Content::Text("application/json")),
+        get("/", docs::home::show).operation_id("home").summary("Show a human-readable status page.")
+            .response_with(200, TEXT).response_with(200, ResponseContent::Text(HTML)),
+        get("/v1/limits", operations::limits).summary("Get the limits that apply to clients.").responses::<LimitsV2>(200),
+        get("/version", operations::version).summary("Get the server and API versions.").responses::<Version>(200),
+        get("/livez", operations::livez).summary("Check whether the process is alive.")
+            .params(CHECKS).response_with(200, TEXT).response_with(503, TEXT),
+        get("/readyz", operations::readyz).summary("Check whether the node is ready to serve requests.")
+            .params(CHECKS).response_with(200, TEXT).response_with(503, TEXT),
+        get("/metrics", operations::metrics).summary("Get metrics in the Prometheus format.")
+            .response_with(200, ResponseContent::Text(operations::OPENMETRICS)),
+        get("/problems/{code}", docs::problem).summary("Explain an error code and what to do about it.")
+            .params(&[CODE]).response_with(200, TEXT).response_with(200, ResponseContent::Text(HTML)).problems(&[RouteNotFound]),
+        get("/docs", docs::index).summary("Show the API reference as HTML, or search the manual.")
+            .params(&[SEARCH]).response_with(200, ResponseContent::Text(HTML)),
+        get("/docs/{*page}", docs::page).summary("Show a page of the manual.")
+            .params(&[PAGE]).response_with(200, ResponseContent::Text(HTML)).problems(&[RouteNotFound]),
+        get("/openapi.json", operations::openapi).summary("Get the OpenAPI document.").response_with(200, ResponseContent::Text("application/json")),
     ]
 }

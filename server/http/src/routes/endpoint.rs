@@ -8,18 +8,18 @@ use coracle_api::{Code, Frame};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use crate::ask::call::Call;
-use crate::routes::access::Access;
-use crate::routes::params::{self, Param};
+use crate::request::call::HttpCall;
+use crate::response::problem::HandlerResult;
+use crate::routes::params::{self, ParamSpec};
+use crate::routes::permissions::RoutePermission;
 use crate::routes::router::Handler;
-use crate::say::problem::Answer;
 
 /// Returns the schema of one type from a generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;
 
 /// The kind of body that a request has.
 #[derive(Clone, Copy)]
-pub enum Body {
+pub enum RequestBodyKind {
     None,
     /// A raw value, which is stored with its content type.
     Value,
@@ -29,7 +29,7 @@ pub enum Body {
 
 /// The kind of body that a successful response has.
 #[derive(Clone, Copy)]
-pub enum Content {
+pub enum ResponseContent {
     None,
     /// A stored value with its stored content type.
     Value,
@@ -48,34 +48,34 @@ pub struct Endpoint {
     /// The `operationId`, or empty if it is derived from the path.
     pub name: &'static str,
     pub summary: &'static str,
-    pub more: &'static str,
-    pub params: Vec<Param>,
+    pub description: &'static str,
+    pub params: Vec<ParamSpec>,
     /// An example `name=value`, if the request needs one of several parameters that are each optional.
-    pub needs: &'static str,
+    pub example_query: &'static str,
     /// The accepted values of `format`.
     pub formats: Vec<&'static str>,
-    pub body: Body,
+    pub body: RequestBodyKind,
     /// An example of a valid body.
-    pub sample: &'static str,
-    pub answers: Vec<(u16, Content)>,
+    pub example_body: &'static str,
+    pub responses: Vec<(u16, ResponseContent)>,
     /// The schema of the frames, if the endpoint can stream, and the parameter that requests the stream.
     pub stream: Option<(SchemaOf, &'static str)>,
     pub problems: Vec<Code>,
     /// Whether the endpoint writes to the log, and therefore accepts guards and an idempotency key.
-    pub changes: bool,
+    pub mutating: bool,
 }
 
 /// The endpoints that share one OpenAPI tag.
-pub struct Family {
+pub struct RouteGroup {
     pub name: &'static str,
-    pub says: &'static str,
+    pub description: &'static str,
     pub rows: Vec<Endpoint>,
 }
 
 fn row<H, F>(method: Method, path: &'static str, handler: H) -> Endpoint
 where
-    H: Fn(Call) -> F + Send + Sync + 'static,
-    F: Future<Output = Answer> + Send + 'static,
+    H: Fn(HttpCall) -> F + Send + Sync + 'static,
+    F: Future<Output = HandlerResult> + Send + 'static,
 {
     Endpoint {
         method,
@@ -83,16 +83,16 @@ where
         handler: Box::new(move |call| Box::pin(handler(call))),
         name: "",
         summary: "",
-        more: "",
+        description: "",
         params: Vec::new(),
-        needs: "",
+        example_query: "",
         formats: Vec::new(),
-        body: Body::None,
-        sample: "",
-        answers: Vec::new(),
+        body: RequestBodyKind::None,
+        example_body: "",
+        responses: Vec::new(),
         stream: None,
         problems: Vec::new(),
-        changes: false,
+        mutating: false,
     }
 }
 
@@ -100,8 +100,8 @@ macro_rules! methods {
     ($($name:ident $method:ident;)*) => {
         $(pub fn $name<H, F>(path: &'static str, handler: H) -> Endpoint
         where
-            H: Fn(Call) -> F + Send + Sync + 'static,
-            F: Future<Output = Answer> + Send + 'static,
+            H: Fn(HttpCall) -> F + Send + Sync + 'static,
+            F: Future<Output = HandlerResult> + Send + 'static,
         {
             row(Method::$method, path, handler)
         })*
@@ -112,33 +112,33 @@ methods! { get GET; head HEAD; put PUT; post POST; delete DELETE; }
 
 impl Endpoint {
     /// Sets the one-sentence summary, which must end with a period.
-    pub fn says(mut self, summary: &'static str) -> Self {
+    pub fn summary(mut self, summary: &'static str) -> Self {
         self.summary = summary;
         self
     }
 
     /// Sets the `operationId`, which generated clients use as a method name.
-    pub fn named(mut self, name: &'static str) -> Self {
+    pub fn operation_id(mut self, name: &'static str) -> Self {
         self.name = name;
         self
     }
 
     /// Sets the details that the summary leaves out.
-    pub fn more(mut self, more: &'static str) -> Self {
-        self.more = more;
+    pub fn description(mut self, more: &'static str) -> Self {
+        self.description = more;
         self
     }
 
     /// Adds query parameters, and path parameters that are not plain names.
-    pub fn takes(mut self, params: &[Param]) -> Self {
+    pub fn params(mut self, params: &[ParamSpec]) -> Self {
         for param in params {
-            let same = |known: &&mut Param| known.name == param.name && known.place == param.place;
+            let same = |known: &&mut ParamSpec| known.name == param.name && known.location == param.location;
             match self.params.iter_mut().find(same) {
                 // `limit` and `after` have two meanings if a list or long poll can also be a watch.
                 Some(known) if param.name == params::LIMIT.name => {
-                    *known = params::LIMIT_OF_BOTH.with(known.with);
+                    *known = params::PAGE_OR_WATCH_LIMIT.requires(known.requires);
                 }
-                Some(known) if param.name == params::AFTER_FRAMES.name => *known = params::AFTER_OF_BOTH,
+                Some(known) if param.name == params::WATCH_AFTER.name => *known = params::POLL_OR_WATCH_AFTER,
                 Some(_) => {
                     panic!("{} {}: the parameter {} is declared twice", self.method, self.path, param.name)
                 }
@@ -149,38 +149,41 @@ impl Endpoint {
     }
 
     /// Sets an example `name=value` for an endpoint that requires one of several parameters.
-    pub fn needs(mut self, pair: &'static str) -> Self {
-        self.needs = pair;
+    pub fn example_query(mut self, pair: &'static str) -> Self {
+        self.example_query = pair;
         self
     }
 
     /// Adds `consistency`, `max_stale` and `min_revision`.
-    pub fn reads(self) -> Self {
-        self.takes(params::READ)
+    pub fn with_consistency(self) -> Self {
+        self.params(params::READ)
     }
 
     /// Adds the parameters of a JSON read with long polling: those for consistency, `wait` and `after`.
-    pub fn waits(self) -> Self {
-        let mut this =
-            self.reads().takes(params::LONG_POLL).formats(&["json"]).problems(&[Code::TooManyWaiters]);
-        this.answers.push((304, Content::None));
+    pub fn with_long_poll(self) -> Self {
+        let mut this = self
+            .with_consistency()
+            .params(params::LONG_POLL)
+            .formats(&["json"])
+            .problems(&[Code::TooManyWaiters]);
+        this.responses.push((304, ResponseContent::None));
         this
     }
 
     /// Adds `watch=true` and its parameters. The stream's snapshots contain items of type `I`.
-    pub fn watches<I: JsonSchema>(self) -> Self {
-        self.takes(&[params::WATCH])
-            .takes(params::WATCHING)
+    pub fn with_watch<I: JsonSchema>(self) -> Self {
+        self.params(&[params::WATCH])
+            .params(params::WATCH_PARAMS)
             .streams::<Frame<I>>("watch=true")
             .problems(&[Code::Compacted])
     }
 
     /// Like [`Self::with_watch`], for an endpoint that streams even without `watch=true`.
     pub fn always_watches<I: JsonSchema>(self) -> Self {
-        let alone: Vec<_> = params::WATCHING.iter().map(|param| param.with("")).collect();
-        self.reads()
-            .takes(&[params::WATCH])
-            .takes(&alone)
+        let alone: Vec<_> = params::WATCH_PARAMS.iter().map(|param| param.requires("")).collect();
+        self.with_consistency()
+            .params(&[params::WATCH])
+            .params(&alone)
             .streams::<Frame<I>>("")
             .problems(&[Code::Compacted])
     }
@@ -193,61 +196,61 @@ impl Endpoint {
     }
 
     /// Adds `limit`, `cursor` and `revision`.
-    pub fn pages(self) -> Self {
-        self.takes(&[params::LIMIT, params::CURSOR, params::REVISION])
+    pub fn paginated(self) -> Self {
+        self.params(&[params::LIMIT, params::CURSOR, params::REVISION])
             .problems(&[Code::Compacted, Code::CursorExpired])
     }
 
     /// Adds the lifetime parameters: `session`, `ttl`, `hold` and `on_disconnect`.
-    pub fn trio(self) -> Self {
-        self.takes(params::TRIO).problems(&[Code::SessionExpired, Code::TooLarge])
+    pub fn with_lifetime(self) -> Self {
+        self.params(params::LIFETIME).problems(&[Code::SessionExpired, Code::TooLarge])
     }
 
     /// Adds `claim`, which selects one of a session's claims.
-    pub fn claims(self) -> Self {
-        self.takes(&[params::CLAIM_NAME]).problems(&[Code::ClaimEnded])
+    pub fn with_claim_name(self) -> Self {
+        self.params(&[params::CLAIM_NAME]).problems(&[Code::ClaimEnded])
     }
 
     /// Marks the endpoint as a write, and adds `if_held`, `idempotency_key` and the errors of writes.
-    pub fn changes(mut self) -> Self {
-        self.changes = true;
-        self.takes(params::CHANGE).problems(CHANGE_PROBLEMS)
+    pub fn mutating(mut self) -> Self {
+        self.mutating = true;
+        self.params(params::WRITE).problems(WRITE_ERRORS)
     }
 
     /// Declares that the body is a raw value.
-    pub fn value(mut self) -> Self {
-        self.body = Body::Value;
+    pub fn value_body(mut self) -> Self {
+        self.body = RequestBodyKind::Value;
         self.problems(&[Code::TooLarge, Code::UnsupportedMediaType])
     }
 
     /// Declares an optional JSON body.
     pub fn json<T: JsonSchema>(mut self) -> Self {
-        self.body = Body::Json(SchemaGenerator::subschema_for::<T>, true);
+        self.body = RequestBodyKind::Json(SchemaGenerator::subschema_for::<T>, true);
         self.problems(&[Code::TooLarge, Code::UnsupportedMediaType])
     }
 
     /// Declares a required JSON body.
     pub fn json_required<T: JsonSchema>(mut self) -> Self {
         self = self.json::<T>();
-        self.body = Body::Json(SchemaGenerator::subschema_for::<T>, false);
+        self.body = RequestBodyKind::Json(SchemaGenerator::subschema_for::<T>, false);
         self
     }
 
     /// Sets an example body, for endpoints that do not accept arbitrary ones.
-    pub fn sample(mut self, sample: &'static str) -> Self {
-        self.sample = sample;
+    pub fn example_body(mut self, sample: &'static str) -> Self {
+        self.example_body = sample;
         self
     }
 
     /// Adds a successful JSON response.
-    pub fn answers<T: JsonSchema>(mut self, status: u16) -> Self {
-        self.answers.push((status, Content::Json(SchemaGenerator::subschema_for::<T>)));
+    pub fn responses<T: JsonSchema>(mut self, status: u16) -> Self {
+        self.responses.push((status, ResponseContent::Json(SchemaGenerator::subschema_for::<T>)));
         self
     }
 
     /// Adds a successful response that is not JSON.
-    pub fn answers_with(mut self, status: u16, content: Content) -> Self {
-        self.answers.push((status, content));
+    pub fn response_with(mut self, status: u16, content: ResponseContent) -> Self {
+        self.responses.push((status, content));
         self
     }
 
@@ -283,12 +286,12 @@ impl Endpoint {
         } else {
             &[Code::CrossOriginDenied]
         };
-        let of_access: &[Code] = match Access::of(&self.method, self.path) {
-            Access::Public => &[],
+        let of_access: &[Code] = match RoutePermission::of(&self.method, self.path) {
+            RoutePermission::Public => &[],
             _ => &[Code::Unauthenticated, Code::PermissionDenied, Code::RateLimited, Code::LimitReached],
         };
         let mut all: Vec<Code> =
-            COMMON.iter().chain(foreign).chain(of_access).chain(&self.problems).copied().collect();
+            COMMON_ERRORS.iter().chain(foreign).chain(of_access).chain(&self.problems).copied().collect();
         // Sort in the order of `Code::ALL`, and remove duplicates.
         all.sort_by_key(|code| Code::ALL.iter().position(|known| known == code));
         all.dedup();
@@ -297,7 +300,7 @@ impl Endpoint {
 }
 
 /// The error codes that any request can return.
-pub const COMMON: &[Code] = &[
+pub const COMMON_ERRORS: &[Code] = &[
     Code::InvalidArgument,
     Code::UnknownParameter,
     Code::HostNotAllowed,
@@ -310,7 +313,7 @@ pub const COMMON: &[Code] = &[
 ];
 
 /// The error codes that any write can return.
-const CHANGE_PROBLEMS: &[Code] = &[
+const WRITE_ERRORS: &[Code] = &[
     Code::FenceStale,
     Code::IdempotencyKeyExpired,
     Code::IdempotencyKeyReused,
@@ -322,4 +325,4 @@ const CHANGE_PROBLEMS: &[Code] = &[
 ];
 
 /// The error codes for a path or method that has no endpoint.
-pub const OUTSIDE: &[Code] = &[Code::RouteNotFound, Code::MethodNotAllowed];
+pub const ROUTING_ERRORS: &[Code] = &[Code::RouteNotFound, Code::MethodNotAllowed];

@@ -3,18 +3,18 @@
 use coracle_api::Code::{CursorExpired, FenceStale};
 use coracle_api::{Deleted, Fence, FencePassed, Page};
 
-use crate::fences::{self, TOKEN_MAX};
-use crate::routes::endpoint::{Endpoint, Family, delete, get, post};
-use crate::routes::params::{ALL, Kind, PREFIX, Param};
+use crate::handlers::fences::{self, TOKEN_MAX};
+use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post};
+use crate::routes::params::{ALL, PREFIX, ParamKind, ParamSpec};
 
-const TOKEN: Param = Param::new("token", Kind::Number(1, TOKEN_MAX))
-    .says("The fencing token of the client that wants to write.")
+const TOKEN: ParamSpec = ParamSpec::new("token", ParamKind::Number(1, TOKEN_MAX))
+    .description("The fencing token of the client that wants to write.")
     .required();
 
-pub fn family() -> Family {
-    Family {
+pub fn group() -> RouteGroup {
+    RouteGroup {
         name: "Fences",
-        says: "The highest fencing token that an external store has seen, for rejecting writes from previous holders.",
+        description: "The highest fencing token that an external store has seen, for rejecting writes from previous holders.",
         rows: rows(),
     }
 }
@@ -22,15 +22,15 @@ pub fn family() -> Family {
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/fences", fences::list).says("List resources whose tokens have been checked.")
-            .takes(&[PREFIX]).pages().waits().watches::<Fence>().answers::<Page<Fence>>(200).problems(&[CursorExpired]),
-        delete("/v1/fences", fences::delete_named).named("fences.delete_many").says("Delete all fences whose names start with a prefix.")
-            .takes(&[PREFIX, ALL]).needs("prefix=app/").changes().answers::<Deleted>(200),
-        get("/v1/fences/{name}", fences::show).says("Get the highest token that a resource has seen, or 0.")
-            .waits().watches::<Fence>().answers::<Fence>(200),
-        delete("/v1/fences/{name}", fences::delete).says("Delete the record of a resource's highest token.")
-            .changes().answers::<Deleted>(200),
-        post("/v1/fences/{name}/check", fences::check).says("Accept a fencing token unless a higher one has been seen.")
-            .takes(&[TOKEN]).changes().answers::<FencePassed>(200).problems(&[FenceStale]),
+        get("/v1/fences", fences::list).summary("List resources whose tokens have been checked.")
+            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Fence>().responses::<Page<Fence>>(200).problems(&[CursorExpired]),
+        delete("/v1/fences", fences::delete_by_prefix).operation_id("fences.delete_many").summary("Delete all fences whose names start with a prefix.")
+            .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
+        get("/v1/fences/{name}", fences::show).summary("Get the highest token that a resource has seen, or 0.")
+            .with_long_poll().with_watch::<Fence>().responses::<Fence>(200),
+        delete("/v1/fences/{name}", fences::delete).summary("Delete the record of a resource's highest token.")
+            .mutating().responses::<Deleted>(200),
+        post("/v1/fences/{name}/check", fences::check).summary("Accept a fencing token unless a higher one has been seen.")
+            .params(&[TOKEN]).mutating().responses::<FencePassed>(200).problems(&[FenceStale]),
     ]
 }

@@ -4,10 +4,10 @@
 //! file. Semaphores and elections are in `claims`, latches in `counters`, transactions and events in `kv`, and members
 //! and the operational endpoints such as `/metrics` in `cluster`.
 
-pub mod access;
 pub mod endpoint;
 pub mod openapi;
 pub mod params;
+pub mod permissions;
 pub mod router;
 
 mod auth;
@@ -24,26 +24,26 @@ mod services;
 mod sessions;
 mod topics;
 
-use crate::routes::endpoint::Family;
+use crate::routes::endpoint::RouteGroup;
 
 /// Returns all route groups, in the order in which they are documented.
-pub fn families() -> Vec<Family> {
+pub fn route_groups() -> Vec<RouteGroup> {
     vec![
-        kv::family(),
-        sessions::family(),
-        services::family(),
-        locks::family(),
-        queues::family(),
-        barriers::family(),
-        topics::family(),
-        claims::semaphore_family(),
-        claims::election_family(),
+        kv::group(),
+        sessions::group(),
+        services::group(),
+        locks::group(),
+        queues::group(),
+        barriers::group(),
+        topics::group(),
+        claims::semaphore_group(),
+        claims::election_group(),
         counters::latches(),
         counters::counters(),
-        groups::family(),
-        fences::family(),
-        auth::family(),
-        cluster::cluster_family(),
-        cluster::operations_family(),
+        groups::group(),
+        fences::group(),
+        auth::group(),
+        cluster::cluster_group(),
+        cluster::operations_group(),
     ]
 }

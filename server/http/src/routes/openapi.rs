@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use coracle_api::{Code, PROBLEM_JSON, Problem, Span, schema};
-use coracle_app::follow;
+use coracle_app::stream::watch;
 use http::Method;
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use crate::routes;
-use crate::routes::access::Access;
-use crate::routes::endpoint::{Body, Content, Endpoint, Family, OUTSIDE};
-use crate::routes::params::{Kind, Param, Where};
+use crate::routes::endpoint::{Endpoint, ROUTING_ERRORS, RequestBodyKind, ResponseContent, RouteGroup};
+use crate::routes::params::{ParamKind, ParamLocation, ParamSpec};
+use crate::routes::permissions::RoutePermission;
 
 pub mod page;
 mod schemas;
@@ -22,7 +22,7 @@ use schemas::Schemas;
 /// The reference to the `Problem` schema.
 const PROBLEM: &str = "#/components/schemas/Problem";
 
-const ABOUT: &str = "Coracle's HTTP API for keys, sessions and coordination recipes. Every node serves the whole API.\n\n\
+const DESCRIPTION: &str = "Coracle's HTTP API for keys, sessions and coordination recipes. Every node serves the whole API.\n\n\
     Parameter names are snake_case. An unknown or repeated parameter is an error. Durations are written \
     as `500ms`, `30s` or `1h30m`, and a bare number means seconds. Errors are returned as \
     `application/problem+json` with a machine-readable `code`, which is explained at `/problems/{code}`. \
@@ -48,12 +48,12 @@ pub fn text() -> &'static str {
 /// Builds the OpenAPI document.
 #[must_use]
 pub fn document() -> Value {
-    let families = routes::families();
+    let families = routes::route_groups();
     let mut schemas = Schemas::new();
     let mut problems = BTreeMap::new();
     let mut paths: BTreeMap<String, Map<String, Value>> = BTreeMap::new();
     let all: Vec<&Endpoint> = families.iter().flat_map(|family| &family.rows).collect();
-    for Family { name, rows, .. } in &families {
+    for RouteGroup { name, rows, .. } in &families {
         for row in rows {
             let mut operation = operation(row, &mut schemas, &mut problems);
             operation["tags"] = json!([name]);
@@ -62,16 +62,18 @@ pub fn document() -> Value {
             known.insert(row.method.as_str().to_ascii_lowercase(), operation);
         }
     }
-    let tags = families.iter().map(|Family { name, says, .. }| json!({ "name": name, "description": says }));
+    let tags = families
+        .iter()
+        .map(|RouteGroup { name, description, .. }| json!({ "name": name, "description": description }));
     let parameters = share_parameters(&mut paths);
-    let problem = schemas.answer(SchemaGenerator::subschema_for::<Problem>);
+    let problem = schemas.response(SchemaGenerator::subschema_for::<Problem>);
     debug_assert!(problem["$ref"] == PROBLEM);
     let document = json!({
         "openapi": "3.1.0",
         "info": {
             "title": "Coracle",
             "version": "1",
-            "description": ABOUT,
+            "description": DESCRIPTION,
             "license": { "name": "Apache License 2.0", "identifier": "Apache-2.0" },
         },
         "servers": [{ "url": "/", "description": "The node that serves this document." }],
@@ -83,7 +85,7 @@ pub fn document() -> Value {
             "certificate": { "type": "mutualTLS" },
         } },
         "security": [{}, { "token": [] }, { "password": [] }, { "certificate": [] }],
-        "x-problem-codes": OUTSIDE,
+        "x-problem-codes": ROUTING_ERRORS,
     });
     sorted(schemas.put_into(document))
 }
@@ -164,35 +166,35 @@ fn operation(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         "parameters": parameters(row),
         "responses": responses(row, schemas, shared),
     });
-    let access = Access::of(&row.method, row.path);
+    let access = RoutePermission::of(&row.method, row.path);
     operation["x-right"] = access.text().into();
-    if matches!(access, Access::Public | Access::Password) {
+    if matches!(access, RoutePermission::Public | RoutePermission::Password) {
         operation["security"] = json!([]);
     }
-    if !row.more.is_empty() {
-        operation["description"] = row.more.into();
+    if !row.description.is_empty() {
+        operation["description"] = row.description.into();
     }
-    if !row.needs.is_empty() {
-        operation["x-needs"] = row.needs.into();
+    if !row.example_query.is_empty() {
+        operation["x-needs"] = row.example_query.into();
     }
     match row.body {
-        Body::None => {}
-        Body::Value => {
+        RequestBodyKind::None => {}
+        RequestBodyKind::Value => {
             operation["requestBody"] = json!({
                 "description": "The raw value, stored with its content type. With a form type or no type, it is stored as text if it is valid UTF-8.",
                 "required": false,
                 "content": { "*/*": { "schema": {} } },
             });
         }
-        Body::Json(of, optional) => {
+        RequestBodyKind::Json(of, optional) => {
             let schema = schemas.request(of);
             operation["requestBody"] =
                 json!({ "required": !optional, "content": { "application/json": { "schema": schema } } });
         }
     }
-    if !row.sample.is_empty() {
-        let kind = if matches!(row.body, Body::Json(..)) { "application/json" } else { "*/*" };
-        let sample = serde_json::from_str(row.sample).unwrap_or_else(|_| row.sample.into());
+    if !row.example_body.is_empty() {
+        let kind = if matches!(row.body, RequestBodyKind::Json(..)) { "application/json" } else { "*/*" };
+        let sample = serde_json::from_str(row.example_body).unwrap_or_else(|_| row.example_body.into());
         operation["requestBody"]["content"][kind]["example"] = sample;
     }
     operation
@@ -203,12 +205,14 @@ fn parameters(row: &Endpoint) -> Vec<Value> {
     let mut params = Vec::new();
     for name in row.path.split('/').filter_map(|part| part.strip_prefix('{')?.strip_suffix('}')) {
         let name = name.trim_start_matches('*');
-        let known = |param: &&Param| param.place == Where::Path && param.name == name;
-        let plain = Param::new("name", Kind::Name).in_path().says("The object's name. Write `/` as `%2F`.");
-        params.push(shown(row.params.iter().find(known).unwrap_or(&plain), name));
+        let known = |param: &&ParamSpec| param.location == ParamLocation::Path && param.name == name;
+        let plain = ParamSpec::new("name", ParamKind::Name)
+            .in_path()
+            .description("The object's name. Write `/` as `%2F`.");
+        params.push(parameter(row.params.iter().find(known).unwrap_or(&plain), name));
     }
-    for param in row.params.iter().filter(|param| param.place == Where::Query) {
-        params.push(shown(param, param.name));
+    for param in row.params.iter().filter(|param| param.location == ParamLocation::Query) {
+        params.push(parameter(param, param.name));
     }
     if let Some(first) = row.formats.first() {
         let with =
@@ -223,23 +227,23 @@ fn parameters(row: &Endpoint) -> Vec<Value> {
         params.push(format);
     }
     for param in &row.params {
-        let Some((header, form)) = param.twin else { continue };
+        let Some((header, form)) = param.header else { continue };
         let mut header = json!({
             "name": header, "in": "header", "description": format!("The same as `{}`.", param.name),
             "schema": { "type": "string" }, "example": form,
         });
-        if !param.with.is_empty() {
-            header["x-with"] = param.with.into();
+        if !param.requires.is_empty() {
+            header["x-with"] = param.requires.into();
         }
         params.push(header);
     }
     params
 }
 
-fn shown(param: &Param, name: &str) -> Value {
-    let mut says = param.says.to_owned();
+fn parameter(param: &ParamSpec, name: &str) -> Value {
+    let mut description = param.description.to_owned();
     let (schema, example) = match param.kind {
-        Kind::Text(min, max) => {
+        ParamKind::Text(min, max) => {
             let mut schema = json!({ "type": "string" });
             if min > 0 {
                 schema["minLength"] = min.into();
@@ -249,84 +253,86 @@ fn shown(param: &Param, name: &str) -> Value {
             }
             (schema, "x")
         }
-        Kind::Name => (
+        ParamKind::Name => (
             json!({ "type": "string", "minLength": 1, "maxLength": 512, "pattern": "^[^\\x00-\\x1f\\x7f-\\x9f]*$" }),
             "x",
         ),
-        Kind::Flag => (json!({ "type": "boolean" }), "true"),
-        Kind::Number(min, max) => {
+        ParamKind::Flag => (json!({ "type": "boolean" }), "true"),
+        ParamKind::Number(min, max) => {
             let schema = json!({ "type": "integer", "format": "uint64", "minimum": min, "maximum": max });
             (schema, if min == 0 { "0" } else { "1" })
         }
-        Kind::Duration(min, max) => {
+        ParamKind::Duration(min, max) => {
             if max < Span::MAX {
-                says = format!("{says} Range: {min} to {max}.");
+                description = format!("{description} Range: {min} to {max}.");
             }
             (
                 json!({ "type": "string", "pattern": schema::DURATION }),
                 if max.is_zero() { "0s" } else { "2s" },
             )
         }
-        Kind::Word(words) => {
+        ParamKind::Word(words) => {
             (json!({ "type": "string", "enum": words }), words.first().copied().unwrap_or_default())
         }
-        Kind::Integer(min, max) => {
+        ParamKind::Integer(min, max) => {
             (json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max }), "1")
         }
-        Kind::Family => (json!({ "type": "string", "enum": follow::families().collect::<Vec<_>>() }), "kv"),
-        Kind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
-        Kind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),
+        ParamKind::ResourceType => {
+            (json!({ "type": "string", "enum": watch::resource_types().collect::<Vec<_>>() }), "kv")
+        }
+        ParamKind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
+        ParamKind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),
     };
     let schema = if param.repeats { json!({ "type": "array", "items": schema }) } else { schema };
     let example = if param.example.is_empty() { example } else { param.example };
     let mut shown = json!({
         "name": name,
-        "in": if param.place == Where::Path { "path" } else { "query" },
-        "description": says,
+        "in": if param.location == ParamLocation::Path { "path" } else { "query" },
+        "description": description,
         "schema": schema,
     });
     shown["example"] = match param.kind {
-        Kind::Flag | Kind::Number(..) | Kind::Integer(..) => {
+        ParamKind::Flag | ParamKind::Number(..) | ParamKind::Integer(..) => {
             serde_json::from_str(example).unwrap_or_default()
         }
         _ if param.repeats => json!([example]),
         _ => example.into(),
     };
-    if matches!(param.kind, Kind::Flag) {
+    if matches!(param.kind, ParamKind::Flag) {
         // A flag without a value means true.
         shown["allowEmptyValue"] = true.into();
     }
     if param.required {
         shown["required"] = true.into();
     }
-    if !param.with.is_empty() {
-        shown["x-with"] = param.with.into();
+    if !param.requires.is_empty() {
+        shown["x-with"] = param.requires.into();
     }
     shown
 }
 
 fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String, Value>) -> Value {
     let mut responses: BTreeMap<String, Value> = BTreeMap::new();
-    for (status, content) in &row.answers {
-        let response = responses.entry(status.to_string()).or_insert_with(|| good(*status, row));
+    for (status, content) in &row.responses {
+        let response = responses.entry(status.to_string()).or_insert_with(|| success_response(*status, row));
         let (kind, schema) = match content {
-            Content::None => continue,
-            Content::Value => {
+            ResponseContent::None => continue,
+            ResponseContent::Value => {
                 for header in ["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session"] {
                     response["headers"][header] = json!({ "$ref": format!("#/components/headers/{header}") });
                 }
                 ("*/*", json!({}))
             }
-            Content::Text(kind) => {
+            ResponseContent::Text(kind) => {
                 (*kind, json!({ "type": if kind.contains("json") { "object" } else { "string" } }))
             }
-            Content::File => ("application/octet-stream", json!({})),
-            Content::Json(of) => ("application/json", schemas.answer(of)),
+            ResponseContent::File => ("application/octet-stream", json!({})),
+            ResponseContent::Json(of) => ("application/json", schemas.response(of)),
         };
         response["content"][kind] = json!({ "schema": schema });
     }
     // A stored value may be JSON itself.
-    for (status, _) in row.answers.iter().filter(|(_, content)| matches!(content, Content::Value)) {
+    for (status, _) in row.responses.iter().filter(|(_, content)| matches!(content, ResponseContent::Value)) {
         if let Some(response) = responses.get_mut(&status.to_string())
             && let Some(content) = response["content"].get_mut("application/json")
         {
@@ -335,8 +341,8 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         }
     }
     if let Some((frames, when)) = row.stream {
-        let schema = schemas.answer(frames);
-        let response = responses.entry("200".to_owned()).or_insert_with(|| good(200, row));
+        let schema = schemas.response(frames);
+        let response = responses.entry("200".to_owned()).or_insert_with(|| success_response(200, row));
         for kind in ["application/x-ndjson", "text/event-stream"] {
             let mut content = json!({ "schema": schema, "x-streaming": true });
             if !when.is_empty() {
@@ -350,7 +356,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         problems.entry(code.status()).or_default().push(code);
     }
     for (status, codes) in problems {
-        let problem = problem(&codes);
+        let problem = error_response(&codes);
         // A failed health check uses the same status as these errors.
         if let Some(good) = responses.get_mut(&status.to_string()) {
             good["content"][PROBLEM_JSON] = problem["content"][PROBLEM_JSON].clone();
@@ -364,7 +370,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
 }
 
 /// Builds the error response for codes that share one status.
-fn problem(codes: &[Code]) -> Value {
+fn error_response(codes: &[Code]) -> Value {
     let meanings: Vec<_> = codes.iter().map(|code| format!("`{code}`: {}.", code.title())).collect();
     let schema = json!({ "allOf": [{ "$ref": PROBLEM }, { "properties": { "code": { "enum": codes } } }] });
     json!({
@@ -378,7 +384,7 @@ fn problem(codes: &[Code]) -> Value {
 }
 
 /// Builds a successful response, without its content.
-fn good(status: u16, row: &Endpoint) -> Value {
+fn success_response(status: u16, row: &Endpoint) -> Value {
     let description = match status {
         201 => "Created.",
         202 => "Accepted: the request is still waiting.",
@@ -392,7 +398,7 @@ fn good(status: u16, row: &Endpoint) -> Value {
     };
     header("Coracle-Cluster");
     header("Coracle-Revision");
-    if row.changes {
+    if row.mutating {
         header("Idempotency-Replayed");
     }
     let takes = |name| row.params.iter().any(|param| param.name == name);
@@ -409,7 +415,7 @@ fn good(status: u16, row: &Endpoint) -> Value {
 }
 
 fn headers() -> Value {
-    let header = |says: &str, schema: Value| json!({ "description": says, "schema": schema });
+    let header = |description: &str, schema: Value| json!({ "description": description, "schema": schema });
     let number = || json!({ "type": "integer", "format": "uint64", "minimum": 0 });
     json!({
         "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", json!({ "type": "string" })),

@@ -8,65 +8,73 @@ use coracle_api::queue::{
     Consuming, Controlled, Count, Message, Queue, QueueConfig, Received, Sent, SentOneOrMany,
 };
 use coracle_api::{Deleted, HoldFrame, Page, Receipts, SettledMany, Span};
-use coracle_recipes::queue::{RECEIVE, SPAN, VISIBILITY};
+use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
 
-use crate::queues;
-use crate::routes::endpoint::{Content, Endpoint, Family, delete, get, post, put};
-use crate::routes::params::{HOLD, Kind, ON_DISCONNECT, PREFIX, Param, REASON, SESSION, TO, WAIT};
+use crate::handlers::queues;
+use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
+use crate::routes::params::{HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, REASON, SESSION, TO, WAIT};
 
-const LONGEST: Span = Span::from_millis_saturating(SPAN.0);
-const SHORTEST: Span = Span::from_millis_saturating(VISIBILITY.0);
+const LONGEST: Span = Span::from_millis_saturating(MAX_DURATION.0);
+const SHORTEST: Span = Span::from_millis_saturating(MIN_VISIBILITY.0);
 
-const SEND: &[Param] = &[
-    Param::new("priority", Kind::Number(0, 9)).says("In a queue of kind `priority`, messages with a higher priority are delivered first."),
-    Param::name("group").says("The message group. At most one message of a group is in flight at a time."),
-    Param::duration("delay", Span::ZERO, LONGEST).says("Do not deliver the message before this much time has passed."),
-    Param::duration("ttl", Span::ZERO, LONGEST)
-        .says("The message expires after this time. In a barrier queue, the item is instead attached to a private session with this TTL.")
+const SEND: &[ParamSpec] = &[
+    ParamSpec::new("priority", ParamKind::Number(0, 9)).description("In a queue of kind `priority`, messages with a higher priority are delivered first."),
+    ParamSpec::name("group").description("The message group. At most one message of a group is in flight at a time."),
+    ParamSpec::duration("delay", Span::ZERO, LONGEST).description("Do not deliver the message before this much time has passed."),
+    ParamSpec::duration("ttl", Span::ZERO, LONGEST)
+        .description("The message expires after this time. In a barrier queue, the item is instead attached to a private session with this TTL.")
         .example("1h"),
-    Param::name("dedup_id").says("A message with the same ID within the queue's `dedup_window` is treated as a duplicate."),
-    Param::name("id").says("The producer's ID for an item in a barrier queue, which counts once per generation."),
-    Param::session("session").says("In a barrier queue, withdraw the item if this session ends before the release."),
+    ParamSpec::name("dedup_id").description("A message with the same ID within the queue's `dedup_window` is treated as a duplicate."),
+    ParamSpec::name("id").description("The producer's ID for an item in a barrier queue, which counts once per generation."),
+    ParamSpec::session("session").description("In a barrier queue, withdraw the item if this session ends before the release."),
     HOLD,
     ON_DISCONNECT,
-    Param::flag("batch").says("The body is a batch, `{\"items\":[..]}`, which is added atomically and in order."),
+    ParamSpec::flag("batch").description("The body is a batch, `{\"items\":[..]}`, which is added atomically and in order."),
     WAIT,
 ];
-const RECEIVING: &[Param] = &[
-    Param::new("max", Kind::Number(1, RECEIVE as u64)).says("Maximum number of messages. Defaults to 1."),
-    Param::duration("visibility", SHORTEST, LONGEST)
-        .says("The visibility timeout, after which messages that were not settled can be delivered again."),
-    Param::flag("ack").says("Acknowledge the messages on delivery, for at-most-once processing."),
-    Param::number("after", 0).says("The last generation seen, in a barrier queue with `delivery=broadcast`."),
-    Param::text("acks")
-        .says("Receipts to acknowledge in the same log entry.")
+const RECEIVING: &[ParamSpec] = &[
+    ParamSpec::new("max", ParamKind::Number(1, MAX_RECEIVE_BATCH as u64))
+        .description("Maximum number of messages. Defaults to 1."),
+    ParamSpec::duration("visibility", SHORTEST, LONGEST).description(
+        "The visibility timeout, after which messages that were not settled can be delivered again.",
+    ),
+    ParamSpec::flag("ack").description("Acknowledge the messages on delivery, for at-most-once processing."),
+    ParamSpec::number("after", 0)
+        .description("The last generation seen, in a barrier queue with `delivery=broadcast`."),
+    ParamSpec::text("acks")
+        .description("Receipts to acknowledge in the same log entry.")
         .repeats()
         .example("r1:812-0.830"),
     WAIT,
 ];
-const RECEIPT: Param = Param::text("receipt")
-    .says("The receipt of a delivery. Receipts can also be sent in the body, as `{\"receipts\":[..]}`.")
+const RECEIPT: ParamSpec = ParamSpec::text("receipt")
+    .description(
+        "The receipt of a delivery. Receipts can also be sent in the body, as `{\"receipts\":[..]}`.",
+    )
     .repeats()
     .example("r1:812-0.830");
-const NACK: &[Param] = &[
+const NACK: &[ParamSpec] = &[
     RECEIPT,
-    Param::duration("delay", Span::ZERO, LONGEST)
-        .says("Delay before redelivery, instead of the queue's backoff."),
-    Param::flag("count").says("With `false`, this delivery does not count toward `max_deliveries`."),
-    Param::flag("fatal").says("Move the message to the dead-letter queue immediately."),
+    ParamSpec::duration("delay", Span::ZERO, LONGEST)
+        .description("Delay before redelivery, instead of the queue's backoff."),
+    ParamSpec::flag("count")
+        .description("With `false`, this delivery does not count toward `max_deliveries`."),
+    ParamSpec::flag("fatal").description("Move the message to the dead-letter queue immediately."),
     REASON,
 ];
-const ID: Param =
-    Param::new("id", Kind::Pattern("^[0-9]+-[0-9]+$")).says("The message's ID.").in_path().example("812-0");
-const STATE: Param = Param::word("state", &["ready", "blocked", "delayed", "in_flight", "held", "dead"])
-    .says("Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter queue.");
-const TOKEN: Param =
-    Param::number("token", 1).says("The fencing token of the claim named in `barrier.guard`.");
+const ID: ParamSpec = ParamSpec::new("id", ParamKind::Pattern("^[0-9]+-[0-9]+$"))
+    .description("The message's ID.")
+    .in_path()
+    .example("812-0");
+const STATE: ParamSpec = ParamSpec::word("state", &["ready", "blocked", "delayed", "in_flight", "held", "dead"])
+    .description("Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter queue.");
+const TOKEN: ParamSpec =
+    ParamSpec::number("token", 1).description("The fencing token of the claim named in `barrier.guard`.");
 
-pub fn family() -> Family {
-    Family {
+pub fn group() -> RouteGroup {
+    RouteGroup {
         name: "Queues",
-        says: "Ordered messages, delivered to the receiver that has waited longest and acknowledged by receipt. A \
+        description: "Ordered messages, delivered to the receiver that has waited longest and acknowledged by receipt. A \
             barrier queue holds its messages until a condition is met, then releases them together.",
         rows: rows(),
     }
@@ -75,56 +83,56 @@ pub fn family() -> Family {
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/queues", queues::list).says("List queues.")
-            .takes(&[PREFIX]).pages().waits().watches::<Queue>().answers::<Page<Queue>>(200).problems(&[CursorExpired]),
-        get("/v1/queues/{name}", queues::show).says("Get a queue's configuration, message counts and waiting receivers.")
-            .waits().watches::<Queue>().answers::<Queue>(200).problems(&[QueueNotFound]),
-        put("/v1/queues/{name}", queues::configure).says("Configure a queue.")
-            .json::<QueueConfig>().sample(r#"{"visibility":"1m","max_deliveries":3}"#).changes()
-            .answers::<Queue>(200).answers::<Queue>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
-        delete("/v1/queues/{name}", queues::delete).says("Delete a queue with all its messages.")
-            .changes().answers::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
-        get("/v1/queues/{name}/messages", queues::messages).says("List messages without receiving them.")
-            .takes(&[STATE, Param::number("generation", 1).says("Include only the items of this generation of a barrier queue, in order.")])
-            .more("In a watch with `state`, events report that a message `entered` or `left` that state.")
-            .pages().waits().watches::<Message>().answers::<Page<Message>>(200).problems(&[CursorExpired]),
-        post("/v1/queues/{name}/messages", queues::send).says("Send the body as a message.")
-            .more("With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added but its turn has not come.")
-            .takes(SEND).value().sample(r#"{"items":[{"value":"hello"}]}"#).changes().answers::<Sent>(200).answers::<SentOneOrMany>(201).answers::<Sent>(202).streams::<HoldFrame>("hold=true")
+        get("/v1/queues", queues::list).summary("List queues.")
+            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Queue>().responses::<Page<Queue>>(200).problems(&[CursorExpired]),
+        get("/v1/queues/{name}", queues::show).summary("Get a queue's configuration, message counts and waiting receivers.")
+            .with_long_poll().with_watch::<Queue>().responses::<Queue>(200).problems(&[QueueNotFound]),
+        put("/v1/queues/{name}", queues::configure).summary("Configure a queue.")
+            .json::<QueueConfig>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
+            .responses::<Queue>(200).responses::<Queue>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
+        delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
+            .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
+        get("/v1/queues/{name}/messages", queues::messages).summary("List messages without receiving them.")
+            .params(&[STATE, ParamSpec::number("generation", 1).description("Include only the items of this generation of a barrier queue, in order.")])
+            .description("In a watch with `state`, events report that a message `entered` or `left` that state.")
+            .paginated().with_long_poll().with_watch::<Message>().responses::<Page<Message>>(200).problems(&[CursorExpired]),
+        post("/v1/queues/{name}/messages", queues::send).summary("Send the body as a message.")
+            .description("With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added but its turn has not come.")
+            .params(SEND).value_body().example_body(r#"{"items":[{"value":"hello"}]}"#).mutating().responses::<Sent>(200).responses::<SentOneOrMany>(201).responses::<Sent>(202).streams::<HoldFrame>("hold=true")
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound, UnsupportedMediaType]),
-        get("/v1/queues/{name}/messages/{id}", queues::message).says("Get one message without receiving it.")
-            .takes(&[ID]).waits().watches::<Message>().answers::<Message>(200).problems(&[MessageNotFound]),
-        delete("/v1/queues/{name}/messages/{id}", queues::remove).says("Delete one message, in any state.")
-            .takes(&[ID]).changes().answers::<Deleted>(200).problems(&[MessageNotFound]),
-        post("/v1/queues/{name}/receive", queues::receive).says("Receive messages, or wait for them.")
-            .more("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
-            .takes(RECEIVING).trio().formats(&["json", "raw"]).changes()
-            .answers::<Received>(200).answers_with(200, Content::Value).answers_with(204, Content::None).streams::<HoldFrame>("hold=true")
+        get("/v1/queues/{name}/messages/{id}", queues::message).summary("Get one message without receiving it.")
+            .params(&[ID]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
+        delete("/v1/queues/{name}/messages/{id}", queues::remove).summary("Delete one message, in any state.")
+            .params(&[ID]).mutating().responses::<Deleted>(200).problems(&[MessageNotFound]),
+        post("/v1/queues/{name}/receive", queues::receive).summary("Receive messages, or wait for them.")
+            .description("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
+            .params(RECEIVING).with_lifetime().formats(&["json", "raw"]).mutating()
+            .responses::<Received>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")
             .problems(&[SessionRequired, SessionExpired, TooManyWaiters, QueueKindMismatch]),
-        post("/v1/queues/{name}/ack", queues::ack).says("Acknowledge deliveries, which removes their messages.")
-            .takes(&[RECEIPT]).needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/nack", queues::nack).says("Requeue deliveries now or later, or move them to the dead-letter queue.")
-            .takes(NACK).needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/renew", queues::renew).says("Restart the visibility timeout of deliveries.")
-            .takes(&[RECEIPT, Param::duration("visibility", SHORTEST, LONGEST).says("The new visibility timeout, instead of the queue's.")])
-            .needs("receipt=r1:812-0.830").json::<Receipts>().changes().answers::<SettledMany>(200).problems(&[ReceiptStale]),
-        post("/v1/queues/{name}/purge", queues::purge).says("Delete the waiting messages that were sent before this request.")
-            .takes(&[Param::flag("in_flight").says("Also delete messages that are in flight.")]).changes().answers::<Count>(200),
-        post("/v1/queues/{name}/redrive", queues::redrive).says("Move dead letters back to their original queues.")
-            .takes(&[
-                Param::name("to").says("Move them to this queue instead."),
-                Param::new("rate", Kind::Number(1, 100_000)).says("Maximum number of messages per second."),
-                Param::number("limit", 1).says("Maximum number of messages to move."),
-            ]).changes().answers::<Count>(200).problems(&[QueueNotFound]),
-        post("/v1/queues/{name}/open", queues::open).says("Resume delivery, or signal or release the filling generation of a barrier queue.")
-            .takes(&[Param::name("signal").says("The signal to send to the filling generation.").example("go"), Param::flag("now").says("Release the filling generation now, regardless of its conditions."), TOKEN.with("now=true")])
-            .changes().answers::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
-        post("/v1/queues/{name}/close", queues::close).says("Pause delivery while still accepting messages.")
-            .changes().answers::<Controlled>(200),
-        post("/v1/queues/{name}/break", queues::break_generation).says("End the filling generation without releasing it.")
-            .takes(&[REASON, TOKEN, Param::word("items", &["carry_over", "dead_letter", "drop"]).says("What to do with the generation's items.")])
-            .changes().answers::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
-        post("/v1/queues/{name}/transfer", queues::transfer).says("Make another session the single active consumer.")
-            .takes(&[SESSION, TO]).changes().answers::<Consuming>(200).problems(&[NotConsumer, SessionExpired]),
+        post("/v1/queues/{name}/ack", queues::ack).summary("Acknowledge deliveries, which removes their messages.")
+            .params(&[RECEIPT]).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+        post("/v1/queues/{name}/nack", queues::nack).summary("Requeue deliveries now or later, or move them to the dead-letter queue.")
+            .params(NACK).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+        post("/v1/queues/{name}/renew", queues::renew).summary("Restart the visibility timeout of deliveries.")
+            .params(&[RECEIPT, ParamSpec::duration("visibility", SHORTEST, LONGEST).description("The new visibility timeout, instead of the queue's.")])
+            .example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+        post("/v1/queues/{name}/purge", queues::purge).summary("Delete the waiting messages that were sent before this request.")
+            .params(&[ParamSpec::flag("in_flight").description("Also delete messages that are in flight.")]).mutating().responses::<Count>(200),
+        post("/v1/queues/{name}/redrive", queues::redrive).summary("Move dead letters back to their original queues.")
+            .params(&[
+                ParamSpec::name("to").description("Move them to this queue instead."),
+                ParamSpec::new("rate", ParamKind::Number(1, 100_000)).description("Maximum number of messages per second."),
+                ParamSpec::number("limit", 1).description("Maximum number of messages to move."),
+            ]).mutating().responses::<Count>(200).problems(&[QueueNotFound]),
+        post("/v1/queues/{name}/open", queues::open).summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
+            .params(&[ParamSpec::name("signal").description("The signal to send to the filling generation.").example("go"), ParamSpec::flag("now").description("Release the filling generation now, regardless of its conditions."), TOKEN.requires("now=true")])
+            .mutating().responses::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
+        post("/v1/queues/{name}/close", queues::close).summary("Pause delivery while still accepting messages.")
+            .mutating().responses::<Controlled>(200),
+        post("/v1/queues/{name}/break", queues::break_generation).summary("End the filling generation without releasing it.")
+            .params(&[REASON, TOKEN, ParamSpec::word("items", &["carry_over", "dead_letter", "drop"]).description("What to do with the generation's items.")])
+            .mutating().responses::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),
+        post("/v1/queues/{name}/transfer", queues::transfer).summary("Make another session the single active consumer.")
+            .params(&[SESSION, TO]).mutating().responses::<Consuming>(200).problems(&[NotConsumer, SessionExpired]),
     ]
 }

@@ -6,73 +6,78 @@ use std::sync::OnceLock;
 
 use coracle_api::{Code, Problem};
 use coracle_app::App;
-use coracle_store::access::{Use, Verb};
+use coracle_store::auth::{SessionAccess, Verb};
 use http::Method;
 
-use crate::ask::call::Call;
-use crate::routes::access::Access;
-use crate::routes::params::Where;
-use crate::say::problem::{Answer, Refused};
-use crate::{keys, routes};
+use crate::handlers::keys;
+use crate::request::call::HttpCall;
+use crate::response::problem::{HandlerResult, HttpError};
+use crate::routes;
+use crate::routes::params::ParamLocation;
+use crate::routes::permissions::RoutePermission;
 
 /// A type-erased request handler.
-pub type Handler = Box<dyn Fn(Call) -> Handled + Send + Sync>;
+pub type Handler = Box<dyn Fn(HttpCall) -> HandlerFuture + Send + Sync>;
 
 /// A running handler. It is boxed because hyper keeps the memory of its future for the lifetime of the connection, and
 /// most connections are idle.
-pub type Handled = Pin<Box<dyn Future<Output = Answer> + Send>>;
+pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// The path prefix of all keys, which is also their route label. Keys bypass the lookup table.
 const KEYS: &str = "/v1/kv";
 
 /// The handler and required permission for one method of one path.
-pub struct Way {
+pub struct MethodRoute {
     pub method: Method,
-    pub route: &'static str,
-    pub access: Access,
+    pub path: &'static str,
+    pub permission: RoutePermission,
     pub handler: Handler,
 }
 
-impl Way {
+impl MethodRoute {
     fn new(method: Method, route: &'static str, handler: Handler) -> Self {
-        Self { access: Access::of(&method, route), method, route, handler }
+        Self { permission: RoutePermission::of(&method, route), method, path: route, handler }
     }
 
     /// Whether the response exposes state directly, as opposed to the result of a write that the state machine
     /// authorized.
-    pub fn reads(&self) -> bool {
-        self.method.is_safe() || self.route.ends_with("/await") || self.access == Access::Session(Use::Renew)
+    pub fn exposes_state(&self) -> bool {
+        self.method.is_safe()
+            || self.path.ends_with("/await")
+            || self.permission == RoutePermission::Session(SessionAccess::Renew)
     }
 
     /// Whether the request is exempt from load limits. That applies to requests that release or renew resources, and to
     /// the endpoints that operators use for monitoring.
-    pub fn frees(&self) -> bool {
+    pub fn is_limit_exempt(&self) -> bool {
         self.method == Method::DELETE
             || ["/renew", "/hold", "/purge", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
                 .iter()
-                .any(|it| self.route.ends_with(it))
-            || matches!(self.route, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
+                .any(|it| self.path.ends_with(it))
+            || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
     }
 
     /// Whether requests are written to the audit log. Applications configure and purge objects routinely, so those
     /// requests are audited only if the audit log has its own file.
     pub fn is_audited(&self, app: &App) -> bool {
-        match self.access {
-            Access::Admin | Access::Privilege(_) => !self.method.is_safe() || self.route == "/v1/snapshot",
-            Access::Password | Access::Cluster(Verb::Configure) => true,
-            Access::Object(Verb::Break | Verb::Purge | Verb::Configure, _)
-            | Access::Subscription(None | Some(Verb::Purge | Verb::Configure)) => {
+        match self.permission {
+            RoutePermission::Admin | RoutePermission::Privilege(_) => {
+                !self.method.is_safe() || self.path == "/v1/snapshot"
+            }
+            RoutePermission::Password | RoutePermission::Cluster(Verb::Configure) => true,
+            RoutePermission::Object(Verb::Break | Verb::Purge | Verb::Configure, _)
+            | RoutePermission::Subscription(None | Some(Verb::Purge | Verb::Configure)) => {
                 app.config.audit_log.is_some()
             }
-            _ => app.config.audit_log.is_some() && self.route == "/v1/queues/{name}/open",
+            _ => app.config.audit_log.is_some() && self.path == "/v1/queues/{name}/open",
         }
     }
 }
 
 /// One path with its methods.
-struct Route {
+struct PathRoutes {
     path: &'static str,
-    methods: Vec<Way>,
+    methods: Vec<MethodRoute>,
     parameters: Vec<(Method, &'static str)>,
 }
 
@@ -80,18 +85,18 @@ struct Route {
 ///
 /// # Errors
 /// The second element is `route_not_found` or `method_not_allowed` if there is no handler.
-pub fn lead(method: &Method, path: &str) -> (&'static str, Answer<&'static Way>) {
+pub fn resolve(method: &Method, path: &str) -> (&'static str, HandlerResult<&'static MethodRoute>) {
     if is_key(path) {
-        return (KEYS, Ok(keys(method)));
+        return (KEYS, Ok(key_route(method)));
     }
     let Ok(found) = table().at(path) else {
         let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
         return ("other", Err(Problem::new(Code::RouteNotFound, detail).into()));
     };
-    let Route { path, methods, .. } = found.value;
+    let PathRoutes { path, methods, .. } = found.value;
     let of = |method: &Method| methods.iter().find(|way| way.method == method);
     let taken = of(method).or_else(|| (method == Method::HEAD).then(|| of(&Method::GET)).flatten());
-    (path, taken.ok_or_else(|| no_method(method, path, methods)))
+    (path, taken.ok_or_else(|| method_not_allowed(method, path, methods)))
 }
 
 /// Returns the names of the query parameters that an endpoint accepts.
@@ -101,15 +106,15 @@ pub fn parameters(method: &Method, path: &str) -> Vec<&'static str> {
 }
 
 /// Returns the route for a key request. Unknown methods get the POST route, whose handler rejects them.
-fn keys(method: &Method) -> &'static Way {
-    static WAYS: OnceLock<[Way; 5]> = OnceLock::new();
-    let way = |method| Way::new(method, KEYS, Box::new(|call| Box::pin(keys::serve(call))));
+fn key_route(method: &Method) -> &'static MethodRoute {
+    static WAYS: OnceLock<[MethodRoute; 5]> = OnceLock::new();
+    let way = |method| MethodRoute::new(method, KEYS, Box::new(|call| Box::pin(keys::serve(call))));
     let ways =
         WAYS.get_or_init(|| [Method::GET, Method::PUT, Method::DELETE, Method::HEAD, Method::POST].map(way));
     ways.iter().find(|way| way.method == method).unwrap_or(&ways[4])
 }
 
-fn no_method(method: &Method, path: &str, methods: &[Way]) -> Refused {
+fn method_not_allowed(method: &Method, path: &str, methods: &[MethodRoute]) -> HttpError {
     let mut allowed: Vec<&str> = methods.iter().map(|way| way.method.as_str()).collect();
     if let Some(get) = allowed.iter().position(|method| *method == "GET")
         && !allowed.contains(&"HEAD")
@@ -124,18 +129,18 @@ fn is_key(path: &str) -> bool {
     path.strip_prefix(KEYS).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
 }
 
-fn table() -> &'static matchit::Router<Route> {
-    static TABLE: OnceLock<matchit::Router<Route>> = OnceLock::new();
+fn table() -> &'static matchit::Router<PathRoutes> {
+    static TABLE: OnceLock<matchit::Router<PathRoutes>> = OnceLock::new();
     TABLE.get_or_init(|| {
-        let mut paths: Vec<Route> = Vec::new();
-        for row in routes::families().into_iter().flat_map(|family| family.rows) {
+        let mut paths: Vec<PathRoutes> = Vec::new();
+        for row in routes::route_groups().into_iter().flat_map(|family| family.rows) {
             let place = paths.iter().position(|known| known.path == row.path).unwrap_or_else(|| {
-                paths.push(Route { path: row.path, methods: Vec::new(), parameters: Vec::new() });
+                paths.push(PathRoutes { path: row.path, methods: Vec::new(), parameters: Vec::new() });
                 paths.len() - 1
             });
-            let in_query = row.params.iter().filter(|param| matches!(param.place, Where::Query));
+            let in_query = row.params.iter().filter(|param| matches!(param.location, ParamLocation::Query));
             paths[place].parameters.extend(in_query.map(|param| (row.method.clone(), param.name)));
-            paths[place].methods.push(Way::new(row.method, row.path, row.handler));
+            paths[place].methods.push(MethodRoute::new(row.method, row.path, row.handler));
         }
         let mut table = matchit::Router::new();
         for path in paths {
@@ -150,12 +155,12 @@ mod tests {
     use super::*;
 
     fn route(method: &Method, path: &str) -> (&'static str, Option<Code>) {
-        let (route, handler) = lead(method, path);
-        (route, handler.err().map(|refused| refused.0.code))
+        let (route, handler) = resolve(method, path);
+        (route, handler.err().map(|error| error.0.code))
     }
 
     #[test]
-    fn the_route_of_a_path_never_names_a_name() {
+    fn route_labels_contain_no_client_chosen_names() {
         for (path, route_of_it) in [
             ("/v1/locks/secret", "/v1/locks/{name}"),
             ("/v1/locks/secret%2Fx", "/v1/locks/{name}"),
@@ -174,12 +179,12 @@ mod tests {
     }
 
     #[test]
-    fn a_method_that_a_path_does_not_take_is_told_those_it_takes() {
-        let (route, handler) = lead(&Method::DELETE, "/v1/locks/a/acquire");
+    fn method_not_allowed_lists_the_allowed_methods() {
+        let (route, handler) = resolve(&Method::DELETE, "/v1/locks/a/acquire");
         let problem = handler.err().expect("refused").0;
         assert_eq!((route, problem.code), ("/v1/locks/{name}/acquire", Code::MethodNotAllowed));
         assert_eq!(problem.extra["allowed"], "POST");
-        let (_, handler) = lead(&Method::POST, "/v1/locks/a");
+        let (_, handler) = resolve(&Method::POST, "/v1/locks/a");
         assert_eq!(handler.err().expect("refused").0.extra["allowed"], "GET, HEAD, PUT, DELETE");
     }
 }

@@ -4,12 +4,12 @@
 //! id. From feature level 7 on, a backup records its incarnation. Older backups are classified by the rule that, within
 //! one history, the revision never decreases as log time passes.
 
-use coracle_raft::snapshot::Head;
+use coracle_raft::storage::snapshot::SnapshotHeadRow;
 use coracle_store::{Incarnation, Revision, Store, Timestamp};
 
 /// The state that a backup or a node has, as far as rotation needs it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct State {
+pub(super) struct BackupState {
     /// The incarnation, and the revision at which it was set.
     pub incarnation: Option<(Incarnation, Revision)>,
     /// Log time.
@@ -18,20 +18,20 @@ pub(super) struct State {
     pub hash: u128,
 }
 
-impl From<&Head> for State {
-    fn from(head: &Head) -> Self {
+impl From<&SnapshotHeadRow> for BackupState {
+    fn from(head: &SnapshotHeadRow) -> Self {
         Self { incarnation: head.incarnation, time: head.time, revision: head.revision, hash: head.hash() }
     }
 }
 
-impl From<&Store> for State {
+impl From<&Store> for BackupState {
     fn from(store: &Store) -> Self {
         let incarnation = store.incarnation().zip(store.incarnation_revision());
         Self { incarnation, time: store.now(), revision: store.revision(), hash: store.hash() }
     }
 }
 
-impl State {
+impl BackupState {
     /// Orders the states of one history.
     pub fn position(&self) -> (Timestamp, Revision) {
         (self.time, self.revision)
@@ -55,9 +55,10 @@ pub(super) struct Lineage {
 
 impl Lineage {
     /// `backups` have the cluster id of `state`, and are sorted by [`State::position`].
-    pub fn of(state: &State, backups: &[State]) -> Self {
-        let newest_first = |incarnation, until: &State| -> Vec<usize> {
-            let matches = |it: &State| it.incarnation == incarnation && it.position() <= until.position();
+    pub fn of(state: &BackupState, backups: &[BackupState]) -> Self {
+        let newest_first = |incarnation, until: &BackupState| -> Vec<usize> {
+            let matches =
+                |it: &BackupState| it.incarnation == incarnation && it.position() <= until.position();
             (0..backups.len()).rev().filter(|index| matches(&backups[*index])).collect()
         };
         let mut lineage = Self::default();
@@ -81,9 +82,9 @@ impl Lineage {
         lineage.with_foreign(state, backups)
     }
 
-    fn with_foreign(mut self, state: &State, backups: &[State]) -> Self {
+    fn with_foreign(mut self, state: &BackupState, backups: &[BackupState]) -> Self {
         // A backup from a lagging node is older than others of its own incarnation.
-        let is_later = |it: &State| {
+        let is_later = |it: &BackupState| {
             state.incarnation.is_some() && it.incarnation == state.incarnation && state.can_precede(it)
         };
         let is_foreign = |index: &usize| !self.ancestors.contains(index) && !is_later(&backups[*index]);
@@ -104,21 +105,21 @@ mod tests {
     /// The incarnation with its first revision, the log time, and the revision.
     type Saved = (Option<(u64, u64)>, u64, u64);
 
-    fn state((incarnation, time, revision): Saved) -> State {
+    fn state((incarnation, time, revision): Saved) -> BackupState {
         let incarnation = incarnation.map(|(id, since)| (Incarnation(id), Revision(since)));
-        State { incarnation, time: Timestamp(time), revision: Revision(revision), hash: 0 }
+        BackupState { incarnation, time: Timestamp(time), revision: Revision(revision), hash: 0 }
     }
 
     /// The revisions that remain if these are saved in turn, and two are kept.
     fn remaining(saves: &[Saved]) -> Vec<u64> {
-        let mut backups: Vec<State> = Vec::new();
+        let mut backups: Vec<BackupState> = Vec::new();
         for new in saves.iter().copied().map(state) {
             let surplus: Vec<usize> = Lineage::of(&new, &backups).surplus(1).collect();
             for index in surplus.into_iter().rev() {
                 backups.remove(index);
             }
             backups.push(new);
-            backups.sort_by_key(State::position);
+            backups.sort_by_key(BackupState::position);
         }
         backups.iter().map(|backup| backup.revision.0).collect()
     }
@@ -145,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fall_of_the_revision_protects_what_is_before_it_for_good() {
+    fn backups_before_a_revision_drop_are_never_deleted() {
         for it in [None, A] {
             let saves = [(it, 1, 4), (it, 2, 5), (it, 3, 1), (it, 4, 6), (it, 5, 7), (it, 6, 8), (it, 7, 9)];
             assert_eq!(remaining(&saves), [4, 5, 1, 8, 9]);
@@ -154,7 +155,7 @@ mod tests {
 
     #[test]
     fn another_state_at_the_same_revision_is_another_history() {
-        let other = State { hash: 1, ..state((None, 2, 5)) };
+        let other = BackupState { hash: 1, ..state((None, 2, 5)) };
         assert_eq!(Lineage::of(&other, &[state((None, 1, 5))]).foreign, [0]);
     }
 

@@ -11,9 +11,9 @@ use std::path::Path;
 
 use tokio::task::JoinHandle;
 
-use crate::client::{Answer, Client, Frames};
-use crate::document;
-use crate::server::{Running, start};
+use crate::openapi;
+use crate::support::client::{Client, Frames, RawResponse};
+use crate::support::server::{TestServer, start};
 
 const HEADERS: [&str; 13] = [
     "etag",
@@ -31,11 +31,11 @@ const HEADERS: [&str; 13] = [
     "x-content-type-options",
 ];
 
-struct Talk {
-    running: Running,
+struct ConversationRunner {
+    running: TestServer,
     client: Client,
     sessions: Vec<String>,
-    parked: BTreeMap<String, JoinHandle<Answer>>,
+    parked: BTreeMap<String, JoinHandle<RawResponse>>,
     streams: BTreeMap<String, Frames>,
     /// The method and path of each stream.
     asked: BTreeMap<String, (String, String)>,
@@ -53,7 +53,7 @@ fn run_file(name: &str) {
         })
         .await;
         let client = Client::connect(running.address).await;
-        let mut talk = Talk {
+        let mut talk = ConversationRunner {
             running,
             client,
             sessions: Vec::new(),
@@ -101,7 +101,7 @@ impl TrimNewlines for str {
     }
 }
 
-impl Talk {
+impl ConversationRunner {
     async fn step(&mut self, input: &[&str]) -> String {
         let lines: Vec<String> =
             input.iter().filter(|l| !l.starts_with('#')).map(|l| self.filled(l)).collect();
@@ -116,7 +116,7 @@ impl Talk {
                 let line = self.streams.get_mut(name).expect("an open stream").line().await;
                 let (method, path) = &self.asked[name];
                 if let Some(frame) = line.as_ref().filter(|line| line.starts_with('{')) {
-                    document::check_frame(method, path, frame);
+                    openapi::check_frame(method, path, frame);
                 }
                 let _ = writeln!(out, "{}", line.map_or("(end)".to_owned(), |line| self.hidden(&line)));
             }
@@ -143,7 +143,7 @@ impl Talk {
         match tag {
             None => {
                 let answer = self.client.call(method, path, &headers, body.as_bytes()).await;
-                document::check(method, path, &answer);
+                openapi::check(method, path, &answer);
                 self.shown(&answer)
             }
             Some((name, '=')) => {
@@ -157,11 +157,11 @@ impl Talk {
             Some((name, _)) => {
                 let before = self.running.parked().await;
                 let mut client = Client::connect(self.running.address).await;
-                client.send(&crate::client::request(method, path, &headers, body.as_bytes())).await;
+                client.send(&crate::support::client::request(method, path, &headers, body.as_bytes())).await;
                 let (method, path) = (method.to_owned(), path.to_owned());
                 let waiting = tokio::spawn(async move {
-                    let answer = client.answer(false).await;
-                    document::check(&method, &path, &answer);
+                    let answer = client.response(false).await;
+                    openapi::check(&method, &path, &answer);
                     answer
                 });
                 // Whoever comes next comes later. One that ends the wait of another leaves as many as there were.
@@ -187,7 +187,7 @@ impl Talk {
         line
     }
 
-    fn shown(&mut self, answer: &Answer) -> String {
+    fn shown(&mut self, answer: &RawResponse) -> String {
         let mut out = answer.status.to_string();
         assert_eq!(answer.header("cache-control"), Some("no-store"));
         let is_stream = answer.header("x-accel-buffering").is_some();

@@ -1,10 +1,10 @@
 //! Tests that failed starts report a clear error, and that a restart preserves all data.
 
-use coracle_server::config::Founder;
+use coracle_server::config::InitialMember;
 use coracle_server::{Config, Server};
 
-use crate::client::Client;
-use crate::server::start;
+use crate::support::client::Client;
+use crate::support::server::start;
 
 fn config(directory: &std::path::Path) -> Config {
     let mut config = Config::default();
@@ -23,7 +23,7 @@ async fn refused(config: Config) -> String {
 }
 
 #[tokio::test]
-async fn taken_ports_and_directories_are_named() {
+async fn ports_and_directories_in_use_are_named() {
     let running = start(|_| {}).await;
     let directory = tempfile::tempdir().unwrap();
     for port in ["clients", "peers"] {
@@ -71,7 +71,7 @@ async fn a_cluster_that_cannot_be_joined_is_named() {
 }
 
 #[tokio::test]
-async fn a_restart_finds_everything() {
+async fn a_restart_preserves_all_data() {
     let directory = tempfile::tempdir().unwrap();
     let first = Server::start(config(directory.path())).await.unwrap();
     let mut client = Client::connect(first.address()).await;
@@ -102,16 +102,20 @@ async fn a_restart_finds_everything() {
 }
 
 #[tokio::test]
-async fn a_fresh_volume_is_as_good_as_empty() {
+async fn a_fresh_volume_counts_as_empty() {
     let (volume, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     std::fs::create_dir_all(volume.path().join("data/lost+found")).unwrap();
     std::fs::create_dir(other.path().join("lost+found")).unwrap();
     let server = Server::start(config(volume.path())).await.unwrap();
-    server.node().read_barrier(tokio::time::Instant::now() + crate::client::PATIENCE).await.unwrap();
+    server.node().read_barrier(tokio::time::Instant::now() + crate::support::client::PATIENCE).await.unwrap();
     server.stop().await;
-    coracle_server::recover(&volume.path().join("data"), other.path(), coracle_server::Beginning::default())
-        .await
-        .unwrap();
+    coracle_server::recover(
+        &volume.path().join("data"),
+        other.path(),
+        coracle_server::RestoreParameters::default(),
+    )
+    .await
+    .unwrap();
 }
 
 #[tokio::test]
@@ -129,12 +133,12 @@ async fn a_file_that_cannot_be_read_is_named_with_the_reason() {
 
 /// The fields set here bypass parsing, so they hold what earlier versions parsed from the same text.
 #[tokio::test]
-async fn a_directory_opens_with_the_slips_that_it_was_made_with() {
+async fn a_directory_created_with_mistyped_settings_still_opens() {
     for (name, list) in [("n1", "n1=127.0.0.1:0,n2=[::1]:0"), ("n1", "n1=a:1;n2=b:1"), ("\"n1\"\r", "")] {
         let directory = tempfile::tempdir().unwrap();
         let mut made = config(directory.path());
         let data = format!("{}\r", made.data.display());
-        let founder = |(name, peer): (&str, &str)| Founder { name: name.into(), peer: peer.into() };
+        let founder = |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
         made.initial_cluster.0 = list.split(',').filter_map(|it| it.split_once('=')).map(founder).collect();
         (made.data, made.name, made.cluster_token) = (data.clone().into(), name.into(), "blue\n".into());
         let first = Server::start(made).await.unwrap();
@@ -157,11 +161,12 @@ async fn a_directory_opens_with_the_slips_that_it_was_made_with() {
 }
 
 #[tokio::test]
-async fn a_directory_opens_with_its_misspelt_list_and_an_advertised_address() {
+async fn a_directory_with_a_mistyped_member_list_opens_with_an_advertised_address() {
     let directory = tempfile::tempdir().unwrap();
     let mut made = config(directory.path());
     let data = made.data.display().to_string();
-    made.initial_cluster.0 = vec![Founder { name: "n1".into(), peer: "127.0.0.1:1;n2=127.0.0.1:2".into() }];
+    made.initial_cluster.0 =
+        vec![InitialMember { name: "n1".into(), peer: "127.0.0.1:1;n2=127.0.0.1:2".into() }];
     made.advertise_peer = Some("127.0.0.1:1".into());
     Server::start(made).await.unwrap().stop().await;
     let flags = [

@@ -39,7 +39,7 @@ pub enum Side {
 
 /// The peak memory of Coracle and of etcd, in that order, after writing a number of keys.
 #[derive(Clone, Copy)]
-pub struct Stored {
+pub struct MemoryAfterFill {
     pub keys: u32,
     pub peak_mib: [u64; 2],
 }
@@ -52,7 +52,7 @@ enum Target {
     Less,
 }
 
-struct Line {
+struct ComparisonRow {
     title: String,
     values: [String; 2],
     other: Side,
@@ -125,7 +125,7 @@ impl Row {
         }
     }
 
-    fn line(self, records: &[Record], workload: Workload, other: Side) -> Line {
+    fn line(self, records: &[Record], workload: Workload, other: Side) -> ComparisonRow {
         let sides = [Side::Grpc.title(), other.title()];
         let own = |record: &&Record| record.workload == workload && sides.contains(&record.service.as_str());
         let records: Vec<&Record> = records.iter().filter(own).collect();
@@ -135,15 +135,15 @@ impl Row {
         });
         let ratios = ratios(&records, sides[0], sides[1], |record| self.value(record));
         let (title, target) = self.target();
-        let void = records.iter().find_map(|record| flaw(record));
-        Line { title: title.to_owned(), values, other, ratios, target, void }
+        let void = records.iter().find_map(|record| invalid_reason(record));
+        ComparisonRow { title: title.to_owned(), values, other, ratios, target, void }
     }
 }
 
 /// The memory rows: after identical work, and after the shared workloads, in which the faster service has written more.
-fn memory(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<Line> {
+fn memory(rows: &[Row], records: &[Record], stored: Option<MemoryAfterFill>) -> Vec<ComparisonRow> {
     let (title, target) = Row::Memory.target();
-    let line = |when: &str, [ours, theirs]: [f64; 2]| Line {
+    let line = |when: &str, [ours, theirs]: [f64; 2]| ComparisonRow {
         title: format!("{title}, {when}"),
         values: [ours, theirs].map(|mib| Row::Memory.shown(mib)),
         other: Side::Etcd,
@@ -152,7 +152,7 @@ fn memory(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<Line>
         void: None,
     };
     let mut lines = Vec::new();
-    if let Some(Stored { keys, peak_mib }) = stored {
+    if let Some(MemoryAfterFill { keys, peak_mib }) = stored {
         lines.push(line(&format!("{} keys written", grouped(keys.into())), peak_mib.map(ToF64::to_f64)));
     }
     if rows.iter().any(|row| row.load().is_some_and(|(_, other)| other == Side::Etcd)) {
@@ -165,7 +165,7 @@ fn memory(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<Line>
     lines
 }
 
-fn flaw(record: &Record) -> Option<String> {
+fn invalid_reason(record: &Record) -> Option<String> {
     let service = &record.service;
     // Every watch receives every write.
     let asked = record.rate.map_or(0.0, |rate| rate * (record.clients as u64).to_f64());
@@ -179,14 +179,14 @@ fn flaw(record: &Record) -> Option<String> {
     }
 }
 
-pub fn render(rows: &[Row], records: &[Record], stored: Option<Stored>) -> String {
+pub fn render(rows: &[Row], records: &[Record], stored: Option<MemoryAfterFill>) -> String {
     let mut text = format!("| Workload | {} | Baseline | Ratio | Target | Result |\n", Side::Grpc.title());
     text.push_str("|---|---|---|---|---|---|\n");
     let lines = rows.iter().flat_map(|row| match row.load() {
         Some((workload, other)) => vec![row.line(records, workload, other)],
         None => memory(rows, records, stored),
     });
-    for Line { title, values: [ours, theirs], other, ratios, target, void } in lines {
+    for ComparisonRow { title, values: [ours, theirs], other, ratios, target, void } in lines {
         let ratio = median(&ratios);
         let spread = match ratios[..] {
             [] | [_] => String::new(),

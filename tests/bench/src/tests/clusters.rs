@@ -3,7 +3,7 @@
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
-use crate::cluster::{Kind, Program};
+use crate::cluster::{Program, ServiceKind};
 use crate::processes::{Watched, process_cpu};
 use crate::workload::Connections;
 
@@ -12,8 +12,8 @@ fn script(directory: &std::path::Path, text: &str) -> Program {
     fs::write(&path, text).unwrap();
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
     Program {
-        door: crate::access::Door::Plain,
-        kind: Kind::Coracle,
+        door: crate::access::SecurityMode::Plain,
+        kind: ServiceKind::Coracle,
         title: "script".to_owned(),
         path,
         arguments: vec!["--more".to_owned()],
@@ -22,7 +22,7 @@ fn script(directory: &std::path::Path, text: &str) -> Program {
 }
 
 #[test]
-fn a_node_that_ends_shows_its_log_and_leaves_no_process() {
+fn exited_node_reports_its_log_and_leaves_no_process() {
     let directory = tempfile::tempdir().unwrap();
     let pids = directory.path().join("pids");
     let text = format!(

@@ -8,9 +8,9 @@ use tokio::time::Instant;
 use super::fake_etcd::{Fault, Shared, serve};
 use crate::delivery::WRITERS;
 use crate::etcd::Etcd;
-use crate::load::{Plan, Tally, offer, prepare};
+use crate::load::{LoadResults, Plan, offer, prepare};
 use crate::service::{Client, Service};
-use crate::workload::{Connections, Found, Shape, Workload};
+use crate::workload::{Connections, InitialData, Shape, Workload};
 
 const SHAPE: Shape = Shape { clients: 4, keys: 20, value_bytes: 60, sessions: 10 };
 
@@ -55,7 +55,7 @@ fn steps(workload: Workload, state: &Shared) -> Result<()> {
     })
 }
 
-fn load(workload: Workload, rate: Option<f64>, connections: Connections) -> (Tally, Shared) {
+fn load(workload: Workload, rate: Option<f64>, connections: Connections) -> (LoadResults, Shared) {
     let state = Shared::default();
     let tally = against(&state, SHAPE, connections, async |service| {
         let (warmup, window) = (Duration::from_millis(20), Duration::from_millis(300));
@@ -67,7 +67,7 @@ fn load(workload: Workload, rate: Option<f64>, connections: Connections) -> (Tal
 }
 
 #[test]
-fn the_queue_of_etcd_is_raced_for_and_does_not_grow() {
+fn contended_queue_does_not_grow() {
     let (tally, state) = load(Workload::QueuePairs, None, Connections::Each);
     let state = state.borrow();
     assert!(state.deleted >= tally.latencies.len());
@@ -78,7 +78,7 @@ fn the_queue_of_etcd_is_raced_for_and_does_not_grow() {
 }
 
 #[test]
-fn every_watch_of_etcd_tells_every_write() {
+fn every_watch_receives_every_write() {
     for connections in [Connections::Each, Connections::Shared(2)] {
         let (tally, state) = load(Workload::WatchRate, Some(300.0), connections);
         // There are four streams. Events outside the window are not counted.
@@ -95,7 +95,7 @@ fn each_of_many_leases_is_renewed_and_revoked() {
 }
 
 #[test]
-fn right_answers_pass() {
+fn correct_responses_pass() {
     use Workload::{Cas, Get, Put, Renew, Update, WatchRate};
     for workload in [Put, Get, Cas, Update, Renew, WatchRate] {
         steps(workload, &Shared::default()).unwrap_or_else(|error| panic!("{workload:?}: {error:#}"));
@@ -103,7 +103,7 @@ fn right_answers_pass() {
 }
 
 #[test]
-fn wrong_answers_are_named() {
+fn incorrect_responses_are_reported() {
     for (workload, fault, told) in [
         (Workload::Put, Fault::RevisionStands, "a revision that was told before"),
         (Workload::Put, Fault::KeepsNothing, "keys that were written are gone"),
@@ -128,7 +128,7 @@ fn wrong_answers_are_named() {
 }
 
 #[test]
-fn writes_at_the_same_time_may_not_share_a_revision() {
+fn concurrent_writes_must_have_distinct_revisions() {
     let failure = against(&faulty(Some(Fault::RevisionStands)), SHAPE, Connections::Each, async |service| {
         let mut one = service.client(Workload::Put, 0).await.unwrap();
         let mut other = service.client(Workload::Put, 1).await.unwrap();
@@ -140,7 +140,7 @@ fn writes_at_the_same_time_may_not_share_a_revision() {
 
 /// Regression: an etcd follower sent a new watch the last write of the previous load, which counted as an error.
 #[test]
-fn a_watch_begins_after_all_that_was_written_before() {
+fn watch_starts_after_earlier_writes() {
     let state = Shared::default();
     steps(Workload::Put, &state).unwrap();
     state.borrow_mut().lags_at = Some(39);
@@ -148,7 +148,7 @@ fn a_watch_begins_after_all_that_was_written_before() {
 }
 
 #[test]
-fn one_update_in_twenty_is_refused_and_reads() {
+fn one_update_in_twenty_conflicts_and_reads() {
     let state = Shared::default();
     steps(Workload::Update, &state).unwrap();
     let state = state.borrow();
@@ -157,10 +157,12 @@ fn one_update_in_twenty_is_refused_and_reads() {
 }
 
 #[test]
-fn what_is_prepared_is_read_back_page_by_page() {
+fn prepared_keys_are_verified_in_pages() {
     let shape = Shape { keys: 70, value_bytes: 8000, ..SHAPE };
     let fill = |state: &Shared| {
-        against(state, shape, Connections::Each, async |service| prepare(&service, Found::Keys, shape).await)
+        against(state, shape, Connections::Each, async |service| {
+            prepare(&service, InitialData::Keys, shape).await
+        })
     };
     let state = Shared::default();
     fill(&state).unwrap();

@@ -13,7 +13,7 @@ use crate::protobuf::{self, Message};
 use crate::workload::{Connections, KeyChoice, Work, Workload, fill_value, is_value_of};
 
 #[test]
-fn heads_of_answers() {
+fn parses_http_response_heads() {
     let whole = b"HTTP/1.1 200 OK\r\ncontent-type: text/plain\r\nConTent-Length:  5 \r\n\r\nhello";
     assert_eq!(parse_head(whole).unwrap(), Some(Extent { status: 200, head: whole.len() - 5, body: 5 }));
     let end = whole.len() - 5;
@@ -35,7 +35,7 @@ fn heads_of_answers() {
 }
 
 #[test]
-fn numbers_in_json() {
+fn extracts_json_numbers() {
     let json = br#"{"key":"revision","revision": 41,"version":1}"#;
     assert_eq!(number_member(json, "revision"), Some(41));
     assert_eq!(number_member(json, "version"), Some(1));
@@ -44,7 +44,7 @@ fn numbers_in_json() {
 }
 
 #[test]
-fn protobuf_messages_are_those_of_protoc() {
+fn protobuf_encoding_matches_protoc() {
     // Fields 1 and 2 as in the protobuf manual: 150 is 96 01.
     let message = Message::default().number(1, 150).bytes(2, b"testing").number(3, 0);
     assert_eq!(message.as_bytes(), b"\x08\x96\x01\x12\x07testing");
@@ -112,7 +112,7 @@ async fn serve_grpc() -> String {
 }
 
 #[test]
-fn grpc_calls_share_a_connection_and_tell_their_status() {
+fn grpc_calls_share_a_connection_and_report_status() {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let channel = Channel::dial(&serve_grpc().await).await.unwrap();
@@ -125,7 +125,7 @@ fn grpc_calls_share_a_connection_and_tell_their_status() {
 }
 
 #[test]
-fn cpu_times_of_processes_and_machine() {
+fn parses_process_and_machine_cpu_times() {
     let stat = "42 (a (b) c) S 1 42 42 0 -1 4194304 100 0 0 0 150 50 7 7 20 0 1 0 100 0 0";
     assert_eq!(parse_stat(stat), Some(("a (b) c", Duration::from_secs(2))));
     assert_eq!(parse_stat("42 broken"), None);
@@ -135,7 +135,7 @@ fn cpu_times_of_processes_and_machine() {
 }
 
 #[test]
-fn names_of_work() {
+fn parses_workload_names() {
     let work = |clients, nodes| Work { workload: Workload::Put, clients, nodes };
     assert_eq!("put@1".parse::<Work>().unwrap(), work(Some(1), None));
     assert_eq!("put@64/1".parse::<Work>().unwrap(), work(Some(64), Some(1)));
@@ -153,7 +153,7 @@ fn names_of_work() {
 }
 
 #[test]
-fn marks_survive_the_value_they_begin() {
+fn marks_round_trip_through_values() {
     let mark = Mark { writer: 3, turn: 12, due: Mark::parse("0:0:1700000:").unwrap().due };
     let mut value = Vec::new();
     fill_value(&mut value, &mark.text(), 64);
@@ -164,7 +164,7 @@ fn marks_survive_the_value_they_begin() {
 }
 
 #[test]
-fn values_are_known_by_their_key() {
+fn values_are_verifiable_from_their_key() {
     let mut value = Vec::new();
     fill_value(&mut value, "bench/1", 20);
     assert_eq!(value, b"bench/1:............");

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::fake::{Shared, serve};
 use crate::coracle::Coracle;
 use crate::gateway::Gateway;
-use crate::load::{Plan, Tally, offer, prepare};
+use crate::load::{LoadResults, Plan, offer, prepare};
 use crate::service::Service;
 use crate::workload::{Shape, Workload};
 
@@ -19,7 +19,7 @@ fn on_one_thread<T>(work: impl Future<Output = T>) -> T {
 }
 
 /// A short load of the workload, and the server's state after it.
-fn load(workload: Workload, state: &Shared, rate: Option<f64>) -> Tally {
+fn load(workload: Workload, state: &Shared, rate: Option<f64>) -> LoadResults {
     load_on(workload, state, rate, |nodes| Coracle::new(nodes, SHAPE))
 }
 
@@ -28,12 +28,12 @@ fn load_on<S: Service>(
     state: &Shared,
     rate: Option<f64>,
     service: impl FnOnce(&[String]) -> S,
-) -> Tally {
+) -> LoadResults {
     let state = state.clone();
     on_one_thread(async move {
         let nodes = [serve(state.clone()).await, serve(state).await];
         let service = service(&nodes);
-        if let Some(found) = workload.finds() {
+        if let Some(found) = workload.initial_data() {
             prepare(&service, found, SHAPE).await.unwrap();
         }
         let times = [Duration::from_millis(20), Duration::from_millis(300)];
@@ -42,7 +42,7 @@ fn load_on<S: Service>(
     })
 }
 
-fn clean(workload: Workload) -> (Tally, Shared) {
+fn clean(workload: Workload) -> (LoadResults, Shared) {
     let state = Shared::default();
     let tally = load(workload, &state, None);
     assert_eq!(tally.errors, [].into());
@@ -71,7 +71,7 @@ fn reads_find_every_key() {
 }
 
 #[test]
-fn a_wrong_value_is_an_error_and_no_operation() {
+fn wrong_value_counts_as_error() {
     let state = Shared::default();
     state.borrow_mut().corrupt = "!";
     let tally = load(Workload::Get, &state, None);
@@ -80,7 +80,7 @@ fn a_wrong_value_is_an_error_and_no_operation() {
 }
 
 #[test]
-fn a_missing_key_is_told_by_its_code() {
+fn missing_key_reports_its_error_code() {
     let state = Shared::default();
     let tally = on_one_thread(async {
         let service = Coracle::new(&[serve(state).await], SHAPE);
@@ -100,7 +100,7 @@ fn compare_and_set_follows_its_own_revisions() {
 }
 
 #[test]
-fn locks_are_taken_and_given_back_and_sessions_closed() {
+fn locks_are_released_and_sessions_closed() {
     for workload in [Workload::Lock, Workload::LockContended] {
         let (tally, state) = clean(workload);
         let state = state.borrow();
@@ -131,7 +131,7 @@ fn a_long_queue_stays_long() {
 }
 
 #[test]
-fn a_batch_is_whole_however_little_is_received_at_once() {
+fn batch_completes_despite_partial_receives() {
     let (tally, state) = clean(Workload::QueueBatch);
     let [ready, received, acknowledged] = state.borrow().queue;
     assert!(acknowledged >= 100 * tally.latencies.len());
@@ -140,7 +140,7 @@ fn a_batch_is_whole_however_little_is_received_at_once() {
 }
 
 #[test]
-fn half_send_and_half_take_and_neither_runs_away() {
+fn producers_and_consumers_stay_balanced() {
     let state = Shared::default();
     state.borrow_mut().queue = [7, 0, 0];
     let tally = load(Workload::QueuePairs, &state, None);
@@ -156,7 +156,7 @@ fn half_send_and_half_take_and_neither_runs_away() {
 }
 
 #[test]
-fn every_stream_tells_every_write_from_the_moment_it_was_due() {
+fn watch_latency_counts_from_scheduled_write_time() {
     let state = Shared::default();
     let tally = load(Workload::WatchRate, &state, Some(200.0));
     assert_eq!(tally.errors, [].into());
@@ -173,7 +173,7 @@ fn every_stream_tells_every_write_from_the_moment_it_was_due() {
 }
 
 #[test]
-fn a_stream_that_leaves_out_a_write_or_tells_it_twice_is_told_of() {
+fn missing_or_duplicate_event_is_reported() {
     for skip in [0, 2] {
         let state = Shared::default();
         state.borrow_mut().copies = Some((40, skip));
@@ -184,7 +184,7 @@ fn a_stream_that_leaves_out_a_write_or_tells_it_twice_is_told_of() {
 }
 
 #[test]
-fn each_of_many_sessions_is_renewed_in_its_turn() {
+fn many_sessions_are_renewed_round_robin() {
     let state = Shared::default();
     let tally = load(Workload::RenewMany, &state, Some(1000.0));
     assert_eq!(tally.errors, [].into());
@@ -210,7 +210,7 @@ fn a_tenth_of_the_mixed_load_writes() {
 }
 
 #[test]
-fn a_write_is_done_when_the_own_stream_tells_it() {
+fn write_completes_when_its_event_arrives() {
     let (tally, state) = clean(Workload::Watch);
     assert!(state.borrow().told.len() as u64 >= tally.latencies.len());
 }
@@ -229,7 +229,7 @@ fn instances_are_picked_and_messages_published() {
 }
 
 #[test]
-fn the_gateway_is_asked_for_the_same() {
+fn gateway_runs_the_same_workloads() {
     for workload in [Workload::Put, Workload::Get, Workload::StaleGet, Workload::Mixed, Workload::Cas] {
         assert!(Gateway::does(workload));
         let state = Shared::default();
@@ -241,7 +241,7 @@ fn the_gateway_is_asked_for_the_same() {
 }
 
 #[test]
-fn the_open_loop_asks_at_its_rate() {
+fn open_loop_keeps_its_rate() {
     let state = Shared::default();
     let tally = load(Workload::Put, &state, Some(400.0));
     let expected = 400.0 * tally.window.as_secs_f64();
@@ -250,7 +250,7 @@ fn the_open_loop_asks_at_its_rate() {
 }
 
 #[test]
-fn the_open_loop_counts_the_wait_of_operations_that_were_due() {
+fn open_loop_latency_includes_queueing_delay() {
     let state = Shared::default();
     state.borrow_mut().delay = Duration::from_millis(20);
     // 4 clients with 20 ms responses manage 200 per second, so at 800 each operation starts further behind schedule.
@@ -261,7 +261,7 @@ fn the_open_loop_counts_the_wait_of_operations_that_were_due() {
 }
 
 #[test]
-fn both_edges_of_the_window_are_seen() {
+fn callback_runs_at_window_start_and_end() {
     let edges = Rc::new(std::cell::Cell::new(0));
     on_one_thread(async {
         let service = Coracle::new(&[serve(Shared::default()).await], SHAPE);

@@ -1,11 +1,11 @@
 //! Tests of the generator itself: what it sends, what it refuses to count, and its arithmetic.
 
+mod background_work;
 mod clusters;
 mod etcd;
 mod fake;
 mod fake_etcd;
 mod formats;
-mod happenings;
 mod loads;
 mod others;
 mod peers;

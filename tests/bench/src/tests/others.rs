@@ -9,7 +9,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::load::{Plan, Tally, offer, prepare};
+use crate::load::{LoadResults, Plan, offer, prepare};
 use crate::nats::Nats;
 use crate::service::Service;
 use crate::workload::{Shape, Workload};
@@ -22,7 +22,7 @@ fn load<S: Service, F: Future<Output = ()> + 'static>(
     workload: Workload,
     serve: impl Fn(TcpStream) -> F + 'static,
     service: impl FnOnce(&[String]) -> S,
-) -> Tally {
+) -> LoadResults {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     tokio::task::LocalSet::new().block_on(&runtime, async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -34,7 +34,7 @@ fn load<S: Service, F: Future<Output = ()> + 'static>(
             }
         });
         let service = service(&[host]);
-        if let Some(found) = workload.finds() {
+        if let Some(found) = workload.initial_data() {
             prepare(&service, found, SHAPE).await.unwrap();
         }
         let (warmup, window) = (Duration::from_millis(10), Duration::from_millis(200));
@@ -133,7 +133,7 @@ impl Stream {
 }
 
 #[test]
-fn nats_is_published_to_and_its_queues_are_worked_on() {
+fn nats_runs_publish_and_queue_workloads() {
     use Workload::{Publish, Queue, QueueBatch, QueueDeep, QueuePairs};
     for workload in [Publish, Queue, QueuePairs, QueueDeep, QueueBatch] {
         assert!(Nats::does(workload));
@@ -253,7 +253,7 @@ fn answered(what: i32, mut request: BytesMut, tree: &Tree, places: u64) -> (i32,
 }
 
 #[test]
-fn zookeeper_does_what_the_others_do() {
+fn zookeeper_runs_the_common_workloads() {
     use Workload::{Cas, Get, Lock, Mixed, Put, Renew, StaleGet};
     for workload in [Put, Get, StaleGet, Mixed, Cas, Lock, Renew] {
         assert!(ZooKeeper::does(workload));

@@ -28,7 +28,7 @@ fn etcd_is_built_once() {
 }
 
 #[test]
-fn a_build_that_fails_leaves_nothing() {
+fn failed_build_leaves_no_files() {
     let cache = tempfile::tempdir().unwrap();
     let failure = fetch(cache.path(), |directory, arguments| {
         if let ["build", "-o", output, _] = arguments {

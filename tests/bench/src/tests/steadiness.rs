@@ -14,7 +14,7 @@ fn curve(mib: impl Fn(usize) -> [u64; 2]) -> Curve {
 }
 
 #[test]
-fn what_fills_in_the_first_quarter_and_stays_is_flat() {
+fn growth_in_first_quarter_counts_as_flat() {
     let filling = curve(|look| [100 + 20 * look.min(9) as u64, 300 + (look % 3) as u64]);
     let changes = filling.changes().unwrap();
     assert!(changes.iter().all(|change| change.flat), "{changes:?}");
@@ -28,7 +28,7 @@ fn what_fills_in_the_first_quarter_and_stays_is_flat() {
 }
 
 #[test]
-fn one_node_that_grows_is_told_with_its_pace() {
+fn growing_node_is_reported_with_its_rate() {
     let growing = curve(|look| [200 + look as u64, 300]);
     let changes = growing.changes().unwrap();
     assert_eq!(changes.iter().map(|change| change.flat).collect::<Vec<_>>(), [false, true]);
@@ -43,7 +43,7 @@ fn one_node_that_grows_is_told_with_its_pace() {
 }
 
 #[test]
-fn three_looks_are_no_curve() {
+fn three_samples_are_too_few() {
     let mut short = curve(|_| [1, 1]);
     short.samples.truncate(3);
     assert!(short.changes().is_err() && short.report().is_err());

@@ -33,7 +33,7 @@ fn records() -> Vec<Record> {
 }
 
 #[test]
-fn a_row_holds_medians_and_the_ratio_of_neighbours() {
+fn row_shows_medians_and_paired_ratios() {
     let text = render(&records());
     let rows: Vec<&str> = text.lines().filter(|line| line.starts_with('|')).collect();
     assert_eq!(
@@ -49,7 +49,7 @@ fn a_row_holds_medians_and_the_ratio_of_neighbours() {
 }
 
 #[test]
-fn errors_stand_in_the_cell() {
+fn cell_shows_error_count() {
     let mut records = records();
     records[1].errors.insert("PUT /v1/kv: 503 no_leader".to_owned(), 7);
     assert!(render(&records).contains("µs, **7 errors** |"));
@@ -65,7 +65,7 @@ fn a_pair_with_one_side_has_no_ratio() {
 }
 
 #[test]
-fn rows_of_one_node_follow_those_of_three_and_lack_those_who_do_not_do_them() {
+fn single_node_rows_come_last_and_mark_missing_services() {
     let mut records = records();
     let mut alone = records[1].clone();
     (alone.nodes, alone.clients, alone.per_second) = (1, 64, 50_000.0);
@@ -77,7 +77,7 @@ fn rows_of_one_node_follow_those_of_three_and_lack_those_who_do_not_do_them() {
 }
 
 #[test]
-fn at_a_rate_lateness_is_compared() {
+fn fixed_rate_rows_compare_p99_latency() {
     let mut records = records();
     for record in &mut records {
         (record.rate, record.per_second) = (Some(20_000.0), 20_000.0);
@@ -95,7 +95,7 @@ fn at_a_rate_lateness_is_compared() {
 }
 
 #[test]
-fn records_survive_their_json() {
+fn records_round_trip_through_json() {
     for record in records() {
         let line = serde_json::to_string(&record).unwrap();
         assert_eq!(serde_json::to_string(&parse(&line).unwrap()[0]).unwrap(), line);
@@ -105,7 +105,7 @@ fn records_survive_their_json() {
 }
 
 #[test]
-fn a_report_replaces_the_one_before() {
+fn report_replaces_previous_report() {
     let document = "# Speed\n<!-- bench:begin -->\nold\n<!-- bench:end -->\nMethod.\n";
     let once = replace_in(document, "new\n").unwrap();
     assert_eq!(once, "# Speed\n<!-- bench:begin -->\nnew\n<!-- bench:end -->\nMethod.\n");
@@ -115,7 +115,7 @@ fn a_report_replaces_the_one_before() {
 }
 
 #[test]
-fn numbers_for_people() {
+fn computes_medians_and_groups_digits() {
     assert_eq!(median(&[3.0, 1.0, 2.0]).to_string(), "2");
     assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]).to_string(), "2.5");
     assert_eq!([0.0, 999.6, 12_345.0, 1_234_567.0].map(grouped), ["0", "1 000", "12 345", "1 234 567"]);

@@ -1,7 +1,7 @@
 //! Tests for the `as-etcd` results table.
 
 use super::tables::record;
-use crate::as_etcd::targets::{Row, Side, Stored, render};
+use crate::as_etcd::targets::{MemoryAfterFill, Row, Side, render};
 use crate::record::Record;
 use crate::workload::Workload;
 
@@ -14,7 +14,7 @@ fn pair(workload: Workload, [ours, theirs]: [f64; 2]) -> Vec<Record> {
     vec![measured(workload, Side::Grpc, 1, ours), measured(workload, Side::Etcd, 1, theirs)]
 }
 
-fn lines(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<String> {
+fn lines(rows: &[Row], records: &[Record], stored: Option<MemoryAfterFill>) -> Vec<String> {
     render(rows, records, stored)
         .lines()
         .skip(2)
@@ -24,7 +24,7 @@ fn lines(rows: &[Row], records: &[Record], stored: Option<Stored>) -> Vec<String
 }
 
 #[test]
-fn rates_are_held_against_their_targets() {
+fn throughput_is_compared_with_targets() {
     let mut records = Vec::new();
     for (round, ours, theirs) in [(1, 20_000.0, 10_000.0), (2, 30_000.0, 10_000.0), (3, 4_000.0, 1_000.0)] {
         records.push(measured(Workload::Put, Side::Grpc, round, ours));
@@ -46,7 +46,7 @@ fn rates_are_held_against_their_targets() {
 }
 
 #[test]
-fn the_cost_of_grpc_is_beside_that_of_http() {
+fn grpc_cpu_is_compared_with_http() {
     let mut records = Vec::new();
     for (workload, cost) in [(Workload::Put, 60.0), (Workload::Get, 75.0)] {
         records.push(Record { server_cpu_us: Some(cost), ..measured(workload, Side::Grpc, 1, 1.0) });
@@ -63,7 +63,7 @@ fn the_cost_of_grpc_is_beside_that_of_http() {
 }
 
 #[test]
-fn a_watch_counts_only_at_its_rate() {
+fn watch_row_requires_the_target_rate() {
     let mut records = pair(Workload::WatchRate, [3000.0, 2990.0]);
     for record in &mut records {
         (record.clients, record.rate) = (3, Some(1000.0));
@@ -81,7 +81,7 @@ fn a_watch_counts_only_at_its_rate() {
 }
 
 #[test]
-fn a_wrong_answer_or_none_makes_a_row_void() {
+fn errors_or_no_operations_invalidate_a_row() {
     let mut records = pair(Workload::Put, [900.0, 100.0]);
     records[1].operations = 0;
     assert!(lines(&[Row::Put], &records, None)[0].ends_with("| **invalid**: etcd completed no operations |"));
@@ -92,8 +92,8 @@ fn a_wrong_answer_or_none_makes_a_row_void() {
 }
 
 #[test]
-fn memory_is_that_of_the_largest_node_after_the_same_work_and_under_the_loads() {
-    let stored = Some(Stored { keys: 100_000, peak_mib: [80, 160] });
+fn memory_rows_use_the_largest_node() {
+    let stored = Some(MemoryAfterFill { keys: 100_000, peak_mib: [80, 160] });
     let written =
         "| peak memory per node, 100 000 keys written | 80 MiB | etcd: 160 MiB | 0.50 | < 1 | met |";
     assert_eq!(lines(&[Row::Memory], &[], stored), [written]);
@@ -107,7 +107,7 @@ fn memory_is_that_of_the_largest_node_after_the_same_work_and_under_the_loads() 
 }
 
 #[test]
-fn a_row_asks_only_its_own_sides() {
+fn row_measures_only_the_sides_it_needs() {
     let sides =
         |row: Row, workload| [Side::Grpc, Side::Http, Side::Etcd].map(|side| row.needs(workload, side));
     assert_eq!(sides(Row::Put, Workload::Put), [true, false, true]);

@@ -13,19 +13,19 @@ use super::{Cluster, Machine};
 use crate::verdict::{Verdict, Violation, ensure};
 
 /// How long a cluster may take to recover after all faults have ended.
-const RECOVERY: Duration = Duration::from_secs(10);
-const AGAIN: Duration = Duration::from_millis(50);
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// Checks C13 (one leader per term) continuously. Returns only on a violation.
-    pub async fn has_one_leader_a_term(&self) -> Verdict {
+    pub async fn check_one_leader_per_term(&self) -> Verdict {
         loop {
             for status in self.machines().iter().filter_map(|machine| machine.status()) {
                 if let Some(leader) = status.leader {
                     self.note_leader(status.term, leader)?;
                 }
             }
-            sleep(4 * AGAIN).await;
+            sleep(4 * POLL_INTERVAL).await;
         }
     }
 
@@ -63,10 +63,10 @@ impl Cluster {
                 if serve.into_iter().all(|serves| serves) && self.agrees_on_members() {
                     return;
                 }
-                sleep(AGAIN).await;
+                sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(RECOVERY, whole).await.map_err(|_| self.stuck("C14", "not every member serves"))
+        timeout(RECOVERY_TIMEOUT, whole).await.map_err(|_| self.stuck("C14", "not every member serves"))
     }
 
     /// Whether the voters are these machines at their addresses, and each of them knows that.
@@ -79,18 +79,20 @@ impl Cluster {
                 && members.iter().all(|it| it.voter && it.change.is_none() && is_there(&it.member.peer))
         };
         let is_committed = self.world.ledger.borrow().membership.get_joint_config().len() == 1;
-        is_committed && machines.iter().all(|machine| machine.look(knows) == Some(true))
+        is_committed && machines.iter().all(|machine| machine.inspect(knows) == Some(true))
     }
 
     /// C2: all members reach the end of the ledger, and have the same rows there.
-    pub async fn has_one_state(&self) -> Verdict {
+    pub async fn check_identical_state(&self) -> Verdict {
         let machines = self.machines();
         let is_at_end = |machine: &Machine| {
             machine.status().map(|it| it.applied + 1) == Some(self.world.ledger.borrow().entries.len() as u64)
         };
         let reached = super::until(|| machines.iter().all(|machine| is_at_end(machine)));
-        timeout(RECOVERY, reached).await.map_err(|_| self.stuck("C14", "not every member catches up"))?;
-        let rows = |machine: &Machine| machine.look(|node| node.read(Store::rows)).unwrap_or_default();
+        timeout(RECOVERY_TIMEOUT, reached)
+            .await
+            .map_err(|_| self.stuck("C14", "not every member catches up"))?;
+        let rows = |machine: &Machine| machine.inspect(|node| node.read(Store::rows)).unwrap_or_default();
         let (first, ours) = (&machines[0].name, rows(&machines[0]));
         for other in &machines[1..] {
             let theirs = rows(other);
@@ -104,7 +106,7 @@ impl Cluster {
     pub fn stuck(&self, rule: &'static str, what: &str) -> Violation {
         let mut what = what.to_owned();
         for machine in self.machines() {
-            let stands = machine.look(|node| {
+            let stands = machine.inspect(|node| {
                 let it = node.status();
                 let members = node.members().into_iter().map(|it| (it.id, it.member.peer, it.voter, it.change));
                 format!(

@@ -12,17 +12,17 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_host::Config;
-use coracle_raft::files::sim::{Loss, SimDisk};
-use coracle_raft::identity::Identity;
-use coracle_raft::key::Key;
+use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::storage::identity::NodeIdentity;
+use coracle_raft::storage::member_key::MemberKey;
 use coracle_raft::types::Member;
-use coracle_raft::{Node, Options, Start, Status, Timing};
+use coracle_raft::{Node, NodeStatus, Options, StartMode, Timing};
 use coracle_recipes::Recipes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{Cluster, until};
-use crate::story;
+use crate::trace;
 use crate::verdict::Violation;
 use crate::world::{Host, Process};
 
@@ -35,9 +35,9 @@ pub struct Machine {
     pub name: String,
     pub host: Rc<Host>,
     /// How the node starts, or `None` if it joins an existing cluster.
-    pub start: Option<Start>,
+    pub start: Option<StartMode>,
     /// How much unsynced data is lost when the process next ends.
-    pub loss: Cell<Loss>,
+    pub loss: Cell<DataLoss>,
     /// `--hold-level`, from its next start on.
     pub holds_level: Cell<bool>,
     /// `--heartbeat-interval` and `--election-timeout`, from its next start on.
@@ -60,9 +60,9 @@ pub fn member(name: &str, address: IpAddr) -> Member {
 }
 
 impl Machine {
-    pub fn new(name: String, host: Host, start: Option<Start>) -> Self {
+    pub fn new(name: String, host: Host, start: Option<StartMode>) -> Self {
         let (holds_level, excuses, is_excused, held_down, listens, process, serving) = Default::default();
-        let (host, loss) = (Rc::new(host), Cell::new(Loss::Nothing));
+        let (host, loss) = (Rc::new(host), Cell::new(DataLoss::Nothing));
         Self {
             name,
             host,
@@ -92,12 +92,12 @@ impl Machine {
     }
 
     /// Inspects the node from outside its process. Returns `None` if it is not running.
-    pub fn look<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
+    pub fn inspect<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
         self.serving.borrow().upgrade().map(|serving| look(&serving.0))
     }
 
-    pub fn status(&self) -> Option<Status> {
-        self.look(Node::status)
+    pub fn status(&self) -> Option<NodeStatus> {
+        self.inspect(Node::status)
     }
 
     /// Start a request in its process. There is no result if it does not serve, or dies first.
@@ -129,7 +129,7 @@ impl Machine {
         self.end_process();
     }
 
-    pub fn let_up(&self) {
+    pub fn allow_start(&self) {
         self.held_down.update(|faults| faults - 1);
     }
 
@@ -137,7 +137,7 @@ impl Machine {
         if let Some(process) = self.process.take() {
             process.kill();
         }
-        self.disk().restart(self.loss.replace(Loss::Nothing));
+        self.disk().restart(self.loss.replace(DataLoss::Nothing));
     }
 
     /// Performs the graceful shutdown that the real server performs on SIGTERM.
@@ -145,17 +145,17 @@ impl Machine {
         let machine = self.clone();
         let stop = async move |node: Node, app: App| {
             app.drain();
-            let _ = node.let_another_lead(Instant::now() + Duration::from_secs(2)).await;
+            let _ = node.hand_over_leadership(Instant::now() + Duration::from_secs(2)).await;
             machine.listens.set(false);
-            until(|| app.requests.now() == 0).await;
-            let _ = timeout(Duration::from_secs(3), app.withdrawn()).await;
+            until(|| app.requests.current() == 0).await;
+            let _ = timeout(Duration::from_secs(3), app.undo_tasks_finished()).await;
             node.shutdown().await;
         };
         let _ = timeout(Duration::from_secs(10), self.operate(stop)).await;
     }
 
     /// Runs a fault during which the node may exit or fail to start.
-    pub async fn excused(&self, fault: impl Future<Output = ()>) {
+    pub async fn with_exit_allowed(&self, fault: impl Future<Output = ()>) {
         self.excuses.update(|faults| faults + 1);
         self.is_excused.set(true);
         fault.await;
@@ -163,13 +163,14 @@ impl Machine {
     }
 
     pub(super) async fn supervise(self: Rc<Self>, cluster: Rc<Cluster>) {
-        let (name, dice) = (&self.host.name, cluster.dice.of(&self.host.name));
+        let (name, rng) = (&self.host.name, cluster.rng.derive(&self.host.name));
         for run in 0_u32.. {
-            dice.rest(0..=200).await;
+            rng.sleep_millis(0..=200).await;
             until(|| self.held_down.get() == 0).await;
-            story::tell(name, "", "starts");
+            trace::record(name, "", "starts");
             self.is_excused.set(self.excuses.get() > 0);
-            let process = Process::new(cluster.world.clone(), self.host.clone(), dice.of(&run.to_string()));
+            let process =
+                Process::new(cluster.world.clone(), self.host.clone(), rng.derive(&run.to_string()));
             self.process.replace(Some(process.clone()));
             let errors = process.disk.failed();
             let ended = process.run(self.clone().serve(cluster.clone())).await;
@@ -180,10 +181,10 @@ impl Machine {
             self.end_process();
             match ended {
                 Ok(reason) if !has_crashed => {
-                    story::tell(name, "", format_args!("exits: {reason}"));
-                    story::count("nodes: stopped by themselves", 1);
+                    trace::record(name, "", format_args!("exits: {reason}"));
+                    trace::count("nodes: stopped by themselves", 1);
                     if !self.is_excused.get() && process.disk.failed() == errors {
-                        story::broken(Violation::new(
+                        trace::report_violation(Violation::new(
                             "C14",
                             "",
                             format!("{name} exited without an injected fault: {reason}"),
@@ -192,8 +193,8 @@ impl Machine {
                     sleep(Duration::from_millis(500)).await;
                 }
                 _ => {
-                    story::tell(name, "", "dies in the middle of work on its disk");
-                    story::count("nodes: died in the middle of disk work", 1);
+                    trace::record(name, "", "dies in the middle of work on its disk");
+                    trace::count("nodes: died in the middle of disk work", 1);
                 }
             }
         }
@@ -208,36 +209,37 @@ impl Machine {
         let serving = Rc::new((node.clone(), App::new(node.clone(), Config::default())));
         self.serving.replace(Rc::downgrade(&serving));
         self.listens.set(true);
-        let _counted = Counted(node.clone());
+        let _counted = StatsOnDrop(node.clone());
         node.stopped().await.to_string()
     }
 
     async fn start_node(&self, cluster: &Cluster) -> Result<Node, String> {
         let start = match &self.start {
             Some(start) => start.clone(),
-            None if Identity::read(Path::new(DATA))?.is_none() => self.admitted(cluster).await?,
-            None => Start::Found { members: vec![self.member()], token: String::new() },
+            None if NodeIdentity::read(Path::new(DATA))?.is_none() => self.admitted(cluster).await?,
+            None => StartMode::Bootstrap { members: vec![self.member()], token: String::new() },
         };
         let listen = SocketAddr::new(self.host.address.get(), PEER_PORT);
         let options = cluster.plan.setup.of(Options::new(DATA.into(), self.member(), listen, start));
-        let options = Options { holds_level: self.holds_level.get(), timing: self.timing.get(), ..options };
+        let options =
+            Options { holds_feature_level: self.holds_level.get(), timing: self.timing.get(), ..options };
         Node::start(options, || Box::new(Recipes)).await.map_err(|error| error.to_string())
     }
 
     /// Imitates `--join`: requests admission from random nodes until one grants it.
-    async fn admitted(&self, cluster: &Cluster) -> Result<Start, String> {
-        let key = Key::of(Path::new(DATA)).map_err(|error| error.to_string())?.public();
-        let patience = Duration::from_secs(5);
+    async fn admitted(&self, cluster: &Cluster) -> Result<StartMode, String> {
+        let key = MemberKey::read_or_generate(Path::new(DATA)).map_err(|error| error.to_string())?.public();
+        let time_limit = Duration::from_secs(5);
         loop {
             let member = Member { key: Some(key), ..self.member() };
             let admit = async move |node: Node, _| {
-                let id = node.admit(member, Instant::now() + patience).await.ok()?;
+                let id = node.add_learner(member, Instant::now() + time_limit).await.ok()?;
                 let members: Vec<_> = node.members().into_iter().map(|it| (it.id, it.member)).collect();
                 let knows_it = members.iter().any(|(known, _)| *known == id);
-                knows_it.then(|| Start::Join { id, cluster: node.status().cluster, members, votes: true })
+                knows_it.then(|| StartMode::Join { id, cluster: node.status().cluster, members, votes: true })
             };
-            let asked = cluster.dice.pick(&cluster.machines());
-            if let Ok(Ok(Some(start))) = timeout(patience, asked.operate(admit)).await {
+            let asked = cluster.rng.pick(&cluster.machines());
+            if let Ok(Ok(Some(start))) = timeout(time_limit, asked.operate(admit)).await {
                 return Ok(start);
             }
             sleep(Duration::from_millis(200)).await;
@@ -246,13 +248,13 @@ impl Machine {
 }
 
 /// Adds a node's statistics to the run's counters when dropped, however the node ends.
-struct Counted(Node);
+struct StatsOnDrop(Node);
 
-impl Drop for Counted {
+impl Drop for StatsOnDrop {
     fn drop(&mut self) {
-        let figures = self.0.figures();
-        story::count("nodes: starts", 1);
-        story::count("nodes: checkpoints", figures.checkpoint.written.load(Ordering::Relaxed));
-        story::count("nodes: snapshots installed", figures.snapshots.installed.load(Ordering::Relaxed));
+        let figures = self.0.metrics();
+        trace::count("nodes: starts", 1);
+        trace::count("nodes: checkpoints", figures.checkpoint.written.load(Ordering::Relaxed));
+        trace::count("nodes: snapshots installed", figures.snapshots.installed.load(Ordering::Relaxed));
     }
 }

@@ -8,30 +8,30 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::files::sim::{Loss, SimDisk};
+use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
 use coracle_raft::types::NodeId;
 use tokio::time::timeout;
 
-use super::{Blow, tell};
+use super::{FaultContext, trace_fault};
 use crate::cluster::{Cluster, DATA, Machine, until};
-use crate::story;
+use crate::trace;
 
-impl Blow {
+impl FaultContext {
     /// Picks a member of a cluster of three or more, and prepares an outdated disk for it: a copy of its own, or an
     /// empty one.
     async fn outdated(&self, is_copy: bool) -> Option<(Rc<Machine>, SimDisk)> {
         let victim = self.victim();
         let (status, others) = (victim.status()?, self.others(&victim));
         // On an empty disk, a node that bootstrapped alone bootstraps again unless a member reaches it in time.
-        let would_found = !is_copy && self.cluster.plan.founders == 1 && victim.start.is_some();
+        let would_found = !is_copy && self.cluster.plan.initial_members == 1 && victim.start.is_some();
         if others.len() < 2 || would_found {
             return None;
         }
         let (disk, last) = if is_copy {
-            tell(format_args!("the directory of {} is copied", victim.name));
+            trace_fault(format_args!("the directory of {} is copied", victim.name));
             (victim.disk().copy(), status.last_log)
         } else {
-            (SimDisk::new(self.dice.any()), 0)
+            (SimDisk::new(self.rng.any()), 0)
         };
         disk.set_capacity(None);
         let known = until(|| others.iter().all(|other| remembered(other, status.id) > Some(last)));
@@ -42,17 +42,17 @@ impl Blow {
     /// Picks a member and copies its current disk. Only the member itself can detect such a copy, so no other fault may
     /// be active.
     async fn fresh(&self) -> Option<(Rc<Machine>, SimDisk)> {
-        let Cluster { plan, weather, .. } = &*self.cluster;
+        let Cluster { plan, conditions: weather, .. } = &*self.cluster;
         let is_alone = || {
-            let comes = story::now()..story::now() + self.lasts;
+            let comes = trace::now()..trace::now() + self.lasts;
             weather.faults.get() == 1 && !plan.faults.iter().any(|fault| comes.contains(&fault.at))
         };
-        self.dice.rest(1..=10).await;
+        self.rng.sleep_millis(1..=10).await;
         let is_whole =
             is_alone() && self.cluster.machines().len() >= 3 && self.cluster.recovers().await.is_ok();
         (is_whole && is_alone()).then(|| {
             let victim = self.victim();
-            tell(format_args!("the directory of {} is copied", victim.name));
+            trace_fault(format_args!("the directory of {} is copied", victim.name));
             (victim.clone(), victim.disk().copy())
         })
     }
@@ -61,31 +61,31 @@ impl Blow {
         let Some(_operator) = self.operator().await else { return };
         let Some((victim, disk)) = self.outdated(is_copy).await else { return };
         // The worst case: some members miss entries that the victim acknowledges, and only they are up when it returns.
-        let others = if self.dice.chance(0.5) { self.others(&victim) } else { Vec::new() };
+        let others = if self.rng.chance(0.5) { self.others(&victim) } else { Vec::new() };
         let (behind, ahead) = others.split_at(others.len() / 2);
         for machine in behind {
-            tell(format_args!("{} loses power", machine.name));
-            machine.loss.set(Loss::Some);
+            trace_fault(format_args!("{} loses power", machine.name));
+            machine.loss.set(DataLoss::Some);
             machine.hold_down();
         }
-        self.dice.rest(200..=2000).await;
+        self.rng.sleep_millis(200..=2000).await;
         victim.hold_down();
         victim.host.disk.replace(disk);
-        tell(format_args!(
+        trace_fault(format_args!(
             "{} is restarted on {}",
             victim.name,
             if is_copy { "that copy" } else { "an empty disk" }
         ));
-        story::count("members: started on an outdated directory", 1);
-        behind.iter().chain([&victim]).for_each(|machine| machine.let_up());
+        trace::count("members: started on an outdated directory", 1);
+        behind.iter().chain([&victim]).for_each(|machine| machine.allow_start());
         let replaced = async {
             futures::future::join_all(ahead.iter().map(|machine| self.keep_down(machine, "is killed"))).await;
-            self.dice.rest(200..=2000).await;
-            tell(format_args!("{} is stopped", victim.name));
+            self.rng.sleep_millis(200..=2000).await;
+            trace_fault(format_args!("{} is stopped", victim.name));
             victim.hold_down();
             self.remove(&victim).await;
         };
-        victim.excused(replaced).await;
+        victim.with_exit_allowed(replaced).await;
         self.add().await;
     }
 }
@@ -96,26 +96,27 @@ pub fn remembered(machine: &Machine, member: NodeId) -> Option<u64> {
     text.lines().find_map(|line| line.strip_prefix(&format!("{member} "))?.parse().ok())
 }
 
-pub async fn empty_directory(blow: &Blow) {
-    blow.swap_disk(false).await;
+pub async fn empty_directory(injection: &FaultContext) {
+    injection.swap_disk(false).await;
 }
 
-pub async fn older_directory(blow: &Blow) {
-    blow.swap_disk(true).await;
+pub async fn older_directory(injection: &FaultContext) {
+    injection.swap_disk(true).await;
 }
 
 /// Runs a second machine on a copy of a member's directory while the member keeps running.
-pub async fn copied_directory(blow: &Blow) {
-    let Some(_operator) = blow.operator().await else { return };
-    let copied = match blow.fresh().await {
-        None => blow.outdated(true).await,
+pub async fn copied_directory(injection: &FaultContext) {
+    let Some(_operator) = injection.operator().await else { return };
+    let copied = match injection.fresh().await {
+        None => injection.outdated(true).await,
         fresh => fresh,
     };
     let Some((original, disk)) = copied else { return };
-    let host = blow.cluster.host(original.host.build.get());
+    let host = injection.cluster.host(original.host.build.get());
     host.disk.replace(disk);
-    let twin = blow.cluster.switch_on(Machine::new(original.name.clone(), host, original.start.clone()));
-    twin.excused(blow.last(format_args!("{} runs on that copy", twin.host.name))).await;
-    blow.cluster.switch_off(&twin);
-    story::count("members: run twice", 1);
+    let twin = injection.cluster.switch_on(Machine::new(original.name.clone(), host, original.start.clone()));
+    twin.with_exit_allowed(injection.announce_and_wait(format_args!("{} runs on that copy", twin.host.name)))
+        .await;
+    injection.cluster.switch_off(&twin);
+    trace::count("members: run twice", 1);
 }

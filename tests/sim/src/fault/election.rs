@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_raft::Node;
-use coracle_raft::files::sim::Loss;
+use coracle_raft::storage::files::sim::DataLoss;
 use coracle_store::{Action, Command, Principal};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::network::CUT;
-use super::{Blow, tell};
+use super::{FaultContext, trace_fault};
 use crate::cluster::Machine;
-use crate::story;
+use crate::trace;
 
 /// How long to wait for an election.
 const ELECTION: Duration = Duration::from_secs(3);
@@ -21,7 +21,7 @@ const ELECTION: Duration = Duration::from_secs(3);
 const SLOW_FSYNC: Duration = Duration::from_millis(40);
 const POLL: Duration = Duration::from_millis(10);
 
-impl Blow {
+impl FaultContext {
     /// The leader and its term, if the others can elect a successor without it.
     fn replaceable_leader(&self) -> Option<(Rc<Machine>, u64)> {
         let leader = self.cluster.leader().filter(|_| self.cluster.machines().len() >= 3)?;
@@ -39,9 +39,9 @@ impl Blow {
         let winner = async {
             loop {
                 for machine in self.cluster.machines() {
-                    if let Some((term, id)) = machine.look(won).flatten() {
-                        tell(format_args!("{} has just won term {term}", machine.host.name));
-                        self.cluster.note_leader(term, id).unwrap_or_else(story::broken);
+                    if let Some((term, id)) = machine.inspect(won).flatten() {
+                        trace_fault(format_args!("{} has just won term {term}", machine.host.name));
+                        self.cluster.note_leader(term, id).unwrap_or_else(trace::report_violation);
                         return machine;
                     }
                 }
@@ -55,8 +55,8 @@ impl Blow {
     async fn with_readers(&self, fault: impl Future<Output = ()>) {
         let reader = async |machine: Rc<Machine>| {
             loop {
-                self.cluster.reads_fresh(&machine).await.unwrap_or_else(story::broken);
-                self.dice.rest(10..=200).await;
+                self.cluster.reads_fresh(&machine).await.unwrap_or_else(trace::report_violation);
+                self.rng.sleep_millis(10..=200).await;
             }
         };
         tokio::select! {
@@ -69,11 +69,11 @@ impl Blow {
 
 /// The leader commits a write, and is muted before any follower learns that. No disk then syncs the first entry of the
 /// successor's term for a while, so the successor has an outdated commit index. Clients read at every node throughout.
-pub async fn slow_takeover(blow: &Blow) {
-    let Some((leader, term)) = blow.replaceable_leader() else { return };
+pub async fn slow_takeover(injection: &FaultContext) {
+    let Some((leader, term)) = injection.replaceable_leader() else { return };
     let takeover = async {
-        let (followers, muted) = (blow.others(&leader), blow.part(2000..=4500));
-        for machine in blow.cluster.machines() {
+        let (followers, muted) = (injection.others(&leader), injection.part(2000..=4500));
+        for machine in injection.cluster.machines() {
             machine.host.slow_down_disk(SLOW_FSYNC, muted.lasts);
         }
         let principal = Principal("probe".into());
@@ -82,45 +82,47 @@ pub async fn slow_takeover(blow: &Blow) {
         // The entry has been sent, and no follower has synced it yet.
         sleep(SLOW_FSYNC / 2).await;
         for follower in &followers {
-            muted.harm(&leader, follower, CUT);
+            muted.impair(&leader, follower, CUT);
         }
-        tell(format_args!(
+        trace_fault(format_args!(
             "{} is heard by no peer for {:?}, right after a write",
             leader.host.name, muted.lasts
         ));
         let end = Instant::now() + muted.lasts;
-        if blow.next_winner(term).await.is_some() {
+        if injection.next_winner(term).await.is_some() {
             // A new leader holds clients back for up to two seconds while it waits for its first entry.
-            let stall = blow.part(2400..=3500);
+            let stall = injection.part(2400..=3500);
             // It is now syncing that entry, and its followers are syncing its vote. A follower that finished would acknowledge
             // older entries, which makes openraft discard the outdated commit index.
-            for machine in blow.cluster.machines() {
+            for machine in injection.cluster.machines() {
                 machine.host.stall_disk(stall.lasts);
             }
-            stall.last("all disks stall").await;
+            stall.announce_and_wait("all disks stall").await;
         }
         tokio::time::sleep_until(end).await;
     };
-    blow.with_readers(takeover).await;
+    injection.with_readers(takeover).await;
 }
 
 /// The voters' disks stall during an election, and all machines lose power the moment it is won. The winner returns last, so
 /// that the others hold an election with the votes that their disks have kept.
-pub async fn election_blackout(blow: &Blow) {
-    let Some((leader, term)) = blow.replaceable_leader() else { return };
-    let heir = blow.dice.pick(&blow.others(&leader));
-    let Some(id) = blow.id_of(&heir) else { return };
-    let stall = blow.dice.millis(50..=700);
-    for voter in blow.others(&heir) {
+pub async fn election_blackout(injection: &FaultContext) {
+    let Some((leader, term)) = injection.replaceable_leader() else { return };
+    let heir = injection.rng.pick(&injection.others(&leader));
+    let Some(id) = injection.id_of(&heir) else { return };
+    let stall = injection.rng.millis(50..=700);
+    for voter in injection.others(&heir) {
         voter.host.stall_disk(stall);
     }
-    tell(format_args!("{} is to lead, and all other disks stall for {stall:?}", heir.host.name));
-    drop(leader.operate(async move |node: Node, app: App| node.transfer(id, app.deadline()).await));
-    let Some(winner) = blow.next_winner(term).await else { return };
+    trace_fault(format_args!("{} is to lead, and all other disks stall for {stall:?}", heir.host.name));
+    drop(
+        leader.operate(async move |node: Node, app: App| node.transfer_leadership(id, app.deadline()).await),
+    );
+    let Some(winner) = injection.next_winner(term).await else { return };
     let cut_power = async |machine: Rc<Machine>| {
-        let down = blow.part(if Rc::ptr_eq(&machine, &winner) { 2500..=3500 } else { 10..=300 });
-        machine.loss.set(Loss::All);
+        let down = injection.part(if Rc::ptr_eq(&machine, &winner) { 2500..=3500 } else { 10..=300 });
+        machine.loss.set(DataLoss::All);
         down.keep_down(&machine, "loses power").await;
     };
-    join_all(blow.cluster.machines().into_iter().map(cut_power)).await;
+    join_all(injection.cluster.machines().into_iter().map(cut_power)).await;
 }

@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use coracle_raft::Node;
 use coracle_raft::types::NodeId;
-use coracle_store::Level;
+use coracle_store::FeatureLevel;
 use tokio::sync::MutexGuard;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Blow, tell};
+use super::{FaultContext, trace_fault};
 use crate::cluster::{Machine, until};
-use crate::story;
+use crate::trace;
 use crate::verdict::Violation;
 
 const MEMBERS_MAX: usize = 5;
 const PATIENCE: Duration = Duration::from_secs(3);
 
-impl Blow {
+impl FaultContext {
     /// Takes the operator lock unless it is held, and waits until all members know of the previous change.
     pub(super) async fn operator(&self) -> Option<MutexGuard<'_, ()>> {
         let operator = self.cluster.operator.try_lock().ok()?;
@@ -28,7 +28,7 @@ impl Blow {
     /// Whether builds may be mixed. A cluster that has never stored anything moves to the newest feature level without
     /// waiting for older builds (ADR 0015).
     pub(super) fn may_mix_builds(&self) -> bool {
-        self.cluster.plan.build == Level::NEWEST || self.cluster.world.ledger.borrow().revision().0 > 0
+        self.cluster.plan.build == FeatureLevel::NEWEST || self.cluster.world.ledger.borrow().revision().0 > 0
     }
 
     pub(super) fn id_of(&self, machine: &Machine) -> Option<NodeId> {
@@ -40,41 +40,42 @@ impl Blow {
     pub(super) async fn let_lead(&self, heir: &Machine) {
         let Some(id) = self.id_of(heir) else { return };
         let asked = self.victim();
-        tell(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
-        let transfer = async move |node: Node, _| node.transfer(id, Instant::now() + PATIENCE).await;
+        trace_fault(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
+        let transfer =
+            async move |node: Node, _| node.transfer_leadership(id, Instant::now() + PATIENCE).await;
         let _ = asked.operate(transfer).await;
     }
 
     /// A new machine joins.
     pub(super) async fn add(&self) {
-        let host = self.cluster.host(Level::NEWEST);
-        tell(format_args!("{} is new, and joins", host.name));
+        let host = self.cluster.host(FeatureLevel::NEWEST);
+        trace_fault(format_args!("{} is new, and joins", host.name));
         self.cluster.switch_on(Machine::new(host.name.clone(), host, None));
         self.interrupted(until(|| self.cluster.agrees_on_members())).await;
-        story::count("members: joined", 1);
+        trace::count("members: joined", 1);
     }
 
     /// Retries the removal of a member on random nodes. The member may keep running for a while afterwards.
     pub(super) async fn remove(&self, machine: &Rc<Machine>) {
         let removed = async {
             while let Some(id) = self.id_of(machine) {
-                let asked = self.dice.pick(&self.cluster.machines());
-                tell(format_args!("{} is asked to remove {}", asked.host.name, machine.name));
+                let asked = self.rng.pick(&self.cluster.machines());
+                trace_fault(format_args!("{} is asked to remove {}", asked.host.name, machine.name));
                 let remove = async move |node: Node, _| node.remove(id, Instant::now() + PATIENCE).await;
                 if let Ok(Ok(Ok(()))) = timeout(PATIENCE, asked.operate(remove)).await
                     && self.id_of(machine).is_some()
                 {
                     let what =
                         format!("{} says that {} is removed, and it is not", asked.host.name, machine.name);
-                    story::broken(Violation::new("M1", "", what));
+                    trace::report_violation(Violation::new("M1", "", what));
                 }
-                self.dice.rest(100..=1000).await;
+                self.rng.sleep_millis(100..=1000).await;
             }
         };
-        machine.excused(self.interrupted(removed)).await;
-        tell(format_args!("{} is switched off for good", machine.host.name));
+        machine.with_exit_allowed(self.interrupted(removed)).await;
+        trace_fault(format_args!("{} is switched off for good", machine.host.name));
         self.cluster.switch_off(machine);
-        story::count("members: removed", 1);
+        trace::count("members: removed", 1);
     }
 
     /// Runs a membership change, and half of the time kills the leader between its two steps. The steps are
@@ -85,7 +86,7 @@ impl Blow {
         let half_way = async {
             loop {
                 match self.cluster.leader() {
-                    Some(leader) if leader.look(is_half_way) == Some(true) => return leader,
+                    Some(leader) if leader.inspect(is_half_way) == Some(true) => return leader,
                     _ => sleep(Duration::from_millis(3)).await,
                 }
             }
@@ -93,40 +94,42 @@ impl Blow {
         tokio::select! {
             biased;
             () = &mut change => return,
-            leader = half_way, if self.dice.chance(0.5) => self.keep_down(&leader, "is killed half-way").await,
+            leader = half_way, if self.rng.chance(0.5) => self.keep_down(&leader, "is killed half-way").await,
         }
         change.await;
     }
 }
 
-pub async fn join(blow: &Blow) {
-    let Some(_operator) = blow.operator().await else { return };
-    if blow.cluster.machines().len() < MEMBERS_MAX {
-        blow.add().await;
+pub async fn join(injection: &FaultContext) {
+    let Some(_operator) = injection.operator().await else { return };
+    if injection.cluster.machines().len() < MEMBERS_MAX {
+        injection.add().await;
     }
 }
 
-pub async fn leave(blow: &Blow) {
-    let Some(_operator) = blow.operator().await else { return };
-    if blow.cluster.machines().len() > 1 {
-        blow.remove(&blow.victim()).await;
+pub async fn leave(injection: &FaultContext) {
+    let Some(_operator) = injection.operator().await else { return };
+    if injection.cluster.machines().len() > 1 {
+        injection.remove(&injection.victim()).await;
     }
 }
 
 /// Restarts a machine at a new address without telling the other members.
-pub async fn relocate(blow: &Blow) {
-    let Some(_operator) = blow.operator().await else { return };
+pub async fn relocate(injection: &FaultContext) {
+    let Some(_operator) = injection.operator().await else { return };
     // A member authenticates with its key, which an initial member publishes in its first seconds.
-    until(|| blow.cluster.world.ledger.borrow().membership.nodes().all(|(_, member)| member.key.is_some()))
-        .await;
-    let (victim, address) = (blow.victim(), blow.cluster.address());
+    until(|| {
+        injection.cluster.world.ledger.borrow().membership.nodes().all(|(_, member)| member.key.is_some())
+    })
+    .await;
+    let (victim, address) = (injection.victim(), injection.cluster.address());
     victim.host.address.set(address);
-    blow.keep_down(&victim, &format!("moves to {address}")).await;
-    until(|| blow.cluster.agrees_on_members()).await;
-    story::count("members: moved", 1);
+    injection.keep_down(&victim, &format!("moves to {address}")).await;
+    until(|| injection.cluster.agrees_on_members()).await;
+    trace::count("members: moved", 1);
 }
 
-pub async fn transfer(blow: &Blow) {
-    let heir = blow.dice.pick(&blow.cluster.machines());
-    blow.let_lead(&heir).await;
+pub async fn transfer(injection: &FaultContext) {
+    let heir = injection.rng.pick(&injection.cluster.machines());
+    injection.let_lead(&heir).await;
 }

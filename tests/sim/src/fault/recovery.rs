@@ -6,47 +6,50 @@
 use std::path::Path;
 use std::rc::Rc;
 
-use coracle_raft::checkpoint::{Checkpoint, Options};
-use coracle_raft::refound::{Amendment, Founding, Refounded, Source, refound};
+use coracle_raft::restore::{
+    RestoreAmendment, RestoreOptions, RestoreReport, RestoreSource, restore_cluster,
+};
+use coracle_raft::storage::checkpoint::{Checkpoint, Options};
 use coracle_recipes::{Operation, Recipes, counter, fence, queue, topic};
 use coracle_store::{
-    Action, Cause, Command, Event, Family, Key, Level, Loader, Millis, Principal, Record, Reply, Row,
-    Selection, Store,
+    Action, Cause, Command, Event, FeatureLevel, Key, Loader, Millis, Principal, Record, Reply, ResourceType,
+    Row, Selection, Store,
 };
 
-use super::{Blow, tell};
+use super::{FaultContext, trace_fault};
 use crate::cluster::DATA;
 use crate::ledger::Ledger;
-use crate::story;
+use crate::trace;
 use crate::verdict::{Verdict, Violation, ensure};
 use crate::world::Process;
 
 const NEW: &str = "/recovered";
 
-pub async fn recovery(blow: &Blow) {
-    let victim = blow.victim();
+pub async fn recovery(injection: &FaultContext) {
+    let victim = injection.victim();
     if victim.status().is_none() {
         return;
     }
-    tell(format_args!("a copy of the directory of {} is recovered", victim.name));
-    let (world, host) = (blow.cluster.world.clone(), blow.cluster.host(Level::NEWEST));
+    trace_fault(format_args!("a copy of the directory of {} is recovered", victim.name));
+    let (world, host) = (injection.cluster.world.clone(), injection.cluster.host(FeatureLevel::NEWEST));
     host.disk.replace(victim.disk().copy());
     host.disk.borrow().set_capacity(None);
-    let process = Process::new(world.clone(), Rc::new(host), blow.dice.of("recovery"));
+    let process = Process::new(world.clone(), Rc::new(host), injection.rng.derive("recovery"));
     let judged = process.run(async move {
         let (made, mut store) = recover().await.map_err(|reason| Violation::new("R1", "", reason))?;
-        has_kept(&world.ledger.borrow(), &made, &store)?;
-        has_ended(&made, &store)?;
-        comes_to_rest(&mut store)
+        check_data_kept(&world.ledger.borrow(), &made, &store)?;
+        check_claims_ended(&made, &store)?;
+        check_timers_finish(&mut store)
     });
-    judged.await.unwrap_or(Ok(())).unwrap_or_else(story::broken);
+    judged.await.unwrap_or(Ok(())).unwrap_or_else(trace::report_violation);
     process.kill();
 }
 
 /// Restores the directory and returns the state that a node would serve once its first leader has started the epoch.
-async fn recover() -> Result<(Refounded, Store), String> {
-    let (source, data, mut see) = (Source::Directory(Path::new(DATA)), Path::new(NEW), Rows::default());
-    let made = refound(source, data, Founding::default(), || Box::new(Recipes), &mut see).await;
+async fn recover() -> Result<(RestoreReport, Store), String> {
+    let (source, data, mut see) =
+        (RestoreSource::Directory(Path::new(DATA)), Path::new(NEW), Rows::default());
+    let made = restore_cluster(source, data, RestoreOptions::default(), || Box::new(Recipes), &mut see).await;
     let made = made.map_err(|error| error.to_string())?;
     let mut loader = Loader::new(Box::new(Recipes));
     let opened = Checkpoint::open(&data.join("state"), Options::default());
@@ -71,7 +74,7 @@ impl Rows {
     }
 }
 
-impl Amendment for Rows {
+impl RestoreAmendment for Rows {
     fn plan(&mut self, store: &Store) -> Vec<coracle_store::Operation> {
         self.0 = Self::of(store);
         Vec::new()
@@ -83,7 +86,7 @@ impl Amendment for Rows {
 }
 
 /// R1: keys, counters, fences and messages are as they were.
-fn has_kept(ledger: &Ledger, made: &Refounded, store: &Store) -> Verdict {
+fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verdict {
     // The end of a log may never be committed.
     let last = usize::try_from(made.index).ok().and_then(|index| ledger.entries.get(index));
     if last.is_none_or(|last| (last.revision, last.time) != (made.revision, made.time)) {
@@ -98,9 +101,10 @@ fn has_kept(ledger: &Ledger, made: &Refounded, store: &Store) -> Verdict {
                 queue::config(store.view(), &it.name).kind != queue::Kind::Barrier
                     && !is_past_ttl(ledger, &record, made)
             }
-            Some(it) if key.family() == topic::FAMILY => it.op == "published",
+            Some(it) if key.resource_type() == topic::RESOURCE_TYPE => it.op == "published",
             _ => {
-                [Family::KV, counter::FAMILY, fence::FAMILY].contains(&key.family())
+                [ResourceType::KV, counter::RESOURCE_TYPE, fence::RESOURCE_TYPE]
+                    .contains(&key.resource_type())
                     && record.session.is_none()
             }
         };
@@ -116,23 +120,23 @@ fn has_kept(ledger: &Ledger, made: &Refounded, store: &Store) -> Verdict {
 }
 
 /// Such a message is dropped when it comes back from its delivery.
-fn is_past_ttl(ledger: &Ledger, message: &Record, made: &Refounded) -> bool {
-    let Some(entry) = ledger.made(message.create_revision) else { return false };
+fn is_past_ttl(ledger: &Ledger, message: &Record, made: &RestoreReport) -> bool {
+    let Some(entry) = ledger.entry_of_revision(message.create_revision) else { return false };
     let Some(Operation::Queue(queue::Operation::Send(send))) = entry.operation() else { return false };
     send.messages.iter().filter_map(|it| it.ttl).any(|ttl| entry.time.after(ttl) <= made.time)
 }
 
 /// R2: revisions have jumped to the new epoch, and no claims are held.
-fn has_ended(made: &Refounded, store: &Store) -> Verdict {
+fn check_claims_ended(made: &RestoreReport, store: &Store) -> Verdict {
     let view = store.view();
     ensure!(
-        made.epoch.follows(made.revision.next()) && store.revision() >= made.epoch.start(),
+        made.epoch.starts_after(made.revision.next()) && store.revision() >= made.epoch.start(),
         "R2",
         "",
         "{made:?}"
     );
     for session in store.sessions() {
-        let is_of_keys = view.attached(session.id).all(|key: &Key| key.family() == Family::KV);
+        let is_of_keys = view.attached(session.id).all(|key: &Key| key.resource_type() == ResourceType::KV);
         let is_new = view
             .get(&coracle_store::session::key(session.id))
             .is_some_and(|it| it.create_revision > made.revision);
@@ -146,7 +150,7 @@ fn has_ended(made: &Refounded, store: &Store) -> Verdict {
 }
 
 /// Checks that timers pending in the old cluster expire in the new one.
-fn comes_to_rest(store: &mut Store) -> Verdict {
+fn check_timers_finish(store: &mut Store) -> Verdict {
     let (principal, later) = (Principal("cluster".into()), store.now().after(Millis(3_600_000)));
     let advance =
         Command { principal, idempotency: None, guards: Vec::new(), action: Action::Advance }.encode();

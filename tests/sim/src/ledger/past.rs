@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coracle_store::{Change, Key, Record, Revision, Selection};
 
 use super::{Entry, Ledger};
-use crate::story::Time;
+use crate::trace::Time;
 
 impl Ledger {
     /// The latest revision that a client could have observed before `time`.
@@ -28,7 +28,7 @@ impl Ledger {
     ) -> impl Iterator<Item = (&'a Entry, &'a Change)> {
         let later = &self.entries[self.entries.partition_point(|entry| entry.revision <= after)..];
         let changes = later.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)));
-        changes.filter(|(_, change)| change.events.iter().any(|event| keys.concerns(event)))
+        changes.filter(|(_, change)| change.events.iter().any(|event| keys.matches(event)))
     }
 
     /// Some keys as they were at a revision, in their order.

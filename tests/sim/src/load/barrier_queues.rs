@@ -9,52 +9,59 @@ mod model;
 use std::cell::RefCell;
 
 use coracle_api::Span;
-use coracle_app::hold::Hold;
-use coracle_app::queue::{self as app, HeldOrNot};
-use coracle_app::session;
-use coracle_recipes::queue::barrier::{Act, Barrier, Control, Deadline, Finalizer, HandOut, OnBreak};
-use coracle_recipes::queue::{Config, Kind, Message, Own, Send};
+use coracle_app::resources::queue::{self as app, HoldItemResult};
+use coracle_app::resources::session;
+use coracle_app::stream::hold::HoldOptions;
+use coracle_recipes::queue::barrier::{
+    BarrierQueueConfig, Control, ControlAction, Deadline, DeliveryMode, Finalizer, OnBreak,
+};
+use coracle_recipes::queue::{Config, Kind, Message, OwnItemState, Send};
 use coracle_store::{Attach, ContentType, Epoch, Millis, Value};
 use futures::future::join3;
 use tokio::time::timeout;
 
 use super::messaging::{AT_ONCE, Queue, Sending, Workers, attempt, body, message, relay};
 use crate::client::{Client, awaited};
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
-use model::{Model, Place};
+use model::{ItemPosition, Model};
 
 const NAME: &str = "parts";
 const SIGNAL: &str = "go";
 
 /// The responses that producers and readers received.
 #[derive(Default)]
-struct Notes {
+struct Observations {
     sends: Vec<Sending>,
-    places: Vec<Place>,
+    places: Vec<ItemPosition>,
     generations: Vec<(u64, Vec<Value>)>,
 }
 
-pub async fn run(scene: Scene) -> Verdict {
-    let dice = &scene.dice;
-    let delivery =
-        dice.pick(&[HandOut::Work, HandOut::Work, HandOut::Batch, HandOut::Own, HandOut::Broadcast]);
-    let has_workers = matches!(delivery, HandOut::Work | HandOut::Batch);
-    let perhaps = |name: &str| Vec::from_iter(dice.chance(0.25).then(|| name.into()));
-    let barrier = Barrier {
-        any: dice.chance(0.3),
-        size: Some(dice.draw(2..=5)),
+pub async fn run(scene: LoadContext) -> Verdict {
+    let rng = &scene.rng;
+    let delivery = rng.pick(&[
+        DeliveryMode::Work,
+        DeliveryMode::Work,
+        DeliveryMode::Batch,
+        DeliveryMode::Own,
+        DeliveryMode::Broadcast,
+    ]);
+    let has_workers = matches!(delivery, DeliveryMode::Work | DeliveryMode::Batch);
+    let perhaps = |name: &str| Vec::from_iter(rng.chance(0.25).then(|| name.into()));
+    let barrier = BarrierQueueConfig {
+        any: rng.chance(0.3),
+        size: Some(rng.draw(2..=5)),
         contains: perhaps("north"),
         absent: perhaps("south"),
         signals: perhaps(SIGNAL),
-        deadline: dice
+        deadline: rng
             .chance(0.5)
-            .then(|| Deadline { after: Millis(dice.draw(1000..=2500)), breaks: dice.chance(0.4) }),
+            .then(|| Deadline { after: Millis(rng.draw(1000..=2500)), breaks: rng.chance(0.4) }),
         delivery,
-        strict: delivery == HandOut::Work && dice.chance(0.4),
-        finalizer: (has_workers && dice.chance(0.5))
+        strict: delivery == DeliveryMode::Work && rng.chance(0.4),
+        finalizer: (has_workers && rng.chance(0.5))
             .then_some(Finalizer { value: None, content_type: ContentType::Json }),
-        on_break: dice.pick(&[OnBreak::CarryOver, OnBreak::DeadLetter, OnBreak::Drop]),
+        on_break: rng.pick(&[OnBreak::CarryOver, OnBreak::DeadLetter, OnBreak::Drop]),
         guard: None,
     };
     let config = Config {
@@ -70,11 +77,11 @@ pub async fn run(scene: Scene) -> Verdict {
         scene.callers("producer", 2..=3, async |client| produce(&scene, &client, delivery, &notes).await);
     let receivers = async {
         match delivery {
-            HandOut::Work | HandOut::Batch => workers.run().await,
-            HandOut::Broadcast => drop(
+            DeliveryMode::Work | DeliveryMode::Batch => workers.run().await,
+            DeliveryMode::Broadcast => drop(
                 scene.callers("listener", 1..=2, async |client| read(&scene, &client, &notes).await).await,
             ),
-            HandOut::Own => {}
+            DeliveryMode::Own => {}
         }
     };
     join3(producers, receivers, control(&scene)).await;
@@ -84,7 +91,7 @@ pub async fn run(scene: Scene) -> Verdict {
 
     let (model, notes) = (Model::replay(&scene, queue, barrier)?, notes.take());
     queue.sent_once(&scene, &notes.sends)?;
-    workers.judge()?;
+    workers.check()?;
     drained?;
     model.has_finished(settled_by)?;
     for place in notes.places {
@@ -111,80 +118,87 @@ pub async fn run(scene: Scene) -> Verdict {
 }
 
 /// Sends items that are permanent, last one second, last while a stream is open, or wait for the other items.
-async fn produce(scene: &Scene, client: &Client, delivery: HandOut, notes: &RefCell<Notes>) {
-    let dice = &client.dice;
-    for number in (0..u64::MAX).take_while(|_| scene.goes_on()) {
+async fn produce(
+    scene: &LoadContext,
+    client: &Client,
+    delivery: DeliveryMode,
+    notes: &RefCell<Observations>,
+) {
+    let rng = &client.rng;
+    for number in (0..u64::MAX).take_while(|_| scene.is_running()) {
         let (value, name) =
-            (body(client, number), dice.pick(&[None, None, Some("north"), Some("east"), Some("south")]));
-        let (wait, ttl) = (Span::from(dice.millis(10..=2000)), Span::from_millis_saturating(1000));
+            (body(client, number), rng.pick(&[None, None, Some("north"), Some("east"), Some("south")]));
+        let (wait, ttl) = (Span::from(rng.millis(10..=2000)), Span::from_millis_saturating(1000));
         let (is_bound, item) =
-            (dice.chance(0.4), Message { item: name.map(Into::into), ..message(value.clone()) });
+            (rng.chance(0.4), Message { item: name.map(Into::into), ..message(value.clone()) });
         let what = format!("{value:?} id={name:?} with_session={is_bound}");
         let wanted = move || {
             let attach = if is_bound { session::private(Epoch::FIRST, ttl).0 } else { Attach::None };
             Send { queue: NAME.into(), messages: vec![item.clone()], attach }
         };
-        if is_bound && dice.chance(0.5) {
-            let hold = Hold { ttl, expire_at_once: dice.chance(0.5) };
+        if is_bound && rng.chance(0.5) {
+            let hold = HoldOptions { ttl, expire_at_once: rng.chance(0.5) };
             let mut stream = client.stream(NAME, format!("hold {what}"), async move |app, caller, out| {
-                let done = app::hold_item(&app, caller, hold, app.open_stream()?, wanted()).await?;
-                let HeldOrNot::Held(stream) = done.outcome else { return Ok(()) };
-                relay(*stream, out, |app::Released { id, generation, ordinal, size, .. }| {
-                    vec![Place { id, generation, ordinal, size }]
+                let done = app::hold_item(&app, caller, hold, app.admit_stream()?, wanted()).await?;
+                let HoldItemResult::Held(stream) = done.outcome else { return Ok(()) };
+                relay(*stream, out, |app::ReleasedItem { id, generation, ordinal, size, .. }| {
+                    vec![ItemPosition { id, generation, ordinal, size }]
                 })
                 .await
             });
             if let Ok(Some(Ok(place))) = timeout(wait.as_duration(), stream.next()).await {
                 notes.borrow_mut().places.push(place);
             }
-        } else if delivery == HandOut::Own {
+        } else if delivery == DeliveryMode::Own {
             let request = async move |app, caller| {
                 let it = awaited(app::send_and_wait(&app, caller, wait, wanted()).await?).await?.outcome;
-                let Some(Own::Released { generation, ordinal, size, .. }) = it.own else { return Ok(None) };
-                Ok(Some(Place { id: it.sent.id, generation, ordinal, size }))
+                let Some(OwnItemState::Released { generation, ordinal, size, .. }) = it.own else {
+                    return Ok(None);
+                };
+                Ok(Some(ItemPosition { id: it.sent.id, generation, ordinal, size }))
             };
             let call = attempt(client, NAME, format!("send {what} wait={wait}"), wait, request).await;
-            notes.borrow_mut().places.extend(call.yes().copied().flatten());
+            notes.borrow_mut().places.extend(call.success().copied().flatten());
         } else {
             let request = async move |app, caller| Ok(app::send(&app, caller, wanted()).await?.revision);
             let call = attempt(client, NAME, format!("send {what}"), AT_ONCE, request).await;
             notes.borrow_mut().sends.push((value, call));
         }
-        dice.rest(0..=1200).await;
+        rng.sleep_millis(0..=1200).await;
     }
 }
 
-async fn read(scene: &Scene, client: &Client, notes: &RefCell<Notes>) {
+async fn read(scene: &LoadContext, client: &Client, notes: &RefCell<Observations>) {
     let mut after = 0;
-    while scene.goes_on() {
-        let wait = Span::from(client.dice.millis(0..=2000));
+    while scene.is_running() {
+        let wait = Span::from(client.rng.millis(0..=2000));
         let request = async move |app, caller| {
             let (found, _) =
                 awaited(app::read_generation(&app, &caller, NAME.into(), after, wait).await?).await?;
             Ok(found.map(|it| (it.number, it.items.into_iter().map(|item| item.value).collect::<Vec<_>>())))
         };
         if let Some(Some(found)) =
-            attempt(client, NAME, format!("read after={after} wait={wait}"), wait, request).await.yes()
+            attempt(client, NAME, format!("read after={after} wait={wait}"), wait, request).await.success()
         {
             after = found.0;
             notes.borrow_mut().generations.push(found.clone());
         }
-        client.dice.rest(0..=400).await;
+        client.rng.sleep_millis(0..=400).await;
     }
 }
 
-async fn control(scene: &Scene) {
+async fn control(scene: &LoadContext) {
     let client = scene.client("controller");
-    while scene.goes_on() {
-        let act = match client.dice.draw(0..6) {
-            0 => Act::Open,
-            1 => Act::Break("called off".into(), None),
-            _ => Act::Signal(SIGNAL.into()),
+    while scene.is_running() {
+        let act = match client.rng.draw(0..6) {
+            0 => ControlAction::Open,
+            1 => ControlAction::Break("called off".into(), None),
+            _ => ControlAction::Signal(SIGNAL.into()),
         };
         let (what, control) = (format!("{act:?}"), Control { queue: NAME.into(), token: None, act });
         let request =
             async move |app, caller| Ok(app::control(&app, caller, control.clone()).await?.revision);
         attempt(&client, NAME, what, AT_ONCE, request).await;
-        client.dice.rest(200..=2000).await;
+        client.rng.sleep_millis(200..=2000).await;
     }
 }

@@ -5,57 +5,70 @@
 use std::cell::RefCell;
 
 use coracle_api::Code;
-use coracle_app::claim::claimant;
-use coracle_app::{Caller, Fact, Fault, barrier};
+use coracle_app::claim::claiming_session;
+use coracle_app::resources::barrier;
+use coracle_app::{ApiError, Caller, ErrorField};
 use coracle_recipes::barrier::{Config, Create, Kind::Cyclic, Kind::Double, Operation::Enter};
 use coracle_recipes::{Operation, describe};
 use coracle_store::{Millis, Revision};
 
-use super::claims::{self, Kind, PATIENCE, Proof, Rules, Serving, Stay, Visit, Wish};
+use super::claims::{
+    self, CALL_TIMEOUT, ClaimAttempt, ClaimKind, ClaimReference, ClaimRules, ClaimSpec, LoggedClaim,
+    ServedRequest,
+};
 use crate::client::{Client, awaited};
 use crate::ledger::Ledger;
-use crate::scene::Scene;
-use crate::story::Time;
+use crate::load_context::LoadContext;
+use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
 const NAME: &str = "barrier";
 
 struct Barrier {
-    rules: Rules,
+    rules: ClaimRules,
     /// The times at which a client learned that all participants of a generation had left.
     emptied: RefCell<Vec<(Time, u64)>>,
 }
 
-pub async fn run(scene: Scene) -> Verdict {
-    let (dice, host) = (&scene.dice, scene.client("host"));
-    let kind = dice.pick(&[Cyclic, Double]);
-    let timeout = (kind == Cyclic && dice.chance(0.5)).then(|| Millis(dice.draw(200..=2000)));
-    let config =
-        Config { kind, parties: dice.draw(2..=3), exact: kind == Double && dice.chance(0.5), timeout };
+pub async fn run(scene: LoadContext) -> Verdict {
+    let (rng, host) = (&scene.rng, scene.client("host"));
+    let kind = rng.pick(&[Cyclic, Double]);
+    let timeout = (kind == Cyclic && rng.chance(0.5)).then(|| Millis(rng.draw(200..=2000)));
+    let config = Config { kind, parties: rng.draw(2..=3), exact: kind == Double && rng.chance(0.5), timeout };
     let create = async move |app, caller| {
         let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
         barrier::create(&app, caller, create).await.map(drop)
     };
-    while host.insist(NAME, format!("create {config:?}"), PATIENCE, create).await.yes().is_none() {}
+    while host
+        .call_until_decided(NAME, format!("create {config:?}"), CALL_TIMEOUT, create)
+        .await
+        .success()
+        .is_none()
+    {}
 
-    let rules = Rules { subject: NAME, lasts: kind == Double, told: "B1", sure: "B2", prompt: "B2" };
+    let rules = ClaimRules { subject: NAME, lasts: kind == Double, told: "B1", sure: "B2", prompt: "B2" };
     let barrier = Barrier { rules, emptied: RefCell::default() };
     let visits = claims::visits(&scene, &barrier).await?;
     let ledger = scene.ledger();
-    let mut stays = claims::stays(&ledger, NAME);
+    let mut stays = claims::logged_claims(&ledger, NAME);
     meet(&scene, &ledger, config, &mut stays)?;
-    visits.iter().try_for_each(|visit| counts_as_told(visit, config, &stays))?;
+    visits.iter().try_for_each(|visit| check_arrival_count(visit, config, &stays))?;
     for (at, generation) in barrier.emptied.take() {
         for stay in stays.iter().filter(|stay| stay.token.0 == generation) {
             ensure!(stay.end() <= at, "B2", NAME, "all are said to be out at {at:?}, before {stay} is");
         }
         scene.count("barriers: told that all are out");
     }
-    claims::are_kept(&scene, &barrier.rules, &visits, &stays)
+    claims::check_guarantees(&scene, &barrier.rules, &visits, &stays)
 }
 
 /// Replays the generations and records the one in which each claim passed.
-fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<Stay<'a>>) -> Verdict {
+fn meet<'a>(
+    scene: &LoadContext,
+    ledger: &'a Ledger,
+    config: Config,
+    stays: &mut Vec<LoggedClaim<'a>>,
+) -> Verdict {
     let mut generation = Revision(0);
     for (entry, change) in ledger.changes() {
         let told: Vec<_> = change.events.iter().filter_map(describe).filter(|it| it.name == NAME).collect();
@@ -73,8 +86,13 @@ fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<S
         if has("tripped") {
             // The last participant to arrive writes no key.
             if let Some(Operation::Barrier(Enter(last))) = entry.operation() {
-                let stay = Stay::new(NAME.into(), Some(last.id.into()), claimant(&last.attach), entry);
-                stays.push(Stay { ended: Some(entry), ..stay });
+                let stay = LoggedClaim::new(
+                    NAME.into(),
+                    Some(last.id.into()),
+                    claiming_session(&last.attach),
+                    entry,
+                );
+                stays.push(LoggedClaim { ended: Some(entry), ..stay });
             }
             for stay in stays.iter_mut().filter(|stay| stay.ended.is_some_and(|end| end.revision == at)) {
                 stay.granted = Some(entry);
@@ -82,7 +100,7 @@ fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<S
         }
         stays.iter_mut().filter(|stay| stay.is_granted_at(at)).for_each(|stay| stay.token = generation);
 
-        let count = |is: &dyn Fn(&Stay) -> bool| stays.iter().filter(|stay| is(stay)).count() as u64;
+        let count = |is: &dyn Fn(&LoggedClaim) -> bool| stays.iter().filter(|stay| is(stay)).count() as u64;
         let (pass, wait) = (count(&|it| it.is_granted_at(at)), count(&|it| it.waits(at)));
         let (inside, parties, when) = (count(&|it| it.holds(at)), config.parties, entry.at);
         let are_late = count(&|it| it.holds(before)) > 0 && !has("finished");
@@ -102,19 +120,19 @@ fn meet<'a>(scene: &Scene, ledger: &'a Ledger, config: Config, stays: &mut Vec<S
 }
 
 /// Checks that a rejected participant was not counted, and that a retry is not counted twice.
-fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict {
-    let refusals: Vec<_> = visit.requests.iter().filter_map(|request| Some(request.refusal()?.1)).collect();
+fn check_arrival_count(visit: &ClaimAttempt<()>, config: Config, stays: &[LoggedClaim]) -> Verdict {
+    let refusals: Vec<_> = visit.requests.iter().filter_map(|request| Some(request.rejection()?.1)).collect();
     let is_known_again = visit.manner.key.is_some() || visit.manner.is_named();
     for (n, stay) in stays.iter().filter(|stay| stay.granted.is_some() && visit.means(stay)).enumerate() {
-        let is_broken = |fault: &&Fault| {
+        let is_broken = |fault: &&ApiError| {
             fault.code == Code::BarrierBroken
-                && fault.facts.contains(&("generation", stay.token.into()))
-                && !fault.facts.contains(&("reason", Fact::from("forgotten")))
+                && fault.fields.contains(&("generation", stay.token.into()))
+                && !fault.fields.contains(&("reason", ErrorField::from("forgotten")))
         };
         ensure!(!refusals.iter().any(is_broken), "B2", NAME, "{stay} is told that its generation broke");
         // A request that arrives after its own client has left finds nothing, and its response is never received.
         let is_refused = visit.requests.iter().all(|request| {
-            request.refusal().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
+            request.rejection().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
         });
         ensure!(!is_refused, "B1", NAME, "{stay} counts, and is told that not all have come");
         ensure!(n == 0 || config.kind == Double || !is_known_again, "B1", NAME, "{stay} has passed before");
@@ -122,28 +140,28 @@ fn counts_as_told(visit: &Visit<()>, config: Config, stays: &[Stay]) -> Verdict 
     Ok(())
 }
 
-impl Kind for Barrier {
+impl ClaimKind for Barrier {
     type Terms = ();
 
-    fn rules(&self) -> &Rules {
+    fn rules(&self) -> &ClaimRules {
         &self.rules
     }
 
-    fn wish(&self, client: &Client) -> Wish<()> {
-        Wish { names: &[NAME], id: Some(format!("{:x}", client.dice.any())), terms: () }
+    fn wish(&self, client: &Client) -> ClaimSpec<()> {
+        ClaimSpec { names: &[NAME], id: Some(format!("{:x}", client.rng.any())), terms: () }
     }
 
-    async fn serve(wish: Wish<()>, serving: Serving) -> Result<(), Fault> {
+    async fn serve(wish: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
         let (id, attach) = (wish.id.map(Into::into), serving.patience.attach.clone());
-        let entering = barrier::Entering::new(NAME.into(), id, attach, serving.waits, None)?;
+        let entering = barrier::BarrierClaim::new(NAME.into(), id, attach, serving.waits, None)?;
         serving.claim(entering, |entered| Ok((entered.session, Revision(entered.passed?.generation)))).await
     }
 
-    async fn give_back(&self, client: &Client, wish: &Wish<()>, proof: Proof) {
-        let (id, wait) = (wish.id.as_deref().map(Box::from), client.dice.millis(0..=600));
+    async fn give_back(&self, client: &Client, wish: &ClaimSpec<()>, proof: ClaimReference) {
+        let (id, wait) = (wish.id.as_deref().map(Box::from), client.rng.millis(0..=600));
         let leave = async move |app, caller| {
             let generation = proof.token.map(|token| token.0);
-            let leaving = barrier::leaving(NAME.into(), id.clone(), Some(proof.session), generation)?;
+            let leaving = barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation)?;
             let left =
                 barrier::leave(&app, Caller { claim: proof.claim, ..caller }, leaving, wait.into()).await?;
             match awaited(left).await {
@@ -152,14 +170,15 @@ impl Kind for Barrier {
                 left => Ok(Some(left?.outcome)),
             }
         };
-        let call = client.insist(NAME, format!("leave with {proof}"), wait + PATIENCE, leave).await;
+        let call =
+            client.call_until_decided(NAME, format!("leave with {proof}"), wait + CALL_TIMEOUT, leave).await;
         if let Some(generation) = call
-            .yes()
+            .success()
             .and_then(Option::as_ref)
-            .filter(|left| left.all_are_out)
+            .filter(|left| left.all_left)
             .and_then(|left| left.generation)
         {
-            self.emptied.borrow_mut().push((call.answered, generation));
+            self.emptied.borrow_mut().push((call.answered_at, generation));
         }
     }
 }
@@ -168,69 +187,72 @@ impl Kind for Barrier {
 mod tests {
     use std::time::Duration;
 
-    use coracle_app::claim::Patience;
-    use coracle_app::{App, draw_session, session};
+    use coracle_app::claim::WaitOptions;
+    use coracle_app::resources::session;
+    use coracle_app::{App, generate_session_id};
     use coracle_store::Attach;
     use coracle_store::{Epoch, command::OpenSession};
 
     use super::*;
-    use crate::dice::Dice;
+    use crate::rng::SeededRng;
     use crate::scripted::script;
 
     /// Regression: the client was told that its live session had expired.
     #[test]
-    fn who_enters_again_while_it_waits_to_leave_keeps_its_session() {
+    fn reentering_while_waiting_to_leave_keeps_session() {
         let request = async |app: App, caller: Caller| {
             let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
             let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
             barrier::create(&app, caller.clone(), create).await?;
-            let (ids, wait) =
-                ([draw_session(Epoch::FIRST), draw_session(Epoch::FIRST)], Duration::from_millis(500).into());
+            let (ids, wait) = (
+                [generate_session_id(Epoch::FIRST), generate_session_id(Epoch::FIRST)],
+                Duration::from_millis(500).into(),
+            );
             let enter = async |id| {
                 let attach = Attach::Session(id);
-                let entering = barrier::Entering::new(NAME.into(), None, attach.clone(), true, None)?;
-                let patience = Patience { attach, private: None, wait: Some(wait), keep: true };
-                app.claim(caller.clone(), patience, entering).await.map(drop)
+                let entering = barrier::BarrierClaim::new(NAME.into(), None, attach.clone(), true, None)?;
+                let time_limit = WaitOptions { attach, private: None, wait: Some(wait), keep: true };
+                app.claim(caller.clone(), time_limit, entering).await.map(drop)
             };
             for id in ids {
                 session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
                 enter(id).await?;
             }
-            let leaving = barrier::leaving(NAME.into(), None, Some(ids[0]), None)?;
+            let leaving = barrier::leave_claim(NAME.into(), None, Some(ids[0]), None)?;
             let left = barrier::leave(&app, caller.clone(), leaving, wait).await?;
             enter(ids[0]).await?;
             Ok(awaited(left).await.err().map(|fault| fault.code))
         };
         script(1, async move |cluster| {
-            let client = Client::new(cluster, "party", Dice::new(0));
+            let client = Client::new(cluster, "party", SeededRng::new(0));
             let call = client.call(NAME, "leave", Duration::from_secs(5), request).await;
-            ensure!(call.yes() == Some(&Some(Code::ClaimEnded)), "B2", NAME, "{call:?}");
+            ensure!(call.success() == Some(&Some(Code::ClaimEnded)), "B2", NAME, "{call:?}");
             Ok(())
         });
     }
 
     /// Regression: the client was told that not all participants had arrived, even if they had and it was counted.
     #[test]
-    fn who_loses_its_session_while_it_leaves_the_line_is_told_so() {
+    fn session_loss_during_withdrawal_is_reported() {
         let request = async |app: App, caller: Caller| {
             let config = Config { kind: Double, parties: 2, exact: false, timeout: None };
             let create = Create { barrier: NAME.into(), config, members: Vec::new(), ttl: None };
             barrier::create(&app, caller.clone(), create).await?;
-            let (id, wait) = (draw_session(Epoch::FIRST), Duration::from_millis(100));
+            let (id, wait) = (generate_session_id(Epoch::FIRST), Duration::from_millis(100));
             session::open(&app, caller.clone(), OpenSession::new(id, Millis(9000))).await?;
             let attach = Attach::Session(id);
-            let entering = barrier::Entering::new(NAME.into(), None, attach.clone(), true, None)?;
-            let patience = Patience { attach, private: None, wait: Some(wait.into()), keep: false };
-            let waiting = app.claim(caller.clone(), patience, entering).await?;
+            let entering = barrier::BarrierClaim::new(NAME.into(), None, attach.clone(), true, None)?;
+            let time_limit = WaitOptions { attach, private: None, wait: Some(wait.into()), keep: false };
+            let waiting = app.claim(caller.clone(), time_limit, entering).await?;
             tokio::time::sleep(wait).await;
             // The wait still sees its queue position, and its withdrawal follows the session close in the log.
             let (closed, waited) = futures::join!(session::close(&app, caller, id), awaited(waiting));
             closed.map(|_| waited.err().map(|fault| fault.code))
         };
         script(1, async move |cluster| {
-            let client = Client::new(cluster, "party", Dice::new(0));
+            let client = Client::new(cluster, "party", SeededRng::new(0));
             let call = client.call(NAME, "enter", Duration::from_secs(5), request).await;
-            ensure!(call.yes() == Some(&Some(Code::SessionExpired)), "B1", NAME, "{call:?}");
+            ensure!(call.success() == Some(&Some(Code::SessionExpired)), "B1", NAME, "{call:?}");
             Ok(())
         });
     }

@@ -5,28 +5,28 @@
 use std::collections::BTreeMap;
 
 use coracle_api::Code;
-use coracle_app::counter::{self, Counted};
-use coracle_app::{Caller, Done};
+use coracle_app::resources::counter::{self, CounterUpdate};
+use coracle_app::{AppReply, Caller};
 use coracle_recipes::counter::Add;
-use coracle_store::{Idempotency, Revision};
+use coracle_store::{IdempotencyKey, Revision};
 use futures::future::try_join;
 
-use super::asking::{Reader, patience, rest_or_rush};
+use super::requests::{Reader, random_timeout, rest_or_rush};
 use crate::client::{Call, Client};
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, Violation, ensure};
 
 const NAME: &str = "sum";
 
 /// One addition, with all requests for it.
 struct Addition {
-    key: Idempotency,
+    key: IdempotencyKey,
     delta: i64,
-    calls: Vec<Call<Done<Counted>>>,
+    calls: Vec<Call<AppReply<CounterUpdate>>>,
 }
 
-pub async fn run(scene: Scene) -> Verdict {
-    let adders = scene.judges("adder", 1..=4, async |client| add(&scene, &client).await);
+pub async fn run(scene: LoadContext) -> Verdict {
+    let adders = scene.checking_callers("adder", 1..=4, async |client| add(&scene, &client).await);
     let (additions, reads) = try_join(adders, read(&scene)).await?;
     let mut undone: BTreeMap<_, _> = additions.iter().flatten().map(|it| (&it.key.key, it)).collect();
     let (mut sum, mut sums) = (0, BTreeMap::new());
@@ -39,12 +39,12 @@ pub async fn run(scene: Scene) -> Verdict {
         sum += delta;
         sums.insert(at, sum);
         ensure!(
-            calls.iter().any(|call| call.no().is_none()),
+            calls.iter().any(|call| call.failure().is_none()),
             "C5",
             NAME,
             "{key} was refused, and is done at {at}"
         );
-        for done in calls.iter().filter_map(Call::yes) {
+        for done in calls.iter().filter_map(Call::success) {
             let is_first = (done.revision, done.outcome.previous, done.outcome.value) == (at, previous, sum);
             ensure!(
                 is_first,
@@ -70,23 +70,29 @@ pub async fn run(scene: Scene) -> Verdict {
     Ok(())
 }
 
-async fn add(scene: &Scene, client: &Client) -> Result<Vec<Addition>, Violation> {
-    let (dice, mut all) = (&client.dice, Vec::<Addition>::new());
-    while scene.goes_on() {
-        rest_or_rush(dice, 500).await;
+async fn add(scene: &LoadContext, client: &Client) -> Result<Vec<Addition>, Violation> {
+    let (rng, mut all) = (&client.rng, Vec::<Addition>::new());
+    while scene.is_running() {
+        rest_or_rush(rng, 500).await;
         let which = match all.last() {
-            Some(last) if !last.is_done() && dice.chance(0.7) => all.len() - 1,
-            Some(_) if dice.chance(0.3) => dice.draw(0..all.len()),
+            Some(last) if !last.is_done() && rng.chance(0.7) => all.len() - 1,
+            Some(_) if rng.chance(0.3) => rng.draw(0..all.len()),
             _ => {
-                all.push(Addition { key: client.key(), delta: dice.draw(1..=9), calls: Vec::new() });
+                all.push(Addition { key: client.key(), delta: rng.draw(1..=9), calls: Vec::new() });
                 all.len() - 1
             }
         };
         let addition = &mut all[which];
-        if addition.is_done() && dice.chance(0.2) {
-            let call = ask(client, Idempotency { fingerprint: 1, ..addition.key.clone() }, 1000).await;
-            ensure!(call.yes().is_none(), "C10", NAME, "{} is taken for another request", addition.key.key);
-            if call.no().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
+        if addition.is_done() && rng.chance(0.2) {
+            let call = ask(client, IdempotencyKey { fingerprint: 1, ..addition.key.clone() }, 1000).await;
+            ensure!(
+                call.success().is_none(),
+                "C10",
+                NAME,
+                "{} is taken for another request",
+                addition.key.key
+            );
+            if call.failure().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
                 scene.count("counters: a reused key refused");
             }
         } else {
@@ -98,22 +104,22 @@ async fn add(scene: &Scene, client: &Client) -> Result<Vec<Addition>, Violation>
 
 impl Addition {
     fn is_done(&self) -> bool {
-        self.calls.iter().any(|call| call.yes().is_some())
+        self.calls.iter().any(|call| call.success().is_some())
     }
 }
 
-async fn ask(client: &Client, key: Idempotency, delta: i64) -> Call<Done<Counted>> {
+async fn ask(client: &Client, key: IdempotencyKey, delta: i64) -> Call<AppReply<CounterUpdate>> {
     let what = format!("add {delta} as {}", key.key);
     let add = Add { counter: NAME.into(), delta, min: None, max: None };
     let request =
         async move |app, caller| counter::add(&app, Caller { idempotency: Some(key), ..caller }, add).await;
-    client.call(NAME, what, patience(&client.dice), request).await
+    client.call(NAME, what, random_timeout(&client.rng), request).await
 }
 
-async fn read(scene: &Scene) -> Result<Vec<(i64, Revision)>, Violation> {
+async fn read(scene: &LoadContext) -> Result<Vec<(i64, Revision)>, Violation> {
     let (reader, mut reads) = (Reader::new(scene, scene.client("auditor"), NAME), Vec::new());
-    while scene.goes_on() {
-        rest_or_rush(&reader.client.dice, 500).await;
+    while scene.is_running() {
+        rest_or_rush(&reader.client.rng, 500).await;
         let found = reader.read("read", async |app| counter::read(&app, NAME)).await?;
         reads.extend(found.map(|(counter, at)| (counter.value, at)));
     }

@@ -2,24 +2,25 @@
 
 use std::collections::BTreeSet;
 
-use coracle_app::election::ELECTIONS;
-use coracle_app::follow::{Begin, Frame, Items, Scope, Snapshot};
-use coracle_app::read::Freshness;
-use coracle_app::{App, Caller, Fault};
+use coracle_app::request::read::Freshness;
+use coracle_app::resources::election::ELECTIONS;
+use coracle_app::stream::watch::{SnapshotItems, WatchFrame, WatchScope, WatchSnapshotKind, WatchStart};
+use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::{describe, election};
 use coracle_store::{Cause, Event, Revision};
 use tokio::time::{Instant, timeout_at};
 
-use super::claims::{PROMPT, Rules, stays};
-use super::lines::{self, Terms::Priority};
-use crate::client::{Client, Out};
-use crate::scene::Scene;
+use super::claims::{ClaimRules, PROMPT, logged_claims};
+use super::wait_queues;
+use super::wait_queues::Terms::Priority;
+use crate::client::{Client, ResponseSender};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
 const NAME: &str = "election";
 
 #[derive(Debug)]
-struct News {
+struct LeaderUpdate {
     revision: Revision,
     /// The leader's fencing token.
     leader: Option<Revision>,
@@ -27,35 +28,36 @@ struct News {
     is_snapshot: bool,
 }
 
-pub async fn run(scene: Scene) -> Verdict {
-    let rules = Rules { subject: NAME, lasts: true, told: "E1", sure: "E1", prompt: "E3" };
+pub async fn run(scene: LoadContext) -> Verdict {
+    let rules = ClaimRules { subject: NAME, lasts: true, told: "E1", sure: "E1", prompt: "E3" };
     let (elected, observed) = futures::join!(
-        lines::run(&scene, rules, &[&[NAME]], &[Priority(0), Priority(0), Priority(1)]),
+        wait_queues::run(&scene, rules, &[&[NAME]], &[Priority(0), Priority(0), Priority(1)]),
         scene.callers("observer", 1..=2, async |client| observe(&scene, &client).await),
     );
     elected.and(observed.into_iter().collect())
 }
 
 /// Watches on one node after another, and checks that every leader and every vacancy is reported in order.
-async fn observe(scene: &Scene, client: &Client) -> Verdict {
-    let mut heard: Vec<News> = Vec::new();
-    while scene.goes_on() {
+async fn observe(scene: &LoadContext, client: &Client) -> Verdict {
+    let mut heard: Vec<LeaderUpdate> = Vec::new();
+    while scene.is_running() {
         let after = heard.last().map(|news| news.revision);
         let request = async move |app, caller, out| follow(&app, &caller, after, &out).await;
         let mut stream = client.stream(NAME, format_args!("watch after {after:?}"), request);
-        let end = Instant::now() + client.dice.millis(100..=4000);
+        let end = Instant::now() + client.rng.millis(100..=4000);
         while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
             heard.push(news);
         }
         drop(stream);
-        client.dice.rest(10..=500).await;
+        client.rng.sleep_millis(10..=500).await;
     }
 
     let (ledger, who) = (scene.ledger(), &client.name);
-    let terms: Vec<_> = stays(&ledger, NAME).into_iter().filter(|stay| stay.granted.is_some()).collect();
+    let terms: Vec<_> =
+        logged_claims(&ledger, NAME).into_iter().filter(|stay| stay.granted.is_some()).collect();
     let changes: BTreeSet<_> = terms.iter().flat_map(|term| term.turns().skip(1)).collect();
     let mut after = Revision(0);
-    for news @ News { revision, leader, is_snapshot } in &heard {
+    for news @ LeaderUpdate { revision, leader, is_snapshot } in &heard {
         let real = terms.iter().find(|term| term.holds(*revision)).map(|term| term.token);
         ensure!(*leader == real, "E2", NAME, "{who} is told {news:?}, and it was {real:?}");
         let next = changes.range(after.next()..).next();
@@ -67,24 +69,33 @@ async fn observe(scene: &Scene, client: &Client) -> Verdict {
     Ok(())
 }
 
-async fn follow(app: &App, caller: &Caller, after: Option<Revision>, out: &Out<News>) -> Result<(), Fault> {
-    let scope = Scope { selection: ELECTIONS.selection(NAME)?, snapshot: Snapshot::Records };
-    let begin = Begin { after, snapshot: true, ..Begin::default() };
-    let (_, mut stream) = app.follow(caller, scope, begin, Freshness::default()).await?;
+async fn follow(
+    app: &App,
+    caller: &Caller,
+    after: Option<Revision>,
+    out: &ResponseSender<LeaderUpdate>,
+) -> Result<(), ApiError> {
+    let scope = WatchScope { selection: ELECTIONS.selection(NAME)?, snapshot: WatchSnapshotKind::Records };
+    let begin = WatchStart { after, snapshot: true, ..WatchStart::default() };
+    let (_, mut stream) = app.watch_keys(caller, scope, begin, Freshness::default()).await?;
     while let Some(frame) = stream.next(Instant::now() + PROMPT).await {
         match frame {
-            Frame::Snapshot { revision, items: Items::Records(records), .. } => {
+            WatchFrame::Snapshot { revision, items: SnapshotItems::Records(records), .. } => {
                 let event =
                     |(key, it)| Event { key, record: Some(it), previous: None, cause: Cause::Command };
-                let leader = records.into_iter().find_map(|record| election::led(&event(record))?);
-                out.say(News { revision, leader: leader.map(|it| it.token), is_snapshot: true });
+                let leader = records.into_iter().find_map(|record| election::leader_after(&event(record))?);
+                out.respond(LeaderUpdate { revision, leader: leader.map(|it| it.token), is_snapshot: true });
             }
-            Frame::Changes(changes) => {
+            WatchFrame::Changes(changes) => {
                 for change in changes {
                     let mut told = change.events.iter().filter_map(describe);
                     if let Some(it) = told.find(|it| it.name == NAME && matches!(it.op, "elected" | "vacant"))
                     {
-                        out.say(News { revision: change.revision, leader: it.token, is_snapshot: false });
+                        out.respond(LeaderUpdate {
+                            revision: change.revision,
+                            leader: it.token,
+                            is_snapshot: false,
+                        });
                     }
                 }
             }

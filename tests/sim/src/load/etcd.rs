@@ -5,40 +5,41 @@ mod watching;
 use std::time::Duration;
 
 use coracle_app::App;
-use coracle_app::etcd::{kv, lease, line};
-use coracle_app::refusal::session_expired;
-use coracle_store::etcd::{Ask, Keys, Put, Query, Step, Transaction};
-use coracle_store::{Action, Family, Key, Millis, Record, Revision, Selection, SessionId};
+use coracle_app::error::rejection::session_expired;
+use coracle_app::etcd::{concurrency, kv, lease};
+use coracle_store::etcd::{EtcdCommand, EtcdKeyRange, EtcdOp, EtcdPut, EtcdTxn, RangeQuery};
+use coracle_store::{Action, Key, Millis, Record, ResourceType, Revision, Selection, SessionId};
 use futures::future::try_join4;
 use tokio::time::sleep;
 
-use super::asking::{patience, rest_or_rush};
 use super::keys::Folder;
-use super::sessions::{Lease, Rules};
-use crate::client::{Client, Told};
-use crate::scene::Scene;
+use super::requests::{random_timeout, rest_or_rush};
+use super::sessions::{ExpiryRules, Lease};
+use crate::client::{CallResult, Client};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, Violation, ensure};
 
 const SUBJECT: &str = "etcd/";
 const FOLDER: Folder = Folder("etcd/keys/");
 const LOCK: &str = "etcd/lock";
-const RULES: Rules = Rules { early: "S1", late: "S2", over: "S4" };
+const RULES: ExpiryRules = ExpiryRules { early: "S1", late: "S2", over: "S4" };
 /// In a healthy cluster, a waiter is notified within this time of reaching the front of the queue.
 const PROMPT: Duration = Duration::from_secs(1);
 
 /// Whether the key belongs to this workload, whose leases do not appear in changes.
 pub fn is_leased(key: &Key) -> bool {
-    key.family() == Family::KV && key.name().starts_with(SUBJECT.as_bytes())
+    key.resource_type() == ResourceType::KV && key.name().starts_with(SUBJECT.as_bytes())
 }
 
-fn all() -> Keys {
-    Keys::Range(Key::new(Family::KV, b"etcd/"), Some(Key::new(Family::KV, b"etcd0")))
+fn all() -> EtcdKeyRange {
+    EtcdKeyRange::Range(Key::new(ResourceType::KV, b"etcd/"), Some(Key::new(ResourceType::KV, b"etcd0")))
 }
 
-pub async fn run(scene: Scene) -> Verdict {
-    let owners = scene.judges("tenant", 2..=4, async |client| own(&scene, &client).await);
-    let readers = scene.judges("ranger", 1..=2, async |client| read(&scene, &client).await);
-    let watchers = scene.judges("informer", 1..=2, async |client| watching::watch(&scene, &client).await);
+pub async fn run(scene: LoadContext) -> Verdict {
+    let owners = scene.checking_callers("tenant", 2..=4, async |client| own(&scene, &client).await);
+    let readers = scene.checking_callers("ranger", 1..=2, async |client| read(&scene, &client).await);
+    let watchers =
+        scene.checking_callers("informer", 1..=2, async |client| watching::watch(&scene, &client).await);
     let (owned, ..) = try_join4(owners, readers, watchers, compact(&scene)).await?;
     for lease in owned.iter().flatten() {
         lease.ends_in_time().await?;
@@ -47,11 +48,11 @@ pub async fn run(scene: Scene) -> Verdict {
 }
 
 /// A grant takes no revision, and no key outlives its lease (S3).
-fn leases_have_their_keys(scene: &Scene) -> Verdict {
+fn leases_have_their_keys(scene: &LoadContext) -> Verdict {
     let ledger = scene.ledger();
     for pair in ledger.entries.windows(2).filter(|pair| pair[0].leases != pair[1].leases) {
         let (before, entry) = (&pair[0], &pair[1]);
-        if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(Ask::Grant(..)))) {
+        if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(EtcdCommand::Grant(..)))) {
             ensure!(entry.revision == before.revision, "C4", SUBJECT, "a grant takes a revision: {entry:?}");
             continue;
         }
@@ -65,38 +66,40 @@ fn leases_have_their_keys(scene: &Scene) -> Verdict {
 }
 
 /// Creates and uses one lease after another.
-async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
-    let (dice, mut leases) = (&client.dice, Vec::new());
-    while scene.goes_on() {
-        dice.rest(0..=300).await;
-        let (id, ttl) = (SessionId(dice.any().max(1)), Millis(dice.pick(&[2000, 3000])));
+async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+    let (rng, mut leases) = (&client.rng, Vec::new());
+    while scene.is_running() {
+        rng.sleep_millis(0..=300).await;
+        let (id, ttl) = (SessionId(rng.any().max(1)), Millis(rng.pick(&[2000, 3000])));
         let grant = async move |app, caller| lease::grant(&app, caller, Some(id), ttl).await;
-        let call = client.call(SUBJECT, format!("grant {id}"), patience(dice), grant).await;
-        if call.yes().is_none() {
+        let call = client.call(SUBJECT, format!("grant {id}"), random_timeout(rng), grant).await;
+        if call.success().is_none() {
             continue;
         }
-        let mut lease = Lease::new(scene, RULES, SUBJECT, id, ttl, call.asked + Duration::from_millis(ttl.0));
-        while scene.goes_on() && !lease.is_over && dice.chance(0.92) {
-            dice.rest(0..=200).await;
-            match dice.draw(0..16) {
+        let mut lease =
+            Lease::new(scene, RULES, SUBJECT, id, ttl, call.sent_at + Duration::from_millis(ttl.0));
+        while scene.is_running() && !lease.is_over && rng.chance(0.92) {
+            rng.sleep_millis(0..=200).await;
+            match rng.draw(0..16) {
                 0 => {
                     lease.may_be_ended = true;
                     let revoke = async move |app, caller| lease::revoke(&app, caller, id).await;
                     lease.answered(
-                        &client.call(SUBJECT, format!("revoke {id}"), patience(dice), revoke).await,
+                        &client.call(SUBJECT, format!("revoke {id}"), random_timeout(rng), revoke).await,
                     )?;
                 }
                 1..=5 => put(client, &mut lease).await?,
                 6..=9 => lock(client, &mut lease).await?,
                 turn => {
                     if turn == 10 {
-                        sleep(lease.last_moment(dice)).await;
+                        sleep(lease.last_moment(rng)).await;
                     }
                     let renew = async move |app, caller| {
                         lease::renew(&app, &caller, id).await?.ok_or_else(|| session_expired(id))
                     };
-                    lease
-                        .renewed(&client.call(SUBJECT, format!("renew {id}"), patience(dice), renew).await)?;
+                    lease.renewed(
+                        &client.call(SUBJECT, format!("renew {id}"), random_timeout(rng), renew).await,
+                    )?;
                 }
             }
         }
@@ -107,15 +110,19 @@ async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Vi
 
 /// Checks that the node that acknowledged a write returns it immediately, even without a read barrier.
 async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (key, value) = (FOLDER.any_key(&client.dice), Some(client.key().key.as_bytes().into()));
+    let (key, value) = (FOLDER.any_key(&client.rng), Some(client.key().key.as_bytes().into()));
     let what = format!("put {key:?}");
-    let put = Put { key, value, lease: Some(lease.session), keeps_lease: false, answers_previous: false };
+    let put = EtcdPut { key, value, lease: Some(lease.session), keeps_lease: false, return_previous: false };
     let request = async move |app: App, caller: coracle_app::Caller| {
-        let (_, written) = kv::transact(&app, caller.clone(), Transaction::of(Step::Put(put)), false).await?;
-        Ok((written, kv::range(&app, &caller, &Query::of(all()), true).await.ok().map(|(_, shown)| shown)))
+        let (_, written) =
+            kv::transact(&app, caller.clone(), EtcdTxn::single(EtcdOp::Put(put)), false).await?;
+        Ok((
+            written,
+            kv::range(&app, &caller, &RangeQuery::all(all()), true).await.ok().map(|(_, shown)| shown),
+        ))
     };
-    let call = client.call(SUBJECT, what, patience(&client.dice), request).await;
-    if let Some((written, Some(shown))) = call.yes() {
+    let call = client.call(SUBJECT, what, random_timeout(&client.rng), request).await;
+    if let Some((written, Some(shown))) = call.success() {
         ensure!(shown >= written, "C11", SUBJECT, "a node has written {written}, and then shows {shown}");
     }
     lease.answered(&call)
@@ -123,24 +130,25 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
 
 /// Checks that the lock is granted only to the oldest waiter (L1), and that this waiter is notified (L8).
 async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (scene, id, dice) = (lease.scene, lease.session, &client.dice);
+    let (scene, id, rng) = (lease.scene, lease.session, &client.rng);
     let oldest = |at| {
         let line = scene.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
         line.into_iter().min_by_key(|(_, record)| record.create_revision)
     };
-    let wait = async move |app, caller| line::wait(&app, caller, LOCK.as_bytes(), Some(id), None).await;
-    let call = client.call(SUBJECT, format!("lock as {id}"), dice.millis(1..=3000), wait).await;
-    let Some(line::Turn { place, came: at, .. }) = call.yes().cloned() else {
-        let since = call.answered.saturating_sub(PROMPT);
+    let wait =
+        async move |app, caller| concurrency::wait(&app, caller, LOCK.as_bytes(), Some(id), None).await;
+    let call = client.call(SUBJECT, format!("lock as {id}"), rng.millis(1..=3000), wait).await;
+    let Some(concurrency::EtcdGrant { key: place, granted_at: at, .. }) = call.success().cloned() else {
+        let since = call.answered_at.saturating_sub(PROMPT);
         let had_turn = |time| {
             let at = scene.ledger().revision_before(time);
             oldest(at).is_some_and(|(_, record)| record.session == Some(id))
         };
-        let is_late = matches!(call.told, Told::Unknown)
-            && since > call.asked
-            && scene.was_quiet(call.asked, call.answered);
+        let is_late = matches!(call.result, CallResult::Unknown)
+            && since > call.sent_at
+            && scene.was_quiet(call.sent_at, call.answered_at);
         ensure!(
-            !(is_late && had_turn(since) && had_turn(call.answered)),
+            !(is_late && had_turn(since) && had_turn(call.answered_at)),
             "L8",
             SUBJECT,
             "{id} is not told its turn"
@@ -155,25 +163,23 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         "{place:?} is told its turn at {at}: {first:?}"
     );
     scene.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
-    dice.rest(0..=300).await;
-    let unlock = async move |app, caller| line::change(&app, caller, &place, None).await;
-    client.call(SUBJECT, format!("unlock as {id}"), patience(dice), unlock).await;
+    rng.sleep_millis(0..=300).await;
+    let unlock = async move |app, caller| concurrency::change(&app, caller, &place, None).await;
+    client.call(SUBJECT, format!("unlock as {id}"), random_timeout(rng), unlock).await;
     Ok(())
 }
 
 /// Checks that a range reflects all earlier writes (C3) and matches the keys at its revision (C4).
-async fn read(scene: &Scene, client: &Client) -> Verdict {
-    while scene.goes_on() {
-        rest_or_rush(&client.dice, 500).await;
-        let newest = scene.ledger().revision_before(crate::story::now());
-        let at = client
-            .dice
-            .chance(0.3)
-            .then(|| Revision(newest.0.saturating_sub(client.dice.draw(0..20)).max(1)));
-        let query = Query { at, ..Query::of(all()) };
+async fn read(scene: &LoadContext, client: &Client) -> Verdict {
+    while scene.is_running() {
+        rest_or_rush(&client.rng, 500).await;
+        let newest = scene.ledger().revision_before(crate::trace::now());
+        let at =
+            client.rng.chance(0.3).then(|| Revision(newest.0.saturating_sub(client.rng.draw(0..20)).max(1)));
+        let query = RangeQuery { at, ..RangeQuery::all(all()) };
         let range = async move |app, caller| kv::range(&app, &caller, &query, false).await;
-        let call = client.call(SUBJECT, format!("range at {at:?}"), patience(&client.dice), range).await;
-        let Some((found, revision)) = call.yes() else { continue };
+        let call = client.call(SUBJECT, format!("range at {at:?}"), random_timeout(&client.rng), range).await;
+        let Some((found, revision)) = call.success() else { continue };
         ensure!(*revision >= newest, "C3", SUBJECT, "revision {revision} is shown, and {newest} is owed");
         let real = scene.ledger().records(&all().selection(), at.unwrap_or(*revision));
         let real: Vec<_> = real.into_iter().map(|(key, record)| (key, Record::clone(&record))).collect();
@@ -183,16 +189,16 @@ async fn read(scene: &Scene, client: &Client) -> Verdict {
     Ok(())
 }
 
-async fn compact(scene: &Scene) -> Verdict {
+async fn compact(scene: &LoadContext) -> Verdict {
     let client = scene.client("kube");
-    while scene.goes_on() {
-        client.dice.rest(500..=5000).await;
-        let floor = Revision(scene.ledger().revision().0.saturating_sub(client.dice.pick(&[0, 3, 30])));
+    while scene.is_running() {
+        client.rng.sleep_millis(500..=5000).await;
+        let floor = Revision(scene.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
         let compact = async move |app, caller| kv::compact(&app, caller, floor).await;
         if client
-            .call(SUBJECT, format!("compact {floor}"), patience(&client.dice), compact)
+            .call(SUBJECT, format!("compact {floor}"), random_timeout(&client.rng), compact)
             .await
-            .yes()
+            .success()
             .is_some()
         {
             scene.count("etcd: compacted");

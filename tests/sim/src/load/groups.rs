@@ -2,13 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use coracle_app::{Caller, Fault, group};
-use coracle_recipes::group::{Join, Leave, Seen};
+use coracle_app::resources::group;
+use coracle_app::{ApiError, Caller};
+use coracle_recipes::group::{GroupSummary, Join, Leave};
 use coracle_store::{ContentType, Revision, SessionId};
 
-use super::claims::{self, Kind, PATIENCE, Proof, Rules, Serving, Stay, Wish};
-use crate::client::{Client, Told, awaited};
-use crate::scene::Scene;
+use super::claims::{
+    self, CALL_TIMEOUT, ClaimKind, ClaimReference, ClaimRules, ClaimSpec, LoggedClaim, ServedRequest,
+};
+use crate::client::{CallResult, Client, awaited};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
 const NAME: &str = "group";
@@ -18,42 +21,43 @@ struct Group;
 
 /// The group as one reader saw it.
 #[derive(Debug)]
-struct Shown {
+struct GroupObservation {
     revision: Revision,
-    seen: Seen,
+    seen: GroupSummary,
     members: BTreeMap<String, SessionId>,
     /// Each slot with its owner, in order.
     slots: Vec<(u64, String)>,
 }
 
-pub async fn run(scene: Scene) -> Verdict {
+pub async fn run(scene: LoadContext) -> Verdict {
     let (visits, read) = futures::join!(claims::visits(&scene, &Group), read(&scene));
     let ledger = scene.ledger();
-    claims::are_kept(&scene, Group.rules(), &visits?, &claims::stays(&ledger, NAME)).and(read)
+    claims::check_guarantees(&scene, Group.rules(), &visits?, &claims::logged_claims(&ledger, NAME)).and(read)
 }
 
 /// Repeatedly waits for members and checks each response.
-async fn read(scene: &Scene) -> Verdict {
+async fn read(scene: &LoadContext) -> Verdict {
     let (client, mut all) = (scene.client("onlooker"), Vec::new());
-    while scene.goes_on() {
+    while scene.is_running() {
         let (least, wait, newest) =
-            (client.dice.draw(1..=3), client.dice.millis(0..=1000), scene.ledger().revision());
+            (client.rng.draw(1..=3), client.rng.millis(0..=1000), scene.ledger().revision());
         let request = async move |app, caller| {
             let (found, _) =
                 awaited(group::wait(&app, &caller, NAME, least, wait.into(), Some(SLOTS)).await?).await?;
-            Ok(found.map(|found| Shown::new(found.revision, &found.shown)))
+            Ok(found.map(|found| GroupObservation::new(found.revision, &found.value)))
         };
-        let call = client.call(NAME, format!("wait {wait:?} for {least}"), wait + PATIENCE, request).await;
-        if let Told::Yes(Some(shown)) = call.told {
+        let call =
+            client.call(NAME, format!("wait {wait:?} for {least}"), wait + CALL_TIMEOUT, request).await;
+        if let CallResult::Success(Some(shown)) = call.result {
             ensure!(newest <= shown.revision, "C3", NAME, "{shown:?} is read after revision {newest}");
             ensure!(least <= shown.seen.size, "G1", NAME, "who waits for {least} is shown {shown:?}");
             scene.count("groups: divisions read");
             all.push(shown);
         }
-        client.dice.rest(10..=400).await;
+        client.rng.sleep_millis(10..=400).await;
     }
     let ledger = scene.ledger();
-    let stays = claims::stays(&ledger, NAME);
+    let stays = claims::logged_claims(&ledger, NAME);
     all.iter().try_for_each(|shown| shown.is_true(&stays))?;
     for (before, after) in all.iter().zip(all.iter().skip(1)) {
         for ((slot, from), (_, to)) in before.slots.iter().zip(&after.slots).filter(|(was, is)| was != is) {
@@ -64,8 +68,8 @@ async fn read(scene: &Scene) -> Verdict {
     Ok(())
 }
 
-impl Shown {
-    fn new(revision: Revision, group: &group::Group) -> Self {
+impl GroupObservation {
+    fn new(revision: Revision, group: &group::GroupSnapshot) -> Self {
         let members = group.members.iter();
         let mut slots: Vec<_> = members
             .clone()
@@ -74,18 +78,18 @@ impl Shown {
         slots.sort();
         Self {
             revision,
-            seen: group.seen,
+            seen: group.summary,
             members: members.map(|it| (it.id.clone(), it.session)).collect(),
             slots,
         }
     }
 
-    fn is_true(&self, stays: &[Stay]) -> Verdict {
+    fn is_true(&self, stays: &[LoggedClaim]) -> Verdict {
         let there = stays.iter().filter(|stay| stay.is_there(self.revision));
         let members: BTreeMap<_, _> =
             there.filter_map(|stay| Some((stay.id.clone()?, stay.session))).collect();
-        let view = stays.iter().flat_map(Stay::turns).filter(|turn| *turn <= self.revision).max();
-        let seen = Seen { size: members.len() as u64, view: view.unwrap_or_default() };
+        let view = stays.iter().flat_map(LoggedClaim::turns).filter(|turn| *turn <= self.revision).max();
+        let seen = GroupSummary { size: members.len() as u64, view: view.unwrap_or_default() };
         ensure!(
             (&members, seen) == (&self.members, self.seen),
             "G1",
@@ -98,38 +102,38 @@ impl Shown {
     }
 }
 
-impl Kind for Group {
+impl ClaimKind for Group {
     type Terms = ();
 
-    const HAS_LINE: bool = false;
+    const HAS_WAIT_QUEUE: bool = false;
 
-    fn rules(&self) -> &Rules {
-        &Rules { subject: NAME, lasts: true, told: "G1", sure: "G1", prompt: "G1" }
+    fn rules(&self) -> &ClaimRules {
+        &ClaimRules { subject: NAME, lasts: true, told: "G1", sure: "G1", prompt: "G1" }
     }
 
-    fn wish(&self, client: &Client) -> Wish<()> {
-        Wish { names: &[NAME], id: Some(client.name.clone()), terms: () }
+    fn wish(&self, client: &Client) -> ClaimSpec<()> {
+        ClaimSpec { names: &[NAME], id: Some(client.name.clone()), terms: () }
     }
 
-    async fn serve(wish: Wish<()>, serving: Serving) -> Result<(), Fault> {
-        let Serving { app, caller, patience, received, .. } = &serving;
+    async fn serve(wish: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
+        let ServedRequest { app, caller, patience: time_limit, received, .. } = &serving;
         let join = Join {
             group: NAME.into(),
             id: wish.id.unwrap_or_default().into(),
-            attach: patience.attach.clone(),
+            attach: time_limit.attach.clone(),
             payload: b"here"[..].into(),
             content_type: ContentType::Text,
             progress: None,
         };
         let (done, mut untold) = group::join(app, caller.clone(), join).await?;
         let session = done.outcome.session;
-        let valid_for = app.first_validity(patience.private, session, caller.received).await;
-        untold.settle();
-        serving.say(session, Some(Revision(0)), *received + valid_for.as_duration());
+        let valid_for = app.initial_ttl(time_limit.private, session, caller.received).await;
+        untold.disarm();
+        serving.report(session, Some(Revision(0)), *received + valid_for.as_duration());
         Ok(())
     }
 
-    async fn give_back(&self, client: &Client, _: &Wish<()>, proof: Proof) {
+    async fn give_back(&self, client: &Client, _: &ClaimSpec<()>, proof: ClaimReference) {
         let leave =
             Leave { group: NAME.into(), id: client.name.as_str().into(), session: Some(proof.session) };
         let request = async move |app, caller| {
@@ -137,6 +141,6 @@ impl Kind for Group {
                 .await
                 .map(|it| it.outcome)
         };
-        client.insist(NAME, format!("leave with {proof}"), PATIENCE, request).await;
+        client.call_until_decided(NAME, format!("leave with {proof}"), CALL_TIMEOUT, request).await;
     }
 }

@@ -5,14 +5,14 @@ mod model;
 mod reads;
 mod writes;
 
-use coracle_app::cluster::{self, Forget};
-use coracle_app::kv::Keys;
-use coracle_store::{Action, Family, Key, Revision};
+use coracle_app::cluster::{self, CompactionTarget};
+use coracle_app::resources::kv::KeySelector;
+use coracle_store::{Action, Key, ResourceType, Revision};
 use futures::future::try_join3;
 
-use super::asking::{Reader, patience};
-use crate::dice::Dice;
-use crate::scene::Scene;
+use super::requests::{Reader, random_timeout};
+use crate::load_context::LoadContext;
+use crate::rng::SeededRng;
 use crate::verdict::{Verdict, ensure};
 
 pub use writes::write;
@@ -27,41 +27,47 @@ impl Folder {
     const SIZE: u8 = 6;
 
     fn key(self, number: u8) -> Key {
-        Key::new(Family::KV, format!("{}{number}", self.0).as_bytes())
+        Key::new(ResourceType::KV, format!("{}{number}", self.0).as_bytes())
     }
 
-    pub fn any_key(self, dice: &Dice) -> Key {
-        self.key(dice.draw(0..Self::SIZE))
+    pub fn any_key(self, rng: &SeededRng) -> Key {
+        self.key(rng.draw(0..Self::SIZE))
     }
 
-    fn all(self) -> Keys {
-        Keys::Prefix(self.0.into())
+    fn all(self) -> KeySelector {
+        KeySelector::Prefix(self.0.into())
     }
 
     /// All of them, or a range.
-    pub fn some_keys(self, dice: &Dice) -> Keys {
-        let (first, name) = (dice.draw(0..Self::SIZE), |number| self.key(number).name().to_vec());
-        dice.pick(&[self.all(), Keys::Range(name(first), Some(name(first + 3)))])
+    pub fn some_keys(self, rng: &SeededRng) -> KeySelector {
+        let (first, name) = (rng.draw(0..Self::SIZE), |number| self.key(number).name().to_vec());
+        rng.pick(&[self.all(), KeySelector::Range(name(first), Some(name(first + 3)))])
     }
 }
 
-pub async fn run(scene: Scene) -> Verdict {
+pub async fn run(scene: LoadContext) -> Verdict {
     let read = async |client| reads::read(Reader::new(&scene, client, FOLDER.0)).await;
-    try_join3(write(&scene, FOLDER), scene.judges("reader", 3..=7, read), compact(&scene, FOLDER.0)).await?;
+    try_join3(
+        write(&scene, FOLDER),
+        scene.checking_callers("reader", 3..=7, read),
+        compact(&scene, FOLDER.0),
+    )
+    .await?;
     Ok(())
 }
 
 /// Compacts history periodically, and checks that exactly the requested revisions are removed (C9).
-pub async fn compact(scene: &Scene, subject: &str) -> Verdict {
+pub async fn compact(scene: &LoadContext, subject: &str) -> Verdict {
     let client = scene.client("compactor");
-    let pace = client.dice.pick(&[500, 3000]);
-    while scene.goes_on() {
-        client.dice.rest(0..=pace).await;
-        let target = Revision(scene.ledger().revision().0.saturating_sub(client.dice.pick(&[0, 3, 30])));
-        let request = async move |app, caller| cluster::compact(&app, caller, Forget::UpTo(target)).await;
+    let pace = client.rng.pick(&[500, 3000]);
+    while scene.is_running() {
+        client.rng.sleep_millis(0..=pace).await;
+        let target = Revision(scene.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
+        let request =
+            async move |app, caller| cluster::compact(&app, caller, CompactionTarget::UpTo(target)).await;
         let call =
-            client.call(subject, format!("compact to {target}"), patience(&client.dice), request).await;
-        if let Some(done) = call.yes() {
+            client.call(subject, format!("compact to {target}"), random_timeout(&client.rng), request).await;
+        if let Some(done) = call.success() {
             let (told, real) = (done.outcome, scene.ledger().compacted());
             ensure!(
                 (target..=real).contains(&told),

@@ -2,14 +2,16 @@
 
 use coracle_recipes::lock::Mode;
 
-use super::claims::Rules;
-use super::lines::{self, Terms::Lock};
-use crate::scene::Scene;
+use super::claims::ClaimRules;
+use super::wait_queues;
+use super::wait_queues::Terms::Lock;
+use crate::load_context::LoadContext;
 use crate::verdict::Verdict;
 
-pub const RULES: Rules = Rules { subject: "lock", lasts: true, told: "L4", sure: "L3", prompt: "L8" };
+pub const RULES: ClaimRules =
+    ClaimRules { subject: "lock", lasts: true, told: "L4", sure: "L3", prompt: "L8" };
 
-pub async fn run(scene: Scene) -> Verdict {
+pub async fn run(scene: LoadContext) -> Verdict {
     let names: &[&[_]] = &[&["lock-a"], &["lock-a"], &["lock-b"], &["lock-a", "lock-b"]];
-    lines::run(&scene, RULES, names, &[Lock(Mode::Exclusive), Lock(Mode::Shared)]).await
+    wait_queues::run(&scene, RULES, names, &[Lock(Mode::Exclusive), Lock(Mode::Shared)]).await
 }

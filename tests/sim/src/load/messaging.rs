@@ -1,7 +1,7 @@
 //! Calls with short timeouts, sends and workers, shared by the queue, barrier queue and topic workloads.
 
+mod checks;
 mod queue;
-mod told;
 mod workers;
 
 use std::fmt::{Debug, Display};
@@ -9,22 +9,22 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_api::Span;
-use coracle_app::{App, Caller, Fault};
-use coracle_recipes::{self as recipes, Described};
+use coracle_app::{ApiError, App, Caller};
+use coracle_recipes::{self as recipes, EventDescription};
 use coracle_store::{Action, Cause, Event, Outcome, Revision, SessionId, Value, session};
 
 pub use queue::{Queue, message, on_queue};
-pub use workers::{Ask, Job, Logged, Source, Workers, relay};
+pub use workers::{Job, Logged, Source, WorkerRequest, Workers, relay};
 
-use crate::client::{Call, Client, Told};
+use crate::client::{Call, CallResult, Client};
 use crate::ledger::Entry;
-use crate::scene::Scene;
-use crate::story::Time;
+use crate::load_context::LoadContext;
+use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
 pub const AT_ONCE: Span = Span::ZERO;
 /// The timeout of a call that does not wait.
-pub const PATIENCE: Duration = Duration::from_secs(1);
+pub const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Makes a call that may `wait` and that the client may abandon at any time. With an idempotency key it tries several
 /// nodes.
@@ -33,22 +33,22 @@ pub async fn attempt<T: Debug + 'static>(
     subject: &str,
     what: impl Display,
     wait: Span,
-    request: impl AsyncFn(App, Caller) -> Result<T, Fault> + 'static,
+    request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
 ) -> Call<T> {
-    let (dice, request) = (&client.dice, Rc::new(request));
-    let key = dice.chance(0.75).then(|| client.key());
+    let (rng, request) = (&client.rng, Rc::new(request));
+    let key = rng.chance(0.75).then(|| client.key());
     let once = async |again: &str| {
-        let hasty = dice.millis(1..=dice.pick(&[10, 50, 50 + wait.as_millis()]));
-        let patience = if dice.chance(0.3) { hasty } else { wait.as_duration() + PATIENCE };
+        let hasty = rng.millis(1..=rng.pick(&[10, 50, 50 + wait.as_millis()]));
+        let time_limit = if rng.chance(0.3) { hasty } else { wait.as_duration() + CALL_TIMEOUT };
         let (idempotency, request) = (key.clone(), request.clone());
         let keyed = async move |app, caller| request(app, Caller { idempotency, ..caller }).await;
-        client.call(subject, format!("{what}{again}"), patience, keyed).await
+        client.call(subject, format!("{what}{again}"), time_limit, keyed).await
     };
     let mut call = once("").await;
-    while call.is_open() && key.is_some() && dice.chance(0.8) {
+    while call.is_retryable() && key.is_some() && rng.chance(0.8) {
         let next = once(", again").await;
         // A rejection says nothing about an earlier attempt that is still in transit.
-        if next.no().is_none() || call.no().is_some() {
+        if next.failure().is_none() || call.failure().is_some() {
             call = next;
         }
     }
@@ -56,17 +56,19 @@ pub async fn attempt<T: Debug + 'static>(
 }
 
 /// Retries a call that the workload depends on until it succeeds, even across a full disk.
-pub async fn achieve<T: Debug + 'static>(
+pub async fn call_until_success<T: Debug + 'static>(
     client: &Client,
     subject: &str,
     what: impl Display,
-    request: impl AsyncFn(App, Caller) -> Result<T, Fault> + Clone + 'static,
+    request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + Clone + 'static,
 ) -> T {
     loop {
-        if let Told::Yes(answer) = client.insist(subject, &what, PATIENCE, request.clone()).await.told {
+        if let CallResult::Success(answer) =
+            client.call_until_decided(subject, &what, CALL_TIMEOUT, request.clone()).await.result
+        {
             return answer;
         }
-        client.dice.rest(100..=300).await;
+        client.rng.sleep_millis(100..=300).await;
     }
 }
 
@@ -80,7 +82,7 @@ pub type Sending = (Value, Call<Revision>);
 
 /// Checks that a successful send is in the log once, a rejected send never, and any other at most once.
 pub fn sent_once(
-    scene: &Scene,
+    scene: &LoadContext,
     (rule, subject): (&'static str, &str),
     sends: &[Sending],
     first_body: impl Fn(&Entry) -> Option<Value>,
@@ -88,12 +90,12 @@ pub fn sent_once(
     let ledger = scene.ledger();
     let logged: Vec<_> =
         ledger.entries.iter().filter_map(|it| Some((first_body(it)?, it.revision))).collect();
-    for (body, Call { told, .. }) in sends {
+    for (body, Call { result: told, .. }) in sends {
         let found: Vec<_> = logged.iter().filter(|it| it.0 == *body).map(|it| it.1).collect();
         let agrees = match told {
-            Told::Yes(revision) => found == [*revision],
-            Told::No(_) => found.is_empty(),
-            Told::Unknown => found.len() <= 1,
+            CallResult::Success(revision) => found == [*revision],
+            CallResult::Failure(_) => found.is_empty(),
+            CallResult::Unknown => found.len() <= 1,
         };
         ensure!(
             agrees,
@@ -106,18 +108,18 @@ pub fn sent_once(
 }
 
 /// The recipe operation in an entry, and its outcome unless it was rejected. Returns `None` for a replayed request.
-pub fn asked(entry: &Entry) -> Option<(recipes::Operation, Option<recipes::Outcome>)> {
+pub fn recipe_call(entry: &Entry) -> Option<(recipes::Operation, Option<recipes::Outcome>)> {
     let outcome = match &entry.reply.result {
         _ if entry.reply.replayed => return None,
         Ok(Outcome::Program(bytes)) => Some(recipes::Outcome::decode(bytes).ok()?),
-        Err(coracle_store::Refusal::Program(_)) => None,
+        Err(coracle_store::Rejection::Program(_)) => None,
         _ => return None,
     };
     Some((entry.operation()?, outcome))
 }
 
 /// Whether a node must have requeued, by `until`, what an entry delivered to a disconnected client.
-pub fn is_taken_back(scene: &Scene, entry: &Entry, until: Time) -> bool {
+pub fn is_taken_back(scene: &LoadContext, entry: &Entry, until: Time) -> bool {
     // A retry cannot know whether the first attempt's response arrived, so it requeues nothing.
     let repeats = |it: &Entry| it.reply.replayed && it.reply.revision == entry.revision;
     scene.was_quiet(entry.at, until) && !scene.ledger().entries.iter().any(repeats)
@@ -138,7 +140,7 @@ pub fn ended(entry: &Entry) -> impl Iterator<Item = (SessionId, bool)> {
 }
 
 /// The events of an entry that watchers see with the operation name `op`.
-pub fn described(entry: &Entry, op: &str) -> impl Iterator<Item = Described> {
+pub fn described(entry: &Entry, op: &str) -> impl Iterator<Item = EventDescription> {
     events(entry).filter_map(recipes::describe).filter(move |it| it.op == op)
 }
 

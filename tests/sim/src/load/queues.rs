@@ -3,31 +3,33 @@
 mod model;
 mod replay;
 
-use coracle_app::queue as app;
-use coracle_app::{App, Caller, Fault};
+use coracle_app::resources::queue as app;
+use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::queue::{Backoff, Config, Kind, Message, MessageId, Overflow, Send};
 use coracle_store::{Attach, Millis, Value};
 use futures::future::join3;
 
-use super::messaging::{AT_ONCE, PATIENCE, Queue, Sending, Workers, achieve, attempt, body, message};
+use super::messaging::{
+    AT_ONCE, CALL_TIMEOUT, Queue, Sending, Workers, attempt, body, call_until_success, message,
+};
 use crate::client::Client;
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 use replay::{Counts, Replay};
 
 const NAME: &str = "jobs";
 
-pub async fn run(scene: Scene) -> Verdict {
-    let dice = &scene.dice;
+pub async fn run(scene: LoadContext) -> Verdict {
+    let rng = &scene.rng;
     let config = Config {
-        kind: dice.pick(&[Kind::Fifo, Kind::Priority]),
-        visibility: Millis(dice.draw(1000..=2000)),
-        max_deliveries: dice.pick(&[0, 2, 3]),
-        retry: dice.chance(0.4).then_some(Backoff { min: Millis(100), max: Millis(300), factor: 2 }),
-        max_length: dice.pick(&[None, None, Some(4), Some(10)]),
-        overflow: dice.pick(&[Overflow::Reject, Overflow::DropOldest]),
-        dedup_window: Millis(dice.draw(1000..=5000)),
-        single_active: dice.chance(0.2),
+        kind: rng.pick(&[Kind::Fifo, Kind::Priority]),
+        visibility: Millis(rng.draw(1000..=2000)),
+        max_deliveries: rng.pick(&[0, 2, 3]),
+        retry: rng.chance(0.4).then_some(Backoff { min: Millis(100), max: Millis(300), factor: 2 }),
+        max_length: rng.pick(&[None, None, Some(4), Some(10)]),
+        overflow: rng.pick(&[Overflow::Reject, Overflow::DropOldest]),
+        dedup_window: Millis(rng.draw(1000..=5000)),
+        single_active: rng.chance(0.2),
         ..Config::default()
     };
     let queue = Queue::configure(&scene, NAME, config.clone()).await;
@@ -35,11 +37,11 @@ pub async fn run(scene: Scene) -> Verdict {
     let senders = scene.callers("sender", 1..=2, async |client| send(&scene, &client, config.kind).await);
     let (sends, looks, ()) = join3(senders, operate(&scene, &operator, queue), workers.run()).await;
     let drained = workers.drain("Q9").await;
-    let dead = achieve(&operator, NAME, "the dead letters", read_dead).await;
+    let dead = call_until_success(&operator, NAME, "the dead letters", read_dead).await;
 
     let model = Replay::run(&scene, queue, config, &looks)?;
     queue.sent_once(&scene, &sends.concat())?;
-    workers.judge()?;
+    workers.check()?;
     drained?;
     ensure!(
         model.messages.is_empty(),
@@ -53,59 +55,62 @@ pub async fn run(scene: Scene) -> Verdict {
     Ok(())
 }
 
-async fn send(scene: &Scene, client: &Client, kind: Kind) -> Vec<Sending> {
-    let (dice, mut sends) = (&client.dice, Vec::new());
-    let slowest = dice.pick(&[400, 1200]);
-    while scene.goes_on() {
+async fn send(scene: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> {
+    let (rng, mut sends) = (&client.rng, Vec::new());
+    let slowest = rng.pick(&[400, 1200]);
+    while scene.is_running() {
         let draw = |part| Message {
-            priority: if kind == Kind::Priority { dice.pick(&[0, 5, 9]) } else { 0 },
-            group: dice.pick(&[None, None, Some("ann"), Some("ann"), Some("bob")]).map(Into::into),
-            delay: Millis(if dice.chance(0.2) { dice.draw(1..=1500) } else { 0 }),
-            ttl: dice.chance(0.1).then(|| Millis(dice.draw(1..=2000))),
-            dedup_id: dice.chance(0.2).then(|| dice.pick(&["x", "y"]).into()),
+            priority: if kind == Kind::Priority { rng.pick(&[0, 5, 9]) } else { 0 },
+            group: rng.pick(&[None, None, Some("ann"), Some("ann"), Some("bob")]).map(Into::into),
+            delay: Millis(if rng.chance(0.2) { rng.draw(1..=1500) } else { 0 }),
+            ttl: rng.chance(0.1).then(|| Millis(rng.draw(1..=2000))),
+            dedup_id: rng.chance(0.2).then(|| rng.pick(&["x", "y"]).into()),
             ..message(body(client, format_args!("{}.{part}", sends.len())))
         };
         // A ttl that ends within the delay is refused.
         let outlasting = |it: Message| Message { ttl: it.ttl.map(|ttl| Millis(it.delay.0 + ttl.0)), ..it };
-        let messages: Vec<_> = (0..dice.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
+        let messages: Vec<_> = (0..rng.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
         let (first, what) = (messages[0].value.clone(), format!("send {messages:?}"));
         let send = Send { queue: NAME.into(), messages, attach: Attach::None };
         let request = async move |app, caller| Ok(app::send(&app, caller, send.clone()).await?.revision);
         sends.push((first, attempt(client, NAME, what, AT_ONCE, request).await));
-        dice.rest(0..=slowest).await;
+        rng.sleep_millis(0..=slowest).await;
     }
     sends
 }
 
 /// Read the counts, and now and then pause or purge.
-async fn operate(scene: &Scene, client: &Client, queue: Queue) -> Vec<Counts> {
-    let (dice, mut looks) = (&client.dice, Vec::new());
-    while scene.goes_on() {
-        let look =
-            async move |app, caller| queue.look(&app, &caller).await.map(|(at, it)| Counts::shown(at, &it));
-        looks.extend(client.call(NAME, "the counts", PATIENCE, look).await.yes().copied());
-        if dice.chance(0.04) {
+async fn operate(scene: &LoadContext, client: &Client, queue: Queue) -> Vec<Counts> {
+    let (rng, mut looks) = (&client.rng, Vec::new());
+    while scene.is_running() {
+        let look = async move |app, caller| {
+            queue.read_statistics(&app, &caller).await.map(|(at, it)| Counts::shown(at, &it))
+        };
+        looks.extend(client.call(NAME, "the counts", CALL_TIMEOUT, look).await.success().copied());
+        if rng.chance(0.04) {
             for paused in [true, false] {
                 let pause = async move |app, caller| app::pause(&app, caller, NAME, paused).await;
-                achieve(client, NAME, format!("paused={paused}"), pause).await;
-                dice.rest(0..=800).await;
+                call_until_success(client, NAME, format!("paused={paused}"), pause).await;
+                rng.sleep_millis(0..=800).await;
             }
-        } else if dice.chance(0.02) {
-            let in_flight = dice.chance(0.5);
+        } else if rng.chance(0.02) {
+            let in_flight = rng.chance(0.5);
             let purge = async move |app, caller| app::purge(&app, caller, NAME, in_flight).await;
             attempt(client, NAME, format!("purge in_flight={in_flight}"), AT_ONCE, purge).await;
         }
-        dice.rest(100..=1000).await;
+        rng.sleep_millis(100..=1000).await;
     }
     looks
 }
 
 /// Reads the original ID, the body and the delivery count of each dead letter.
-async fn read_dead(app: App, caller: Caller) -> Result<Vec<(MessageId, (Value, u32))>, Fault> {
+async fn read_dead(app: App, caller: Caller) -> Result<Vec<(MessageId, (Value, u32))>, ApiError> {
     let queue = app::dead_letters(&app, &caller, NAME).await?;
-    let list = app::Messages { queue, state: None, generation: None };
-    let (letters, mut after, mut dead) = (list.many(|found| found.read()), None, Vec::new());
-    while let Some((position, letter)) = letters.slice(&app, None, after.as_deref(), 1).await?.items.pop() {
+    let list = app::MessageSelector { queue, state: None, generation: None };
+    let (letters, mut after, mut dead) = (list.lister(|found| found.read()), None, Vec::new());
+    while let Some((position, letter)) =
+        letters.next_batch(&app, None, after.as_deref(), 1).await?.items.pop()
+    {
         dead.extend(letter.and_then(|it| it.death.map(|death| (death.id, (it.value, death.deliveries)))));
         after = Some(position);
     }

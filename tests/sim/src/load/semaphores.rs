@@ -1,14 +1,15 @@
 //! The semaphore workload. Clients request one, two or all permits. The lock rules apply.
 
-use super::claims::Rules;
-use super::lines::{self, PERMITS, Terms::Permits};
+use super::claims::ClaimRules;
 use super::locks::RULES;
-use crate::scene::Scene;
+use super::wait_queues::Terms::Permits;
+use super::wait_queues::{self, PERMITS};
+use crate::load_context::LoadContext;
 use crate::verdict::Verdict;
 
 const NAME: &str = "semaphore";
 
-pub async fn run(scene: Scene) -> Verdict {
+pub async fn run(scene: LoadContext) -> Verdict {
     let terms = &[Permits(1), Permits(1), Permits(2), Permits(PERMITS)];
-    lines::run(&scene, Rules { subject: NAME, ..RULES }, &[&[NAME]], terms).await
+    wait_queues::run(&scene, ClaimRules { subject: NAME, ..RULES }, &[&[NAME]], terms).await
 }

@@ -7,30 +7,31 @@ mod model;
 use std::time::Duration;
 
 use coracle_api::Code;
-use coracle_app::hold::Frame;
-use coracle_app::renewals::NOT_RENEWED;
-use coracle_app::{App, Caller, draw_session, kv, session};
+use coracle_app::resources::{kv, session};
+use coracle_app::stream::hold::HoldStreamFrame;
+use coracle_app::wait::renewals::NOT_RENEWED;
+use coracle_app::{App, Caller, generate_session_id};
 use coracle_store::command::{OnExpire, OpenSession, Precondition, Put, UpdateSession};
 use coracle_store::{Attach, Condition, ContentType, Epoch, Millis, Revision, Selection};
 use futures::future::try_join;
 use tokio::time::{sleep, timeout};
 
-use super::asking::{in_time, patience};
 use super::keys::Folder;
-use crate::client::{Client, Out};
-use crate::scene::Scene;
-use crate::story::{self, Time};
+use super::requests::{in_time, random_timeout};
+use crate::client::{Client, ResponseSender};
+use crate::load_context::LoadContext;
+use crate::trace::{self, Time};
 use crate::verdict::{Verdict, Violation, ensure};
 
-pub use lease::{Lease, Rules};
+pub use lease::{ExpiryRules, Lease};
 
 /// Owners share these keys, and so take them from each other.
 const FOLDER: Folder = Folder("attached/");
-const RULES: Rules = Rules { early: "S1", late: "S2", over: "S4" };
+const RULES: ExpiryRules = ExpiryRules { early: "S1", late: "S2", over: "S4" };
 
-pub async fn run(scene: Scene) -> Verdict {
-    let owners = scene.judges("owner", 1..=4, async |client| own(&scene, &client).await);
-    let visitors = scene.judges("visitor", 2..=5, async |client| visit(&scene, &client).await);
+pub async fn run(scene: LoadContext) -> Verdict {
+    let owners = scene.checking_callers("owner", 1..=4, async |client| own(&scene, &client).await);
+    let visitors = scene.checking_callers("visitor", 2..=5, async |client| visit(&scene, &client).await);
     let (owned, visited) = try_join(owners, visitors).await?;
     for lease in owned.iter().chain(&visited).flatten() {
         lease.ends_in_time().await?;
@@ -39,28 +40,28 @@ pub async fn run(scene: Scene) -> Verdict {
 }
 
 /// Opens and uses one session after another.
-async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
-    let (dice, mut leases) = (&client.dice, Vec::new());
-    while scene.goes_on() {
-        dice.rest(0..=300).await;
+async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+    let (rng, mut leases) = (&client.rng, Vec::new());
+    while scene.is_running() {
+        rng.sleep_millis(0..=300).await;
         let Some(mut lease) = open(scene, client).await else { continue };
-        while scene.goes_on() && !lease.is_over {
-            dice.rest(0..=300).await;
-            match dice.draw(0..20) {
+        while scene.is_running() && !lease.is_over {
+            rng.sleep_millis(0..=300).await;
+            match rng.draw(0..20) {
                 0..=2 => break,
                 3 => close(client, &mut lease).await?,
                 4 | 5 => hold(client, &mut lease).await?,
                 6..=8 => attach(client, &mut lease).await?,
                 9 | 10 => {
-                    sleep(lease.last_moment(dice)).await;
-                    renew(client, &mut lease, patience(dice)).await?;
+                    sleep(lease.last_moment(rng)).await;
+                    renew(client, &mut lease, random_timeout(rng)).await?;
                 }
-                _ => renew(client, &mut lease, patience(dice)).await?,
+                _ => renew(client, &mut lease, random_timeout(rng)).await?,
             }
         }
         if lease.is_over {
             attach(client, &mut lease).await?;
-            renew(client, &mut lease, patience(dice)).await?;
+            renew(client, &mut lease, random_timeout(rng)).await?;
         }
         leases.push(lease);
     }
@@ -68,14 +69,14 @@ async fn own<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Vi
 }
 
 /// Renews new sessions on one node after another, waiting long enough for a node that missed their creation.
-async fn visit<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+async fn visit<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let mut leases = Vec::new();
-    while scene.goes_on() {
-        client.dice.rest(0..=2000).await;
+    while scene.is_running() {
+        client.rng.sleep_millis(0..=2000).await;
         let Some(mut lease) = open(scene, client).await else { continue };
         for _ in 0..3 {
-            client.dice.rest(0..=50).await;
-            client.move_on();
+            client.rng.sleep_millis(0..=50).await;
+            client.switch_node();
             renew(client, &mut lease, Duration::from_secs(4)).await?;
         }
         leases.push(lease);
@@ -83,29 +84,35 @@ async fn visit<'a>(scene: &'a Scene, client: &Client) -> Result<Vec<Lease<'a>>, 
     Ok(leases)
 }
 
-async fn open<'a>(scene: &'a Scene, client: &Client) -> Option<Lease<'a>> {
-    let ttl = Millis(client.dice.pick(&[1000, 1000, 1500, 2500]));
-    let on_expire = client.dice.pick(&[OnExpire::Delete, OnExpire::Delete, OnExpire::Release]);
+async fn open<'a>(scene: &'a LoadContext, client: &Client) -> Option<Lease<'a>> {
+    let ttl = Millis(client.rng.pick(&[1000, 1000, 1500, 2500]));
+    let on_expire = client.rng.pick(&[OnExpire::Delete, OnExpire::Delete, OnExpire::Release]);
     let name: Box<str> = client.name.as_str().into();
     let request = async move |app, caller| {
         let open = OpenSession {
             name: name.clone(),
             on_expire,
-            ..OpenSession::new(draw_session(Epoch::FIRST), ttl)
+            ..OpenSession::new(generate_session_id(Epoch::FIRST), ttl)
         };
         session::open(&app, caller, open).await
     };
-    let call =
-        client.insist(&client.name, format!("open for {}ms", ttl.0), patience(&client.dice), request).await;
-    let (id, valid_for) = call.yes()?.outcome;
-    Some(Lease::new(scene, RULES, &client.name, id, ttl, call.asked + valid_for.as_duration()))
+    let call = client
+        .call_until_decided(
+            &client.name,
+            format!("open for {}ms", ttl.0),
+            random_timeout(&client.rng),
+            request,
+        )
+        .await;
+    let (id, valid_for) = call.success()?.outcome;
+    Some(Lease::new(scene, RULES, &client.name, id, ttl, call.sent_at + valid_for.as_duration()))
 }
 
 /// Renews a session. A renewal that reports progress goes through the log; with a guard it does that first.
-async fn renew(client: &Client, lease: &mut Lease<'_>, patience: Duration) -> Verdict {
-    let (dice, id) = (&client.dice, lease.session);
-    let progress = dice.chance(0.2).then(|| dice.draw(0..100));
-    let guards = Vec::from_iter(dice.chance(0.3).then_some(Condition::Alive(id)));
+async fn renew(client: &Client, lease: &mut Lease<'_>, time_limit: Duration) -> Verdict {
+    let (rng, id) = (&client.rng, lease.session);
+    let progress = rng.chance(0.2).then(|| rng.draw(0..100));
+    let guards = Vec::from_iter(rng.chance(0.3).then_some(Condition::Alive(id)));
     let what = format!("renew {id} progress={progress:?} guards={}", guards.len());
     let name = client.name.clone();
     let request = async move |app, caller| {
@@ -113,9 +120,9 @@ async fn renew(client: &Client, lease: &mut Lease<'_>, patience: Duration) -> Ve
         let renew = async |caller| session::renew(&app, caller, update, Revision(0)).await;
         Ok(in_time(&name, Caller { guards, ..caller }, renew).await?.valid_for)
     };
-    let call = client.call(&client.name, what, patience, request).await;
-    if call.yes().is_some() {
-        lease.scene.count(if call.asked < lease.until {
+    let call = client.call(&client.name, what, time_limit, request).await;
+    if call.success().is_some() {
+        lease.scene.count(if call.sent_at < lease.until {
             "sessions: renewed"
         } else {
             "sessions: renewed when overdue"
@@ -125,7 +132,7 @@ async fn renew(client: &Client, lease: &mut Lease<'_>, patience: Duration) -> Ve
 }
 
 async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (key, id) = (FOLDER.any_key(&client.dice), lease.session);
+    let (key, id) = (FOLDER.any_key(&client.rng), lease.session);
     let put = Put {
         key: key.clone(),
         value: client.name.as_bytes().into(),
@@ -135,9 +142,10 @@ async fn attach(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         return_previous: false,
     };
     let request = async move |app, caller| Ok(kv::put(&app, caller, put).await?.revision);
-    let call =
-        client.call(&client.name, format!("attach {key:?} to {id}"), patience(&client.dice), request).await;
-    if let Some(at) = call.yes() {
+    let call = client
+        .call(&client.name, format!("attach {key:?} to {id}"), random_timeout(&client.rng), request)
+        .await;
+    if let Some(at) = call.success() {
         let found = lease.scene.ledger().records(&Selection::Key(key), *at);
         ensure!(
             found.iter().any(|(_, it)| it.session == Some(id)),
@@ -153,9 +161,11 @@ async fn close(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let id = lease.session;
     lease.may_be_ended = true;
     let request = async move |app, caller| Ok(session::close(&app, caller, id).await?.revision);
-    let call = client.insist(&client.name, format!("close {id}"), patience(&client.dice), request).await;
+    let call = client
+        .call_until_decided(&client.name, format!("close {id}"), random_timeout(&client.rng), request)
+        .await;
     lease.answered(&call)?;
-    if call.yes().is_some() { lease.told_over() } else { Ok(()) }
+    if call.success().is_some() { lease.told_over() } else { Ok(()) }
 }
 
 /// A stream's report on the state of its session.
@@ -167,16 +177,18 @@ enum Held {
 
 /// Lets a node renew the session for a while, then disconnects.
 async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (id, closes, asked) = (lease.session, client.dice.chance(0.2), story::now());
-    let request = async move |app: App, caller, out: Out<Held>| {
-        let mut stream = session::hold(&app, caller, id, None, closes, app.open_stream()?).await?.outcome;
+    let (id, closes, asked) = (lease.session, client.rng.chance(0.2), trace::now());
+    let request = async move |app: App, caller, out: ResponseSender<Held>| {
+        let mut stream = session::hold(&app, caller, id, None, closes, app.admit_stream()?).await?.outcome;
         while let Some(frames) = stream.next().await {
             for frame in frames {
                 match frame {
-                    Frame::Opened { valid_for, .. } | Frame::Held { valid_for } if !valid_for.is_zero() => {
-                        out.say(Held::Until(story::now() + valid_for.as_duration()));
+                    HoldStreamFrame::Opened { valid_for, .. } | HoldStreamFrame::Held { valid_for }
+                        if !valid_for.is_zero() =>
+                    {
+                        out.respond(Held::Until(trace::now() + valid_for.as_duration()));
                     }
-                    Frame::Lost { reason, .. } => out.say(Held::Lost(reason)),
+                    HoldStreamFrame::Lost { reason, .. } => out.respond(Held::Lost(reason)),
                     _ => {}
                 }
             }
@@ -184,8 +196,8 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         Ok(())
     };
     let mut stream = client.stream(&client.name, format_args!("hold {id} closes={closes}"), request);
-    let end = asked + client.dice.millis(0..=4000);
-    while let Ok(Some(told)) = timeout(end.saturating_sub(story::now()), stream.next()).await {
+    let end = asked + client.rng.millis(0..=4000);
+    while let Ok(Some(told)) = timeout(end.saturating_sub(trace::now()), stream.next()).await {
         match told {
             Ok(Held::Until(until)) => {
                 lease.told_alive(asked)?;
@@ -193,7 +205,7 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
                 lease.scene.count("sessions: renewed by a stream");
             }
             Ok(Held::Lost(reason)) => {
-                let has_cause = lease.may_be_ended || !lease.scene.was_quiet(asked, story::now());
+                let has_cause = lease.may_be_ended || !lease.scene.was_quiet(asked, trace::now());
                 ensure!(has_cause, "S1", client.name, "a stream loses {id} in a whole cluster: {reason}");
                 if reason != NOT_RENEWED {
                     lease.told_over()?;
@@ -204,6 +216,6 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         }
     }
     lease.may_be_ended |= closes;
-    lease.tried = story::now();
+    lease.tried = trace::now();
     Ok(())
 }

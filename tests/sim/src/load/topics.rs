@@ -6,14 +6,14 @@ mod model;
 mod readers;
 mod subscription;
 
-use coracle_app::topic as app;
-use coracle_recipes::topic::{Draft, Operation, Overflow, Publish, Retention};
+use coracle_app::resources::topic as app;
+use coracle_recipes::topic::{NewTopicMessage, Operation, Overflow, Publish, Retention};
 use coracle_store::{ContentType, Millis};
 use futures::future::join3;
 
-use super::messaging::{AT_ONCE, Sending, Workers, achieve, attempt, body, sent_once};
+use super::messaging::{AT_ONCE, Sending, Workers, attempt, body, call_until_success, sent_once};
 use crate::client::Client;
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::Verdict;
 use model::{Model, on_topics};
 use readers::Reader;
@@ -25,16 +25,16 @@ const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
 /// What is read and subscribed to.
 const SUBJECTS: [&str; 2] = ["news.home", "news.*"];
 
-pub async fn run(scene: Scene) -> Verdict {
-    let (dice, owner) = (&scene.dice, scene.client("editor"));
+pub async fn run(scene: LoadContext) -> Verdict {
+    let (rng, owner) = (&scene.rng, scene.client("editor"));
     for topic in TOPICS {
-        let max_age = dice.chance(0.3).then(|| Millis(dice.draw(300..=3000)));
+        let max_age = rng.chance(0.3).then(|| Millis(rng.draw(300..=3000)));
         let retention = Retention {
             max_age,
             max_bytes: None,
-            max_messages: dice.pick(&[None, Some(3), Some(3), Some(10)]),
-            max_per_key: dice.chance(0.2).then_some(1),
-            overflow: if max_age.is_some() && dice.chance(0.3) {
+            max_messages: rng.pick(&[None, Some(3), Some(3), Some(10)]),
+            max_per_key: rng.chance(0.2).then_some(1),
+            overflow: if max_age.is_some() && rng.chance(0.3) {
                 Overflow::Reject
             } else {
                 Overflow::DropOldest
@@ -43,7 +43,7 @@ pub async fn run(scene: Scene) -> Verdict {
         let what = format!("{topic} {retention:?}");
         let request =
             async move |app, caller| app::configure(&app, caller, topic, retention.clone()).await.map(drop);
-        achieve(&owner, NAME, what, request).await;
+        call_until_success(&owner, NAME, what, request).await;
     }
     let subscription = Subscription::make(&owner).await;
     let workers = Workers::new(&scene, subscription);
@@ -57,25 +57,24 @@ pub async fn run(scene: Scene) -> Verdict {
         (Operation::Publish(publish), Some(_)) => Some(publish.messages[0].body.clone()),
         _ => None,
     })?;
-    readers.iter().try_for_each(|reader| reader.judge(&scene, &model))?;
-    cursor::replay(&scene, &model, subscription, &workers.in_vain.take())?;
-    workers.judge()?;
+    readers.iter().try_for_each(|reader| reader.check(&scene, &model))?;
+    cursor::replay(&scene, &model, subscription, &workers.empty_waits.take())?;
+    workers.check()?;
     drained
 }
 
-async fn publish(scene: &Scene, client: &Client) -> Vec<Sending> {
-    let (dice, mut sends) = (&client.dice, Vec::new());
-    while scene.goes_on() {
-        let draft = |part| Draft {
-            key: dice.pick(&[None, Some("sport"), Some("weather")]).filter(|_| part == 0).map(Into::into),
+async fn publish(scene: &LoadContext, client: &Client) -> Vec<Sending> {
+    let (rng, mut sends) = (&client.rng, Vec::new());
+    while scene.is_running() {
+        let draft = |part| NewTopicMessage {
+            key: rng.pick(&[None, Some("sport"), Some("weather")]).filter(|_| part == 0).map(Into::into),
             ttl: None,
             headers: Vec::new(),
             content_type: ContentType::Binary,
             body: body(client, format_args!("{}.{part}", sends.len())),
             dead: None,
         };
-        let (topic, messages) =
-            (dice.pick(&TOPICS), (0..dice.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>());
+        let (topic, messages) = (rng.pick(&TOPICS), (0..rng.pick(&[1, 1, 3])).map(draft).collect::<Vec<_>>());
         let first = messages[0].body.clone();
         let what =
             format!("publish {} to {topic}, first {first:?} key={:?}", messages.len(), messages[0].key);
@@ -83,7 +82,7 @@ async fn publish(scene: &Scene, client: &Client) -> Vec<Sending> {
         let request =
             async move |app, caller| Ok(app::publish(&app, caller, publish.clone()).await?.revision);
         sends.push((first, attempt(client, NAME, what, AT_ONCE, request).await));
-        dice.rest(0..=dice.pick(&[20, 600, 1500])).await;
+        rng.sleep_millis(0..=rng.pick(&[20, 600, 1500])).await;
     }
     sends
 }

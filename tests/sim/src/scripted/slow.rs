@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::network::Class;
+use coracle_raft::transport::ConnectionClass;
 use coracle_raft::{Node, Timing};
 use coracle_store::{Action, Command, Principal};
 use futures::future::{join, join_all};
@@ -11,8 +11,8 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::timing::{deadline, open_session, ready, renew, run, serves};
 use crate::cluster::{Cluster, Machine, until};
-use crate::story;
-use crate::world::Harm;
+use crate::trace;
+use crate::world::Impairment;
 
 const LONG: Duration = Duration::from_mins(5);
 
@@ -92,8 +92,8 @@ fn a_follower_with_a_hung_disk_stops_supporting_the_leader() {
         followers[0].host.stall_disk(LONG);
         for follower in &followers[2..] {
             let (one, other) = (leader.host.address.get(), follower.host.address.get());
-            cluster.world.network.harm((one, other), Harm::Loss(1.0), LONG);
-            cluster.world.network.harm((other, one), Harm::Loss(1.0), LONG);
+            cluster.world.network.impair((one, other), Impairment::Loss(1.0), LONG);
+            cluster.world.network.impair((other, one), Impairment::Loss(1.0), LONG);
         }
         let is_replaced = || cluster.leader().is_some_and(|it| !Rc::ptr_eq(&it, &leader));
         drop(write(&leader));
@@ -113,8 +113,8 @@ fn round_trips_are_measured_on_an_idle_cluster() {
             cluster.world.network.set_round_trip(real);
             sleep(Duration::from_secs(4)).await;
             for machine in cluster.machines() {
-                let mut links = machine.look(|node| node.figures().traffic).unwrap();
-                links.retain(|(_, class, _)| *class != Class::Snapshot);
+                let mut links = machine.inspect(|node| node.metrics().traffic).unwrap();
+                links.retain(|(_, class, _)| *class != ConnectionClass::Snapshot);
                 assert_eq!(links.len(), 6);
                 for (peer, class, traffic) in links {
                     let measured = traffic.round_trip;
@@ -138,8 +138,8 @@ fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
                 follower.host.stall_disk(LONG);
             }
             let moved = "http://moved:7070";
-            let _ = leader.operate(async |node: Node, _| node.here(None, Some(moved.into()))).await;
-            until(|| leader.look(Node::members).unwrap().iter().any(|it| it.member.client == moved)).await;
+            let _ = leader.operate(async |node: Node, _| node.set_addresses(None, Some(moved.into()))).await;
+            until(|| leader.inspect(Node::members).unwrap().iter().any(|it| it.member.client == moved)).await;
             if are_followers_down {
                 for follower in &followers {
                     follower.hold_down();
@@ -151,8 +151,8 @@ fn a_membership_change_that_cannot_commit_is_logged_once_a_minute() {
                 let remove = async move |node: Node, _| node.remove(id, deadline()).await;
                 assert!(leader.operate(remove).await.unwrap().is_err());
             }
-            assert_eq!(story::lines_with("step error"), [""; 0], "openraft logs no rejection");
-            let warnings = story::lines_with("a membership change cannot be committed");
+            assert_eq!(trace::lines_with("step error"), [""; 0], "openraft logs no rejection");
+            let warnings = trace::lines_with("a membership change cannot be committed");
             assert!((2..=3).contains(&warnings.len()), "{warnings:#?}");
             // Each reason is limited separately, and followers with hung disks stop counting for the quorum after 30 s.
             let (first, last) = (warnings.first().unwrap(), warnings.last().unwrap());

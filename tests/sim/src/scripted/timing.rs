@@ -3,16 +3,17 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_app::{App, Caller, session};
-use coracle_raft::{Circumstance, Node, RenewError, Timing};
+use coracle_app::resources::session;
+use coracle_app::{App, Caller};
+use coracle_raft::{Node, RenewError, Timing, Unavailable};
 use coracle_store::command::OpenSession;
-use coracle_store::{Action, Command, Level, Millis, Principal, SessionId};
+use coracle_store::{Action, Command, FeatureLevel, Millis, Principal, SessionId};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
-use crate::plan::{Plan, Wishes};
-use crate::story;
-use crate::world::Harm;
+use crate::plan::{Plan, PlanOverrides};
+use crate::trace;
+use crate::world::Impairment;
 
 const SESSION: SessionId = SessionId(1);
 
@@ -22,9 +23,13 @@ pub(super) fn run<const NODES: usize>(
     round_trip: Duration,
     steps: impl AsyncFnOnce(Rc<Cluster>) + 'static,
 ) {
-    let mut plan = Plan { founders: NODES, build: Level::NEWEST, ..Plan::draw(0, &Wishes::default()) };
+    let mut plan = Plan {
+        initial_members: NODES,
+        build: FeatureLevel::NEWEST,
+        ..Plan::generate(0, &PlanOverrides::default())
+    };
     (plan.setup.network_millis, plan.setup.disk_millis) = (3, 1);
-    let life = crate::life::run(&plan, true, |cluster| {
+    let life = crate::run::run(&plan, true, |cluster| {
         cluster.world.network.set_round_trip(round_trip);
         for (machine, timing) in cluster.machines().iter().zip(timings) {
             machine.timing.set(timing);
@@ -34,7 +39,7 @@ pub(super) fn run<const NODES: usize>(
             ended.map_err(|_| cluster.stuck("C14", "the script did not finish"))
         }
     });
-    assert!(life.violation().is_none(), "{}", life.story(true));
+    assert!(life.violation().is_none(), "{}", life.trace(true));
 }
 
 pub(super) fn deadline() -> Instant {
@@ -107,18 +112,18 @@ fn distant_nodes_work_with_the_documented_timing() {
                 sleep(Duration::from_millis(100)).await;
                 for machine in cluster.machines() {
                     assert_eq!(
-                        machine.look(|node| node.leader().is_some() && !node.is_cut_off()),
+                        machine.inspect(|node| node.leader().is_some() && !node.is_cut_off()),
                         Some(true)
                     );
                 }
-                let members = leader.look(Node::members).unwrap();
+                let members = leader.inspect(Node::members).unwrap();
                 assert!(members.iter().all(|member| member.reachable != Some(false)), "{members:?}");
             }
             assert_eq!(leader.status().unwrap().term, term);
-            assert_eq!(story::lines_with("round trip"), [""; 0]);
+            assert_eq!(trace::lines_with("round trip"), [""; 0]);
 
             let handover = async |node: Node, _| {
-                node.let_another_lead(Instant::now() + node.timing().handover_timeout()).await
+                node.hand_over_leadership(Instant::now() + node.timing().handover_timeout()).await
             };
             assert_eq!(leader.operate(handover).await, Ok(Ok(true)));
             let leader = ready(&cluster).await;
@@ -137,10 +142,10 @@ fn distant_nodes_work_with_the_documented_timing() {
 fn nodes_that_are_too_distant_for_their_timing_log_the_round_trip() {
     run([Timing::DEFAULT; 3], Duration::from_millis(600), async |cluster| {
         assert!(timeout(Duration::from_secs(30), ready(&cluster)).await.is_err());
-        let warnings = story::lines_with("the round trip to a member is too long");
+        let warnings = trace::lines_with("the round trip to a member is too long");
         assert_eq!(warnings.len(), 6, "one for each node and peer: {warnings:#?}");
         assert!(warnings.iter().all(|line| line.contains("round_trip=60")), "{warnings:#?}");
-        let why = cluster.door(0).look(Node::why_no_leader).flatten().unwrap();
+        let why = cluster.machine_at(0).inspect(Node::why_no_leader).flatten().unwrap();
         assert!(why.contains("takes 60") && why.contains("--election-timeout"), "{why}");
     });
 }
@@ -152,24 +157,28 @@ fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
     let timings = [Timing::from_millis(100, 30_000), Timing::DEFAULT, Timing::DEFAULT];
     run(timings, Duration::ZERO, async |cluster| {
         ready(&cluster).await;
-        let old = cluster.door(0);
-        let transfer = async |node: Node, _| node.transfer(node.id(), deadline()).await;
+        let old = cluster.machine_at(0);
+        let transfer = async |node: Node, _| node.transfer_leadership(node.id(), deadline()).await;
         assert_eq!(old.operate(transfer).await, Ok(Ok(())));
         open_session(&old).await;
         assert!(renew(&old).await.is_ok());
 
         for other in [1, 2] {
-            let (here, there) = (old.host.address.get(), cluster.door(other).host.address.get());
+            let (here, there) = (old.host.address.get(), cluster.machine_at(other).host.address.get());
             for way in [(here, there), (there, here)] {
-                cluster.world.network.harm(way, Harm::Loss(1.0), Duration::from_mins(5));
+                cluster.world.network.impair(way, Impairment::Loss(1.0), Duration::from_mins(5));
             }
         }
         until(|| cluster.leader().is_some_and(|leader| !Rc::ptr_eq(&leader, &old))).await;
         assert!(serves(&cluster.leader().unwrap()).await);
 
-        assert_eq!(renew(&old).await, Err(RenewError::Circumstance(Circumstance::NoLeader)));
+        assert_eq!(renew(&old).await, Err(RenewError::Unavailable(Unavailable::NoLeader)));
         let read = old.operate(async |node: Node, _| node.read_barrier(deadline()).await);
-        assert_eq!(read.await, Ok(Err(Circumstance::NoLeader)));
-        assert_eq!(old.look(|node| node.leader() == Some(node.id())), Some(true), "it still claims to lead");
+        assert_eq!(read.await, Ok(Err(Unavailable::NoLeader)));
+        assert_eq!(
+            old.inspect(|node| node.leader() == Some(node.id())),
+            Some(true),
+            "it still claims to lead"
+        );
     });
 }

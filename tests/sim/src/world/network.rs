@@ -13,20 +13,20 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::world::{Arrivals, Connection};
+use coracle_raft::runtime::{Connection, SimulatedConnections};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use crate::dice::Dice;
-use crate::story;
+use crate::rng::SeededRng;
+use crate::trace;
 
 /// Linux's initial retransmission timeout.
 const RESEND: Duration = Duration::from_millis(200);
 
 /// A degradation of a network link.
 #[derive(Debug, Clone, Copy)]
-pub enum Harm {
+pub enum Impairment {
     /// This fraction of packets is lost. 1 cuts the link.
     Loss(f64),
     /// Each packet is delayed by up to this many milliseconds.
@@ -36,33 +36,33 @@ pub enum Harm {
 }
 
 /// A source and a destination address.
-type Way = (IpAddr, IpAddr);
+type Route = (IpAddr, IpAddr);
 
 /// An arrival time and a payload: data, empty for end of stream, or a reset.
 type Packet = (Instant, Result<Bytes, ErrorKind>);
 
 /// The simulated network. Clones share state.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<Wires>>);
+pub struct Network(Arc<Mutex<NetworkState>>);
 
-struct Wires {
-    dice: Dice,
+struct NetworkState {
+    rng: SeededRng,
     /// The longest that an unharmed packet takes, in milliseconds.
     latency: u64,
     /// Time that every packet takes in addition.
     distance: Duration,
     /// The active impairments, each with its end time.
-    harms: Vec<(Way, Harm, Instant)>,
+    harms: Vec<(Route, Impairment, Instant)>,
     ports: BTreeMap<SocketAddr, UnboundedSender<(Connection, SocketAddr)>>,
-    open: Vec<(Way, UnboundedSender<Packet>)>,
+    open: Vec<(Route, UnboundedSender<Packet>)>,
     last_arrival: Instant,
 }
 
 impl Network {
-    pub fn new(dice: Dice, latency: u64) -> Self {
+    pub fn new(rng: SeededRng, latency: u64) -> Self {
         let (distance, harms, ports, open) = Default::default();
-        Self(Arc::new(Mutex::new(Wires {
-            dice,
+        Self(Arc::new(Mutex::new(NetworkState {
+            rng,
             latency,
             distance,
             harms,
@@ -72,11 +72,11 @@ impl Network {
         })))
     }
 
-    fn wires(&self) -> MutexGuard<'_, Wires> {
+    fn wires(&self) -> MutexGuard<'_, NetworkState> {
         self.0.lock().unwrap()
     }
 
-    pub fn harm(&self, way: Way, harm: Harm, lasts: Duration) {
+    pub fn impair(&self, way: Route, harm: Impairment, lasts: Duration) {
         let (mut wires, now) = (self.wires(), Instant::now());
         wires.harms.retain(|(.., until)| *until > now);
         wires.harms.push((way, harm, now + lasts));
@@ -92,7 +92,7 @@ impl Network {
     pub fn reset(&self, machine: IpAddr) {
         let wires = self.wires();
         for (_, end) in wires.open.iter().filter(|((from, to), _)| [*from, *to].contains(&machine)) {
-            let _ = end.send((Instant::now() + wires.dice.millis(0..=300), Err(ErrorKind::ConnectionReset)));
+            let _ = end.send((Instant::now() + wires.rng.millis(0..=300), Err(ErrorKind::ConnectionReset)));
         }
     }
 
@@ -102,23 +102,25 @@ impl Network {
     }
 
     /// When a packet arrives that is sent now.
-    fn arrival(&self, way: Way) -> Instant {
-        let Wires { dice, latency, distance, harms, last_arrival, .. } = &mut *self.wires();
+    fn arrival(&self, way: Route) -> Instant {
+        let NetworkState { rng, latency, distance, harms, last_arrival, .. } = &mut *self.wires();
         let harms = |at| harms.iter().filter(move |(on, _, until)| *on == way && at < *until).map(|it| it.1);
         let (mut sent, mut resend) = (Instant::now(), RESEND);
-        while harms(sent).any(|harm| matches!(harm, Harm::Loss(part) if dice.chance(part))) {
+        while harms(sent).any(|harm| matches!(harm, Impairment::Loss(part) if rng.chance(part))) {
             sent += resend;
             resend *= 2;
         }
-        let delay: u64 = harms(sent).map(|harm| if let Harm::Delay(most) = harm { most } else { 0 }).sum();
-        let fixed = harms(sent).map(|harm| if let Harm::Latency(millis) = harm { millis } else { 0 }).max();
+        let delay: u64 =
+            harms(sent).map(|harm| if let Impairment::Delay(most) = harm { most } else { 0 }).sum();
+        let fixed =
+            harms(sent).map(|harm| if let Impairment::Latency(millis) = harm { millis } else { 0 }).max();
         let arrival =
-            sent + *distance + Duration::from_millis(fixed.unwrap_or(0)) + dice.millis(0..=*latency + delay);
+            sent + *distance + Duration::from_millis(fixed.unwrap_or(0)) + rng.millis(0..=*latency + delay);
         *last_arrival = arrival.max(*last_arrival);
         arrival
     }
 
-    pub(super) fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
+    pub(super) fn listen(&self, address: SocketAddr) -> io::Result<SimulatedConnections> {
         let mut wires = self.wires();
         if wires.ports.get(&address).is_some_and(|port| !port.is_closed()) {
             return Err(ErrorKind::AddrInUse.into());
@@ -139,19 +141,19 @@ impl Network {
         Ok(self.end(there, to_them, ours))
     }
 
-    fn end(&self, way: Way, out: UnboundedSender<Packet>, inbox: UnboundedReceiver<Packet>) -> Connection {
+    fn end(&self, way: Route, out: UnboundedSender<Packet>, inbox: UnboundedReceiver<Packet>) -> Connection {
         let mut wires = self.wires();
         wires.open.retain(|(_, end)| !end.is_closed());
         wires.open.push((way, out.clone()));
         let arrived = Box::pin(sleep_until(Instant::now()));
-        Box::new(End { network: self.clone(), way, out, inbox, next: None, arrived })
+        Box::new(ConnectionEnd { network: self.clone(), way, out, inbox, next: None, arrived })
     }
 }
 
 /// One end of a connection.
-struct End {
+struct ConnectionEnd {
     network: Network,
-    way: Way,
+    way: Route,
     out: UnboundedSender<Packet>,
     inbox: UnboundedReceiver<Packet>,
     /// What is read next, once it has `arrived`. The end and a reset stay here.
@@ -159,20 +161,20 @@ struct End {
     arrived: Pin<Box<Sleep>>,
 }
 
-impl End {
+impl ConnectionEnd {
     fn send(&self, bytes: &[u8]) {
-        story::digest(bytes);
+        trace::digest(bytes);
         let _ = self.out.send((self.network.arrival(self.way), Ok(Bytes::copy_from_slice(bytes))));
     }
 }
 
-impl Drop for End {
+impl Drop for ConnectionEnd {
     fn drop(&mut self) {
         self.send(&[]);
     }
 }
 
-impl AsyncRead for End {
+impl AsyncRead for ConnectionEnd {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -193,13 +195,13 @@ impl AsyncRead for End {
     }
 }
 
-impl AsyncWrite for End {
+impl AsyncWrite for ConnectionEnd {
     /// Now and then takes only a part, so that frames arrive in pieces.
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if bytes.is_empty() {
             return Poll::Ready(Ok(0));
         }
-        let taken = self.network.wires().dice.draw(1..=32 * bytes.len()).min(bytes.len());
+        let taken = self.network.wires().rng.draw(1..=32 * bytes.len()).min(bytes.len());
         self.send(&bytes[..taken]);
         Poll::Ready(Ok(taken))
     }

@@ -1,4 +1,4 @@
-//! A server process on a simulated machine. It implements the environment that `coracle_raft::world` exposes.
+//! A server process on a simulated machine. It implements the environment that `coracle_raft::runtime` exposes.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -8,22 +8,23 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
-use coracle_raft::files::Files;
-use coracle_raft::files::sim::SimDisk;
+use coracle_raft::runtime::{self, Connection, SimulatedConnections, SimulatedProcess};
+use coracle_raft::storage::files::FileSystem;
+use coracle_raft::storage::files::sim::SimDisk;
 use coracle_raft::types::Entry;
-use coracle_raft::world::{self, Arrivals, Connection, Simulated};
-use coracle_store::{Flaw, Level, Reply, Store, Timestamp, flaw};
+use coracle_store::testing::injected_bug;
+use coracle_store::{FeatureLevel, InjectedBug, Reply, Store, Timestamp};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::World;
-use crate::dice::Dice;
-use crate::story;
+use crate::rng::SeededRng;
+use crate::trace;
 
 /// The true wall-clock time at the start of a run: January 1, 2027.
-pub const BIRTH: Timestamp = Timestamp(1_798_761_600_000);
+pub const START_TIME: Timestamp = Timestamp(1_798_761_600_000);
 
 /// A machine's hardware and configuration, which faults modify.
 pub struct Host {
@@ -39,7 +40,7 @@ pub struct Host {
     /// How far the wall clock is ahead, in milliseconds.
     pub clock_ahead: Cell<i64>,
     /// The highest level that the installed build knows.
-    pub build: Cell<Level>,
+    pub build: Cell<FeatureLevel>,
 }
 
 impl Host {
@@ -59,8 +60,8 @@ pub struct Process {
     pub disk: SimDisk,
     own: Weak<Self>,
     world: Rc<World>,
-    build: Level,
-    dice: Dice,
+    build: FeatureLevel,
+    rng: SeededRng,
     pauses: Cell<u32>,
     /// Tasks that became ready during a pause.
     held_back: RefCell<Vec<Waker>>,
@@ -72,7 +73,7 @@ thread_local! {
 }
 
 impl Process {
-    pub fn new(world: Rc<World>, host: Rc<Host>, dice: Dice) -> Rc<Self> {
+    pub fn new(world: Rc<World>, host: Rc<Host>, rng: SeededRng) -> Rc<Self> {
         let (disk, build) = (host.disk.borrow().clone(), host.build.get());
         let (pauses, held_back, is_dead) = Default::default();
         Rc::new_cyclic(|own| Self {
@@ -81,7 +82,7 @@ impl Process {
             own: own.clone(),
             world,
             build,
-            dice,
+            rng,
             pauses,
             held_back,
             is_dead,
@@ -96,8 +97,8 @@ impl Process {
     /// Runs `work` in the context of `process`, or outside any process.
     pub(super) fn inside(process: Option<&Rc<Self>>, work: impl FnOnce()) {
         let enter = |process: Option<Rc<Self>>| {
-            flaw::switch_on(process.as_ref().and_then(|process| process.flaw()));
-            let _ = world::enter(process.clone().map(|process| process as _));
+            injected_bug::switch_on(process.as_ref().and_then(|process| process.flaw()));
+            let _ = runtime::enter(process.clone().map(|process| process as _));
             CURRENT.replace(process)
         };
         let before = enter(process.cloned());
@@ -106,8 +107,10 @@ impl Process {
     }
 
     /// An older build has no newer rules that it could apply.
-    fn flaw(&self) -> Option<Flaw> {
-        self.world.flaw.filter(|flaw| *flaw != Flaw::RuleOfAnotherLevel || self.build == Level::NEWEST)
+    fn flaw(&self) -> Option<InjectedBug> {
+        self.world
+            .flaw
+            .filter(|flaw| *flaw != InjectedBug::RuleOfAnotherLevel || self.build == FeatureLevel::NEWEST)
     }
 
     /// Start a task of this process. It has no result if the process dies first.
@@ -151,35 +154,35 @@ impl Process {
     }
 }
 
-impl Simulated for Process {
+impl SimulatedProcess for Process {
     fn spawn(&self, task: BoxFuture<'static, ()>) {
         self.world.scheduler.spawn(self.own.upgrade(), task);
     }
 
     fn random(&self) -> u64 {
-        self.dice.any()
+        self.rng.any()
     }
 
-    fn wall(&self) -> Timestamp {
-        let passed = u64::try_from(story::now().as_millis()).expect("runs are short");
-        Timestamp((BIRTH.0 + passed).saturating_add_signed(self.host.clock_ahead.get()))
+    fn wall_clock(&self) -> Timestamp {
+        let passed = u64::try_from(trace::now().as_millis()).expect("runs are short");
+        Timestamp((START_TIME.0 + passed).saturating_add_signed(self.host.clock_ahead.get()))
     }
 
-    fn files(&self) -> Arc<dyn Files> {
+    fn files(&self) -> Arc<dyn FileSystem> {
         Arc::new(self.disk.clone())
     }
 
     fn disk_time(&self) -> Duration {
         let (now, (slowdown, until)) = (Instant::now(), self.host.disk_slowdown.get());
         (self.host.disk_stalls.get() - now).max(slowdown.min(until - now))
-            + self.dice.millis(0..=self.host.disk_millis)
+            + self.rng.millis(0..=self.host.disk_millis)
     }
 
     fn is_disk_stalled(&self) -> bool {
         Instant::now() < self.host.disk_stalls.get()
     }
 
-    fn listen(&self, address: SocketAddr) -> io::Result<Arrivals> {
+    fn listen(&self, address: SocketAddr) -> io::Result<SimulatedConnections> {
         self.world.network.listen(address)
     }
 
@@ -187,13 +190,15 @@ impl Simulated for Process {
         self.world.network.clone().connect(self.host.address.get(), address).boxed()
     }
 
-    fn newest_level(&self) -> Level {
+    fn newest_level(&self) -> FeatureLevel {
         self.build
     }
 
     fn applied(&self, entry: &Entry, reply: &Reply, store: &Store) {
-        if let Err(violation) = self.world.ledger.borrow_mut().note(&self.host.name, entry, reply, store) {
-            story::broken(violation);
+        if let Err(violation) =
+            self.world.ledger.borrow_mut().record_applied(&self.host.name, entry, reply, store)
+        {
+            trace::report_violation(violation);
         }
     }
 }

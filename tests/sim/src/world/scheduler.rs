@@ -15,8 +15,8 @@ use futures::future::LocalBoxFuture;
 use futures::task::AtomicWaker;
 
 use super::Process;
-use crate::dice::Dice;
-use crate::story::{self, Time};
+use crate::rng::SeededRng;
+use crate::trace::{self, Time};
 use crate::verdict::Violation;
 
 /// Tasks take no simulated time, so this many steps at one instant indicate a busy loop.
@@ -24,7 +24,7 @@ const STEPS_MAX: u32 = 100_000;
 
 /// Runs all tasks of a simulation on one thread.
 pub struct Scheduler {
-    dice: Dice,
+    rng: SeededRng,
     /// The probability of picking the oldest ready task, and otherwise the newest. This bias starves some tasks.
     favours: (f64, f64),
     /// By number; `None` while it runs, and after its end.
@@ -46,9 +46,9 @@ struct Ready {
     scheduler: AtomicWaker,
 }
 
-struct Wakes(usize, Arc<Ready>);
+struct TaskWaker(usize, Arc<Ready>);
 
-impl Wake for Wakes {
+impl Wake for TaskWaker {
     fn wake(self: Arc<Self>) {
         let Self(number, ready) = &*self;
         let mut numbers = ready.numbers.lock().unwrap();
@@ -60,14 +60,14 @@ impl Wake for Wakes {
 }
 
 impl Scheduler {
-    pub fn new(dice: Dice) -> Self {
-        let favours = dice.pick(&[(0.0, 0.0), (0.0, 0.0), (0.9, 0.0), (0.0, 0.9)]);
-        Self { dice, favours, tasks: RefCell::default(), ready: Arc::default() }
+    pub fn new(rng: SeededRng) -> Self {
+        let favours = rng.pick(&[(0.0, 0.0), (0.0, 0.0), (0.9, 0.0), (0.0, 0.9)]);
+        Self { rng, favours, tasks: RefCell::default(), ready: Arc::default() }
     }
 
     pub fn spawn(&self, process: Option<Rc<Process>>, work: impl Future<Output = ()> + 'static) {
         let mut tasks = self.tasks.borrow_mut();
-        let waker = Waker::from(Arc::new(Wakes(tasks.len(), self.ready.clone())));
+        let waker = Waker::from(Arc::new(TaskWaker(tasks.len(), self.ready.clone())));
         waker.wake_by_ref();
         tasks.push(Some(Task { work: work.boxed_local(), waker, process }));
     }
@@ -78,16 +78,16 @@ impl Scheduler {
         self.spawn(None, main);
         let (mut moment, mut steps) = (Time::ZERO, 0);
         poll_fn(|context| {
-            if std::mem::replace(&mut moment, story::now()) != moment {
+            if std::mem::replace(&mut moment, trace::now()) != moment {
                 steps = 0;
             }
             while let Some(number) = self.next() {
                 self.step(number);
                 steps += 1;
                 if steps == STEPS_MAX {
-                    story::broken(Violation::new("C14", "", "a task is in a busy loop"));
+                    trace::report_violation(Violation::new("C14", "", "a task is in a busy loop"));
                 }
-                if story::is_broken() || self.tasks.borrow()[first].is_none() {
+                if trace::has_violation() || self.tasks.borrow()[first].is_none() {
                     return Poll::Ready(());
                 }
             }
@@ -101,9 +101,9 @@ impl Scheduler {
         let mut numbers = self.ready.numbers.lock().unwrap();
         let place = match numbers.len() {
             0 => return None,
-            count if count == 1 || self.dice.chance(self.favours.0) => 0,
-            count if self.dice.chance(self.favours.1) => count - 1,
-            count => self.dice.draw(0..count),
+            count if count == 1 || self.rng.chance(self.favours.0) => 0,
+            count if self.rng.chance(self.favours.1) => count - 1,
+            count => self.rng.draw(0..count),
         };
         Some(numbers.remove(place))
     }

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use coracle_raft::checkpoint::{Checkpoint, Error, Options, Position};
-use coracle_raft::snapshot::{Spool, stage};
+use coracle_raft::storage::checkpoint::{Checkpoint, CheckpointPosition, Error, Options};
+use coracle_raft::storage::snapshot::{SnapshotDir, stage};
 use coracle_store::checkpoint::Table;
 use tempfile::TempDir;
 
@@ -22,7 +22,7 @@ fn a_replacement_is_all_or_nothing_at_every_step() {
     let spool_dir = TempDir::new().unwrap();
     let (source, _) = open(source_dir.path()).unwrap();
     source.write(&sample(300), &at(50)).unwrap();
-    let snapshot = Spool::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
+    let snapshot = SnapshotDir::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
     let (old, _) = open(old_dir.path()).unwrap();
     old.write(&sample(10), &at(20)).unwrap();
 
@@ -39,7 +39,7 @@ fn a_replacement_is_all_or_nothing_at_every_step() {
     let current_new = fs::read(after.path().join("CURRENT")).unwrap();
 
     let (old_rows, new_rows) = ((rows_of(&sample(10)), at(20)), (rows_of(&sample(300)), at(50)));
-    let check = |dir: &Path, step: &str, expected: &(Rows, Position)| {
+    let check = |dir: &Path, step: &str, expected: &(Rows, CheckpointPosition)| {
         let (checkpoint, position) = open(dir).unwrap_or_else(|e| panic!("{step}: {e}"));
         assert_eq!(position, expected.1, "{step}");
         assert_eq!(load(&checkpoint).unwrap(), expected.0, "{step}");
@@ -76,11 +76,11 @@ fn the_first_database_is_created_all_or_nothing() {
 
     let building = TempDir::new().unwrap();
     fs::write(building.path().join("state-1.redb.new"), b"torn").unwrap();
-    assert_eq!(open(building.path()).unwrap().1, Position::default());
+    assert_eq!(open(building.path()).unwrap().1, CheckpointPosition::default());
 
     let renaming = copy(complete.path());
     fs::rename(renaming.path().join("CURRENT"), renaming.path().join("CURRENT.new")).unwrap();
-    assert_eq!(open(renaming.path()).unwrap().1, Position::default());
+    assert_eq!(open(renaming.path()).unwrap().1, CheckpointPosition::default());
     assert_eq!(names(renaming.path()), ["CURRENT", "state-1.redb"]);
 }
 
@@ -102,7 +102,7 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
     let mut second: Vec<_> = (0..25).map(|i| put(Table::Keys, &format!("key/{i:06}"), &[i; 900])).collect();
     second.extend([remove(Table::Keys, "key/000030"), put(Table::Changes, "2", &[3; 5000])]);
     let third = vec![put(Table::Head, "", b"third"), put(Table::Changes, "3", &[9; 9000])];
-    let mut states = vec![(Rows::new(), Position::default()), (rows_of(&first), at(1))];
+    let mut states = vec![(Rows::new(), CheckpointPosition::default()), (rows_of(&first), at(1))];
     for (changes, position) in [(&second, at(2)), (&third, at(3))] {
         let mut rows = states.last().unwrap().0.clone();
         apply(&mut rows, changes);

@@ -4,8 +4,8 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
-use coracle_raft::checkpoint::{Error, FORMAT};
-use coracle_raft::snapshot::Spool;
+use coracle_raft::storage::checkpoint::{Error, FORMAT};
+use coracle_raft::storage::snapshot::SnapshotDir;
 use coracle_store::checkpoint::Table;
 use tempfile::TempDir;
 
@@ -69,7 +69,7 @@ fn a_row_that_is_not_what_was_written_is_an_error_that_names_it() {
     let message = error(load(&checkpoint)).to_string();
     assert!(message.contains("state-1.redb") && message.contains("place=keys"), "{message}");
     let spool = TempDir::new().unwrap();
-    let built = Spool::open(spool.path()).unwrap().build(&checkpoint, None);
+    let built = SnapshotDir::open(spool.path()).unwrap().build(&checkpoint, None);
     assert!(matches!(built, Err(Error::Damaged { .. })), "damage does not spread by snapshot");
     assert_eq!(names(spool.path()), [""; 0]);
 }

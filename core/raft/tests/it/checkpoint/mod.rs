@@ -10,7 +10,7 @@ use std::convert::Infallible;
 use std::fs;
 use std::path::Path;
 
-use coracle_raft::checkpoint::{Checkpoint, Error, Options, Position};
+use coracle_raft::storage::checkpoint::{Checkpoint, CheckpointPosition, Error, Options};
 use coracle_raft::types::{CommittedLeaderId, LogId, Member, Membership, StoredMembership};
 use coracle_store::checkpoint::{Row, Table};
 use proptest::prelude::*;
@@ -23,12 +23,12 @@ pub(crate) fn log_id(term: u64, index: u64) -> LogId {
     LogId::new(CommittedLeaderId::new(term), index)
 }
 
-pub(crate) fn at(index: u64) -> Position {
+pub(crate) fn at(index: u64) -> CheckpointPosition {
     let nodes: BTreeMap<_, _> =
         (1..=3).map(|id| (id, Member::new(format!("n{id}"), format!("h{id}:7071"), ""))).collect();
     let membership = Membership::new(vec![[1, 2].into(), [1, 2, 3].into()], nodes).unwrap();
     let membership = StoredMembership::new(Some(log_id(1, 1)), membership);
-    Position { cluster: CLUSTER, applied: Some(log_id(2, index)), membership }
+    CheckpointPosition { cluster: CLUSTER, applied: Some(log_id(2, index)), membership }
 }
 
 pub(crate) fn put(table: Table, key: &str, value: &[u8]) -> Row {
@@ -39,7 +39,7 @@ pub(crate) fn remove(table: Table, key: &str) -> Row {
     Row { table, key: key.into(), value: None }
 }
 
-pub(crate) fn open(dir: &Path) -> Result<(Checkpoint, Position), Error> {
+pub(crate) fn open(dir: &Path) -> Result<(Checkpoint, CheckpointPosition), Error> {
     Checkpoint::open(dir, Options::default())
 }
 
@@ -115,7 +115,7 @@ fn an_empty_directory_opens_at_the_beginning() {
     let dir = TempDir::new().unwrap();
     for _ in 0..2 {
         let (checkpoint, position) = open(&dir.path().join("a/b")).unwrap();
-        assert_eq!(position, Position::default());
+        assert_eq!(position, CheckpointPosition::default());
         assert_eq!(load(&checkpoint).unwrap(), Rows::new());
     }
     assert_eq!(names(&dir.path().join("a/b")), ["CURRENT", "state-1.redb"]);
@@ -156,7 +156,7 @@ fn the_position_never_goes_back_and_never_changes_cluster() {
     let outdated = [put(Table::Head, "", b"outdated")];
     assert!(matches!(checkpoint.write(&outdated, &at(6)), Err(Error::Backwards { .. })));
     assert!(matches!(
-        checkpoint.write(&outdated, &Position { cluster: 5, ..at(8) }),
+        checkpoint.write(&outdated, &CheckpointPosition { cluster: 5, ..at(8) }),
         Err(Error::Foreign { .. })
     ));
     assert_eq!(load(&checkpoint).unwrap(), before);

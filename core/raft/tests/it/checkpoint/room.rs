@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use super::*;
 
 /// Returns the disk space that a directory's files occupy, in bytes.
-fn taken(dir: &Path) -> u64 {
+fn allocated_bytes(dir: &Path) -> u64 {
     fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().metadata().unwrap().blocks() * 512).sum()
 }
 
@@ -23,7 +23,7 @@ fn a_file_that_is_mostly_empty_gets_smaller() {
     assert!(!checkpoint.shrink().unwrap(), "it is full of rows");
     let deleted: Vec<_> = (2..40).map(|i| remove(Table::Keys, &format!("large/{i:03}"))).collect();
     checkpoint.write(&deleted, &at(2)).unwrap();
-    let before = taken(dir.path());
+    let before = allocated_bytes(dir.path());
     assert!(before > 30 << 20, "{before}");
 
     // A concurrent reader continues in the old file.
@@ -49,7 +49,7 @@ fn a_file_that_is_mostly_empty_gets_smaller() {
         assert_eq!(reader.join().unwrap(), (at(2), rows_of(&large(2))));
     });
     assert!(!checkpoint.shrink().unwrap(), "once is enough");
-    let after = taken(dir.path());
+    let after = allocated_bytes(dir.path());
     assert!(after < 10 << 20, "{after} of {before}");
     assert_eq!(names(dir.path()), ["CURRENT", "state-2.redb"]);
     drop(checkpoint);

@@ -5,8 +5,10 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use coracle_raft::checkpoint::{Checkpoint, Checkpointer, Error, Options, Position, Successive};
-use coracle_raft::snapshot::{Spool, stage};
+use coracle_raft::storage::checkpoint::{
+    Checkpoint, CheckpointPosition, Checkpointer, Error, MergeableRows, Options,
+};
+use coracle_raft::storage::snapshot::{SnapshotDir, stage};
 use coracle_store::checkpoint::{Row, Table};
 use tempfile::TempDir;
 
@@ -22,7 +24,7 @@ impl AsRef<[Row]> for Batch {
     }
 }
 
-impl Successive for Batch {
+impl MergeableRows for Batch {
     fn after(self, earlier: Self) -> Self {
         let all = earlier.0.into_iter().chain(self.0).map(|row| ((row.table, row.key), row.value));
         let last: BTreeMap<_, _> = all.collect();
@@ -41,7 +43,7 @@ fn the_thread_writes_in_order_and_says_what_is_durable() {
     let checkpoint = Arc::new(checkpoint);
     let checkpointer = Checkpointer::start(checkpoint.clone()).unwrap();
     let (done, reports) = mpsc::channel();
-    let submit = |value: &'static [u8], position: Position| {
+    let submit = |value: &'static [u8], position: CheckpointPosition| {
         let (done, durable) = (done.clone(), checkpoint.clone());
         checkpointer.submit(Batch(vec![put(Table::Head, "", value)]), position, move |result| {
             done.send((result, durable.position().applied)).unwrap();
@@ -61,7 +63,7 @@ fn the_thread_writes_in_order_and_says_what_is_durable() {
     assert!(matches!(wait(&reports).0, Err(Error::Backwards { .. })));
     assert_eq!(wait(&reports).0.unwrap(), at(21).applied);
     // Any other failure: nothing later may be written on top of the gap.
-    submit(b"fails", Position { cluster: 1, ..at(22) });
+    submit(b"fails", CheckpointPosition { cluster: 1, ..at(22) });
     submit(b"must not be written", at(23));
     assert!(matches!(wait(&reports).0, Err(Error::Foreign { .. })));
     assert!(matches!(wait(&reports).0, Err(Error::Stopped)));
@@ -128,7 +130,7 @@ fn a_snapshot_that_was_installed_has_what_found_no_room() {
         (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
     let (source, _) = open(source_dir.path()).unwrap();
     source.write(&sample(20), &at(50)).unwrap();
-    let snapshot = Spool::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
+    let snapshot = SnapshotDir::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
     let disk = Faulty::new();
     let (checkpoint, _) =
         Checkpoint::open_on(Arc::new(Disk(disk.clone())), dir.path(), Options::default()).unwrap();
@@ -156,7 +158,7 @@ fn an_installation_on_a_full_disk_leaves_the_old_state() {
         (TempDir::new().unwrap(), TempDir::new().unwrap(), TempDir::new().unwrap());
     let (source, _) = open(source_dir.path()).unwrap();
     source.write(&sample(2000), &at(50)).unwrap();
-    let snapshot = Spool::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
+    let snapshot = SnapshotDir::open(spool_dir.path()).unwrap().build(&source, None).unwrap();
     let disk = Faulty::new();
     let (checkpoint, _) =
         Checkpoint::open_on(Arc::new(Disk(disk.clone())), dir.path(), Options::default()).unwrap();

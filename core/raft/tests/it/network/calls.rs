@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use coracle_raft::network::tls::Keyring;
-use coracle_raft::network::{CallError, Peers};
+use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::{CallError, PeerClient};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -21,7 +21,8 @@ fn unreachable<T: std::fmt::Debug>(result: Result<T, CallError>) -> String {
 async fn ten_thousand_requests_arrive_in_order_and_one_slow_answer_holds_up_nobody() {
     let pair = pair().await;
     assert_eq!(pair.ask("before").await.unwrap(), "before");
-    let slow = pair.peers.ask(2, Instant::now() + Duration::from_millis(900), |out| out.extend(b"hold"));
+    let slow =
+        pair.peers.forward_async(2, Instant::now() + Duration::from_millis(900), |out| out.extend(b"hold"));
     let (done, mut answers) = mpsc::unbounded_channel();
     let mut answered = 0;
     for batch in 0..4 {
@@ -97,7 +98,7 @@ async fn large_requests_and_answers_pass() {
     for _ in 0..3 {
         assert!(pair.ask(&large).await.unwrap() == large);
     }
-    let oversize = pair.peers.ask(2, soon(), |out| out.resize(out.len() + (64 << 20), 0)).await;
+    let oversize = pair.peers.forward_async(2, soon(), |out| out.resize(out.len() + (64 << 20), 0)).await;
     assert_eq!(unreachable(oversize), "the request is too large");
     assert_eq!(pair.ask("small").await.unwrap(), "small");
 }
@@ -105,10 +106,10 @@ async fn large_requests_and_answers_pass() {
 #[tokio::test]
 async fn nobody_there_means_no_effect() {
     let closed = listen().await.local_addr().unwrap();
-    let peers = Peers::new(Myself::new(1), Keyring::default());
-    assert_eq!(unreachable(peers.ask(2, soon(), |_| {}).await), "not a known member");
-    peers.learn(2, &member(closed));
-    assert!(unreachable(peers.ask(2, soon(), |_| {}).await).contains("refused"));
+    let peers = PeerClient::new(Myself::new(1), Keyring::default());
+    assert_eq!(unreachable(peers.forward_async(2, soon(), |_| {}).await), "not a known member");
+    peers.set_member(2, &member(closed));
+    assert!(unreachable(peers.forward_async(2, soon(), |_| {}).await).contains("refused"));
     assert_eq!(peers.reachable(2), Some(false));
 }
 
@@ -117,10 +118,11 @@ async fn nobody_there_means_no_effect() {
 async fn a_deadline_before_the_connection_means_no_effect() {
     // The listen backlog accepts the connection, but no hello arrives.
     let mute = listen().await;
-    let peers = Peers::new(Myself::new(1), Keyring::default());
-    peers.learn(2, &member(mute.local_addr().unwrap()));
-    let early = peers.ask(2, Instant::now() + Duration::from_millis(100), |out| out.extend(b"early"));
-    let late = peers.ask(2, soon(), |out| out.extend(b"late"));
+    let peers = PeerClient::new(Myself::new(1), Keyring::default());
+    peers.set_member(2, &member(mute.local_addr().unwrap()));
+    let early =
+        peers.forward_async(2, Instant::now() + Duration::from_millis(100), |out| out.extend(b"early"));
+    let late = peers.forward_async(2, soon(), |out| out.extend(b"late"));
     assert_eq!(unreachable(early.await), "no connection before the deadline");
     assert_eq!(unreachable(late.await), "the connection attempt timed out");
 }
@@ -131,10 +133,10 @@ async fn what_expired_while_connecting_is_never_sent() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     wire.set(Mode::Hold);
-    pair.peers.learn(2, &member(wire.address));
+    pair.peers.set_member(2, &member(wire.address));
     let ask = |text: &'static str, millis| {
         let deadline = Instant::now() + Duration::from_millis(millis);
-        pair.peers.ask(2, deadline, move |out| out.extend(text.as_bytes()))
+        pair.peers.forward_async(2, deadline, move |out| out.extend(text.as_bytes()))
     };
     let (first, expired, last) = (ask("first", 30_000), ask("expired", 80), ask("last", 30_000));
     assert_eq!(unreachable(expired.await), "no connection before the deadline");
@@ -147,7 +149,7 @@ async fn what_expired_while_connecting_is_never_sent() {
 async fn a_peer_that_dies_within_a_frame_leaves_the_outcome_open_and_is_found_again() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
-    pair.peers.learn(2, &member(wire.address));
+    pair.peers.set_member(2, &member(wire.address));
     assert_eq!(pair.ask("warm up").await.unwrap(), "warm up");
     let pending = pair.ask("hold");
     let cut = async {
@@ -177,9 +179,10 @@ async fn a_peer_that_dies_within_a_frame_leaves_the_outcome_open_and_is_found_ag
 async fn a_wire_that_swallows_everything_is_noticed_by_its_silence() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
-    pair.peers.learn(2, &member(wire.address));
+    pair.peers.set_member(2, &member(wire.address));
     // A slow response does not close the connection, because pings are answered.
-    let slow = pair.peers.ask(2, Instant::now() + Duration::from_millis(2600), |out| out.extend(b"hold"));
+    let slow =
+        pair.peers.forward_async(2, Instant::now() + Duration::from_millis(2600), |out| out.extend(b"hold"));
     assert_eq!(slow.await, Err(CallError::Timeout));
     wire.set(Mode::Hole);
     // The request fails when the connection is found dead, long before its deadline.
@@ -193,7 +196,7 @@ async fn a_member_that_moves_is_followed() {
     let pending = before.ask("hold");
     let moved = async {
         before.node.until(|node| node.requests.lock().unwrap().len() == 2).await;
-        before.peers.learn(2, &member(after.server.address()));
+        before.peers.set_member(2, &member(after.server.address()));
     };
     assert_eq!(tokio::join!(pending, moved).0, Err(CallError::Lost));
     let arrived = async {

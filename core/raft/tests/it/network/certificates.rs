@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_raft::network::tls::{ClientAuth, Credentials, EdgeTls, PeerTls};
+use coracle_raft::transport::tls::{ClientAuth, ClientPortTls, PeerTls, TlsCredentials};
 use coracle_tls::{Facts, Identity, Refusal, Role, Trust, certificates};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -121,7 +121,7 @@ async fn it_is_nothing_without_its_key() {
     let mut client = trust.client(Some(&own), &[&rustls::version::TLS13]).unwrap();
     client.alpn_protocols = vec![b"h2".to_vec()];
     let chain = certificates(&tls.certificate, Role::Client).unwrap();
-    let server = EdgeTls {
+    let server = ClientPortTls {
         certificate: tls.certificate,
         key: tls.key,
         client_ca: Some(tls.ca),
@@ -178,7 +178,7 @@ fn what_a_file_holds_instead_is_named() {
         (&tls.certificate, format!("# {certificate}"), "neither PEM nor DER"),
     ] {
         fs::write(file, content).unwrap();
-        let said = Credentials::of_peers(Some(&tls), None, false).err().unwrap().to_string();
+        let said = TlsCredentials::for_peers(Some(&tls), None, false).err().unwrap().to_string();
         assert!(said.contains(why), "{said}");
     }
 }

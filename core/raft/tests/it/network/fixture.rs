@@ -7,12 +7,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::network::tls::{Credentials, Keyring, PeerTls};
-use coracle_raft::network::{
-    BoxFuture, Greeting, Hello, Incoming, Limits, Local, Outgoing, Peers, RaftService, Reject, ReplySender,
-    Server, Service, Unavailable,
+use coracle_raft::transport::tls::{Keyring, PeerTls, TlsCredentials};
+use coracle_raft::transport::{
+    BoxFuture, Hello, LocalInfo, LocalNode, PeerClient, PeerServer, PeerServerLimits, PeerService,
+    RaftService, RaftUnavailable, RejectReason, ReplySender, SnapshotSink, SnapshotSource,
 };
-use coracle_raft::types::{LogId, Member, NodeId, SnapshotMeta, Types, Vote};
+use coracle_raft::types::{LogId, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -33,7 +33,7 @@ pub fn member(address: SocketAddr) -> Member {
 }
 
 /// Decides whether the fake node accepts a peer's hello.
-pub type Judge = Box<dyn FnMut(&Hello) -> Result<(), Reject> + Send>;
+pub type Judge = Box<dyn FnMut(&Hello) -> Result<(), RejectReason> + Send>;
 
 pub struct Myself {
     pub cluster: u128,
@@ -44,7 +44,7 @@ pub struct Myself {
     /// The process ID. It is 0, as in an older version, unless the test sets it.
     pub process: AtomicU64,
     pub judge: Mutex<Judge>,
-    pub refused: Mutex<Vec<(NodeId, Reject)>>,
+    pub refused: Mutex<Vec<(NodeId, RejectReason)>>,
 }
 
 impl Myself {
@@ -66,23 +66,23 @@ impl Myself {
 
     pub fn judging(
         id: NodeId,
-        judge: impl FnMut(&Hello) -> Result<(), Reject> + Send + 'static,
+        judge: impl FnMut(&Hello) -> Result<(), RejectReason> + Send + 'static,
     ) -> Arc<Self> {
         let node = Self::new(id);
         *node.judge.lock().unwrap() = Box::new(judge);
         node
     }
 
-    pub fn refusals(&self) -> Vec<(NodeId, Reject)> {
+    pub fn refusals(&self) -> Vec<(NodeId, RejectReason)> {
         self.refused.lock().unwrap().clone()
     }
 }
 
-impl Local for Myself {
-    fn greeting(&self) -> Greeting {
+impl LocalNode for Myself {
+    fn local_info(&self) -> LocalInfo {
         let last_log = self.last_log.fetch_add(self.grows.load(Ordering::SeqCst), Ordering::SeqCst);
         let process = self.process.load(Ordering::SeqCst);
-        Greeting {
+        LocalInfo {
             version: 1,
             cluster: self.cluster,
             id: self.id,
@@ -93,36 +93,36 @@ impl Local for Myself {
         }
     }
 
-    fn founders(&self) -> String {
+    fn initial_cluster(&self) -> String {
         format!("founders of {}", self.cluster)
     }
 
-    fn sought(&self, _: &Hello, _: std::net::IpAddr) {}
+    fn on_foreign_dial(&self, _: &Hello, _: std::net::IpAddr) {}
 
-    fn judge(&self, peer: &Hello) -> Result<(), Reject> {
+    fn validate_peer(&self, peer: &Hello) -> Result<(), RejectReason> {
         (self.judge.lock().unwrap())(peer)
     }
 
-    fn refused(&self, by: NodeId, reject: &Reject) {
+    fn on_rejected(&self, by: NodeId, reject: &RejectReason) {
         self.refused.lock().unwrap().push((by, reject.clone()));
     }
 }
 
-type Answer = Box<dyn Fn(u64) -> AppendEntriesResponse<Types> + Send + Sync>;
+type Answer = Box<dyn Fn(u64) -> AppendEntriesResponse<RaftTypes> + Send + Sync>;
 
 /// A fake Raft whose responses the test controls. The index of `prev_log_id` identifies a request.
 pub struct FakeRaft {
-    pub appended: Arc<Mutex<Vec<AppendEntriesRequest<Types>>>>,
+    pub appended: Arc<Mutex<Vec<AppendEntriesRequest<RaftTypes>>>>,
     /// Appends up to this one are answered.
     pub released: tokio::sync::watch::Sender<u64>,
     pub answer: Mutex<Arc<Answer>>,
-    pub votes: Mutex<Vec<VoteRequest<Types>>>,
-    pub transfers: Mutex<Vec<TransferLeaderRequest<Types>>>,
+    pub votes: Mutex<Vec<VoteRequest<RaftTypes>>>,
+    pub transfers: Mutex<Vec<TransferLeaderRequest<RaftTypes>>>,
     pub installed: Mutex<Vec<(Vote, SnapshotMeta, Vec<u8>)>>,
     pub vote_there: Mutex<Vote>,
 }
 
-fn name(request: &AppendEntriesRequest<Types>) -> u64 {
+fn name(request: &AppendEntriesRequest<RaftTypes>) -> u64 {
     request.prev_log_id.map_or(0, |id| id.index)
 }
 
@@ -131,25 +131,31 @@ impl RaftService for FakeRaft {
 
     fn append_entries(
         &self,
-        request: AppendEntriesRequest<Types>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<Types>, Unavailable>> {
+        request: AppendEntriesRequest<RaftTypes>,
+    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
         let (appended, mut released) = (self.appended.clone(), self.released.subscribe());
         let answer = self.answer.lock().unwrap().clone();
         Box::pin(async move {
             let name = name(&request);
             appended.lock().unwrap().push(request);
-            released.wait_for(|up_to| *up_to >= name).await.map_err(|e| Unavailable(e.to_string()))?;
+            released.wait_for(|up_to| *up_to >= name).await.map_err(|e| RaftUnavailable(e.to_string()))?;
             Ok(answer(name))
         })
     }
 
-    fn vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
+    fn vote(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         let response = VoteResponse::new(request.vote, request.last_log_id, true);
         self.votes.lock().unwrap().push(request);
         Box::pin(async { Ok(response) })
     }
 
-    fn pre_vote(&self, request: VoteRequest<Types>) -> BoxFuture<Result<VoteResponse<Types>, Unavailable>> {
+    fn pre_vote(
+        &self,
+        request: VoteRequest<RaftTypes>,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         let response = VoteResponse::new(request.vote, request.last_log_id, false);
         self.votes.lock().unwrap().push(request);
         Box::pin(async { Ok(response) })
@@ -157,10 +163,10 @@ impl RaftService for FakeRaft {
 
     fn transfer_leader(
         &self,
-        request: TransferLeaderRequest<Types>,
-    ) -> BoxFuture<Result<TransferLeaderResponse<Types>, Unavailable>> {
+        request: TransferLeaderRequest<RaftTypes>,
+    ) -> BoxFuture<Result<TransferLeaderResponse<RaftTypes>, RaftUnavailable>> {
         self.transfers.lock().unwrap().push(request);
-        Box::pin(async { Err(Unavailable("stopped".into())) })
+        Box::pin(async { Err(RaftUnavailable("stopped".into())) })
     }
 
     fn install_snapshot(
@@ -168,7 +174,7 @@ impl RaftService for FakeRaft {
         vote: Vote,
         meta: SnapshotMeta,
         snapshot: Vec<u8>,
-    ) -> BoxFuture<Result<SnapshotResponse<Types>, Unavailable>> {
+    ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
         self.installed.lock().unwrap().push((vote, meta, snapshot));
         let vote = *self.vote_there.lock().unwrap();
         Box::pin(async move { Ok(SnapshotResponse::new(vote)) })
@@ -222,7 +228,7 @@ impl FakeNode {
     }
 }
 
-impl Service for FakeNode {
+impl PeerService for FakeNode {
     type Raft = FakeRaft;
     type Incoming = FakeIncoming;
 
@@ -258,7 +264,7 @@ pub struct FakeIncoming {
     discarded: Option<Arc<AtomicUsize>>,
 }
 
-impl Incoming for FakeIncoming {
+impl SnapshotSink for FakeIncoming {
     type Snapshot = Vec<u8>;
 
     fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
@@ -282,7 +288,7 @@ impl Drop for FakeIncoming {
 
 pub struct FakeSnapshot(pub Vec<u8>);
 
-impl Outgoing for FakeSnapshot {
+impl SnapshotSource for FakeSnapshot {
     type Chunks = std::vec::IntoIter<io::Result<Bytes>>;
 
     fn bytes(&self) -> u64 {
@@ -301,9 +307,9 @@ pub async fn listen() -> TcpListener {
 
 /// A listening node 2, and node 1's connections to it.
 pub struct Pair {
-    pub server: Server,
+    pub server: PeerServer,
     pub node: Arc<FakeNode>,
-    pub peers: Peers,
+    pub peers: PeerClient,
 }
 
 pub async fn pair() -> Pair {
@@ -316,23 +322,23 @@ pub async fn pair_of(
     dialler_tls: Option<&PeerTls>,
     listener_tls: Option<&PeerTls>,
 ) -> Pair {
-    let keyring = |tls| Keyring::new(Credentials::of_peers(tls, None, false).unwrap());
+    let keyring = |tls| Keyring::new(TlsCredentials::for_peers(tls, None, false).unwrap());
     pair_with((dialler, keyring(dialler_tls)), (listener, keyring(listener_tls))).await
 }
 
 pub async fn pair_with(dialler: (Arc<Myself>, Keyring), listener: (Arc<Myself>, Keyring)) -> Pair {
     let node = FakeNode::new();
-    let limits = Limits { handshake: Duration::from_secs(2), ..Limits::default() };
-    let listener = Peers::new(listener.0, listener.1);
-    let server = Server::start(listen().await, limits, listener, node.clone());
-    let peers = Peers::new(dialler.0, dialler.1);
-    peers.learn(2, &member(server.address()));
+    let limits = PeerServerLimits { handshake: Duration::from_secs(2), ..PeerServerLimits::default() };
+    let listener = PeerClient::new(listener.0, listener.1);
+    let server = PeerServer::start(listen().await, limits, listener, node.clone());
+    let peers = PeerClient::new(dialler.0, dialler.1);
+    peers.set_member(2, &member(server.address()));
     Pair { server, node, peers }
 }
 
 impl Pair {
-    pub async fn ask(&self, text: &str) -> Result<Bytes, coracle_raft::network::CallError> {
-        self.peers.ask(2, soon(), |out| out.extend_from_slice(text.as_bytes())).await
+    pub async fn ask(&self, text: &str) -> Result<Bytes, coracle_raft::transport::CallError> {
+        self.peers.forward_async(2, soon(), |out| out.extend_from_slice(text.as_bytes())).await
     }
 }
 
@@ -407,5 +413,5 @@ async fn copy(
 }
 
 pub fn log_id(index: u64) -> LogId {
-    openraft::testing::log_id::<Types>(1, 1, index)
+    openraft::testing::log_id::<RaftTypes>(1, 1, index)
 }

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use coracle_raft::network::tls::Keyring;
-use coracle_raft::network::{CallError, Class, Limits, Peers, Reject, Server};
+use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::{
+    CallError, ConnectionClass, PeerClient, PeerServer, PeerServerLimits, RejectReason,
+};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
 
@@ -18,7 +20,7 @@ async fn peers_of_one_cluster_talk() {
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");
     assert_eq!(pair.peers.reachable(2), Some(true));
     let traffic = pair.peers.traffic();
-    let (_, _, forward) = *traffic.iter().find(|(_, class, _)| *class == Class::Forward).unwrap();
+    let (_, _, forward) = *traffic.iter().find(|(_, class, _)| *class == ConnectionClass::Forward).unwrap();
     assert_eq!((forward.connects, forward.frames_out, forward.frames_in), (1, 1, 1));
     assert_eq!((forward.bytes_out, forward.bytes_in), (18, 18));
     assert_eq!(pair.peers.round_trip(2), None, "only pings are measured");
@@ -33,7 +35,7 @@ async fn peers_of_one_cluster_talk() {
 async fn a_foreign_cluster_is_refused_and_told() {
     let stranger = Myself::of_cluster(1, 7);
     let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
-    let reject = Reject::ForeignCluster { theirs: CLUSTER, founders: None };
+    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, founders: None };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(stranger.refusals(), [(2, reject)]);
     assert!(pair.node.requests.lock().unwrap().is_empty());
@@ -44,7 +46,7 @@ async fn a_foreign_cluster_is_refused_and_told() {
     stranger.process.store(1, Ordering::SeqCst);
     let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
     let founders = Some(format!("founders of {CLUSTER}"));
-    let reject = Reject::ForeignCluster { theirs: CLUSTER, founders };
+    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, founders };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(stranger.refusals(), [(2, reject)]);
 }
@@ -53,7 +55,7 @@ async fn a_foreign_cluster_is_refused_and_told() {
 async fn another_node_at_the_address_is_noticed() {
     let dialler = Myself::new(1);
     let pair = pair_of(dialler.clone(), Myself::new(3), None, None).await;
-    let reject = Reject::WrongNode { theirs: 3 };
+    let reject = RejectReason::WrongNode { theirs: 3 };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(dialler.refusals(), [(2, reject)]);
 }
@@ -61,23 +63,23 @@ async fn another_node_at_the_address_is_noticed() {
 #[tokio::test]
 async fn a_removed_member_is_told_when_it_dials() {
     let removed = Myself::new(1);
-    let judge = Myself::judging(2, |peer| if peer.from == 1 { Err(Reject::Removed) } else { Ok(()) });
+    let judge = Myself::judging(2, |peer| if peer.from == 1 { Err(RejectReason::Removed) } else { Ok(()) });
     let pair = pair_of(removed.clone(), judge, None, None).await;
-    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(Reject::Removed)));
-    assert_eq!(removed.refusals(), [(2, Reject::Removed)]);
+    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
+    assert_eq!(removed.refusals(), [(2, RejectReason::Removed)]);
     // During the backoff, calls fail without dialing.
-    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(Reject::Removed)));
+    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
     assert_eq!(removed.refusals().len(), 1);
 }
 
 #[tokio::test]
 async fn a_removed_member_is_told_when_it_is_dialled() {
-    let judge = Myself::judging(1, |_| Err(Reject::Removed));
+    let judge = Myself::judging(1, |_| Err(RejectReason::Removed));
     let removed = Myself::new(2);
     let pair = pair_of(judge, removed.clone(), None, None).await;
-    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(Reject::Removed)));
+    assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
     pair.node.until(|_| !removed.refusals().is_empty()).await;
-    assert_eq!(removed.refusals(), [(1, Reject::Removed)]);
+    assert_eq!(removed.refusals(), [(1, RejectReason::Removed)]);
 }
 
 /// Returns a node that has seen index 5 from its peer, and counts its validations in `judged`.
@@ -85,7 +87,7 @@ fn has_seen_five(id: u64, judged: &Arc<AtomicUsize>) -> Arc<Myself> {
     let judged = judged.clone();
     Myself::judging(id, move |peer| {
         judged.fetch_add(1, Ordering::SeqCst);
-        if peer.last_log < 5 { Err(Reject::RolledBack { seen: 5 }) } else { Ok(()) }
+        if peer.last_log < 5 { Err(RejectReason::RolledBack { seen: 5 }) } else { Ok(()) }
     })
 }
 
@@ -94,7 +96,7 @@ async fn rolled_back_data_is_refused_on_either_side() {
     let judged = Arc::default();
     let (old, seen) = (Myself::new(1), has_seen_five(2, &judged));
     let pair = pair_of(old.clone(), seen, None, None).await;
-    let reject = Reject::RolledBack { seen: 5 };
+    let reject = RejectReason::RolledBack { seen: 5 };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(old.refusals(), [(2, reject.clone())]);
 
@@ -126,9 +128,10 @@ async fn a_greeting_overtaken_by_events_is_asked_for_again() {
 
 #[tokio::test]
 async fn silent_and_surplus_connections_are_closed() {
-    let limits = Limits { connections: 2, handshake: Duration::from_secs(3), ..Limits::default() };
-    let local = Peers::new(Myself::new(2), Keyring::default());
-    let server = Server::start(listen().await, limits, local, FakeNode::new());
+    let limits =
+        PeerServerLimits { connections: 2, handshake: Duration::from_secs(3), ..PeerServerLimits::default() };
+    let local = PeerClient::new(Myself::new(2), Keyring::default());
+    let server = PeerServer::start(listen().await, limits, local, FakeNode::new());
     let mut silent = Vec::new();
     for _ in 0..2 {
         silent.push(TcpStream::connect(server.address()).await.unwrap());
@@ -142,8 +145,8 @@ async fn silent_and_surplus_connections_are_closed() {
     for mut connection in silent {
         assert_eq!(connection.read(&mut [0]).await.unwrap_or(0), 0);
     }
-    let peers = Peers::new(Myself::new(1), Keyring::default());
-    peers.learn(2, &member(server.address()));
-    let answer = peers.ask(2, super::fixture::soon(), |out| out.push(b'x')).await;
+    let peers = PeerClient::new(Myself::new(1), Keyring::default());
+    peers.set_member(2, &member(server.address()));
+    let answer = peers.forward_async(2, super::fixture::soon(), |out| out.push(b'x')).await;
     assert_eq!(answer.unwrap(), "x");
 }

@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::network::{Connection, Dialer, Reject};
-use coracle_raft::types::{Entry, EntryPayload, Payload, Types, Vote};
+use coracle_raft::transport::{RaftClient, RaftClientFactory, RejectReason};
+use coracle_raft::types::{Entry, EntryPayload, Payload, RaftTypes, Vote};
 use coracle_store::Timestamp;
 use futures::StreamExt;
 use openraft::errors::RPCError;
@@ -23,16 +23,16 @@ fn option() -> RPCOption {
     RPCOption::new(Duration::from_millis(400))
 }
 
-async fn append_client(pair: &Pair) -> Connection<FakeSnapshot> {
-    Dialer::new(pair.peers.clone()).new_client(2, &member(pair.server.address())).await
+async fn append_client(pair: &Pair) -> RaftClient<FakeSnapshot> {
+    RaftClientFactory::new(pair.peers.clone()).new_client(2, &member(pair.server.address())).await
 }
 
-async fn heartbeat_client(pair: &Pair) -> Connection<FakeSnapshot> {
-    Dialer::new(pair.peers.clone()).new_heartbeat_client(2, &member(pair.server.address())).await
+async fn heartbeat_client(pair: &Pair) -> RaftClient<FakeSnapshot> {
+    RaftClientFactory::new(pair.peers.clone()).new_heartbeat_client(2, &member(pair.server.address())).await
 }
 
 /// One entry after `prev`.
-fn request(prev: u64) -> AppendEntriesRequest<Types> {
+fn request(prev: u64) -> AppendEntriesRequest<RaftTypes> {
     let command = Bytes::from(vec![b'c'; usize::try_from(prev).unwrap()]);
     let payload = EntryPayload::Normal(Payload { time: Timestamp(prev), command });
     AppendEntriesRequest {
@@ -86,7 +86,7 @@ async fn appends_are_pipelined_and_answered_in_order() {
 }
 
 /// Returns an append without entries after `prev`, which carries only the commit index.
-fn commit(prev: u64) -> AppendEntriesRequest<Types> {
+fn commit(prev: u64) -> AppendEntriesRequest<RaftTypes> {
     AppendEntriesRequest { entries: Vec::new(), ..request(prev) }
 }
 
@@ -118,7 +118,7 @@ async fn a_claim_is_asked_before_it_is_told() {
 
 #[tokio::test]
 async fn a_stream_stops_at_the_first_bad_answer() {
-    type Answers = Box<dyn Fn(u64) -> AppendEntriesResponse<Types> + Send + Sync>;
+    type Answers = Box<dyn Fn(u64) -> AppendEntriesResponse<RaftTypes> + Send + Sync>;
     let bad: [(Answers, _); 3] = [
         (
             Box::new(
@@ -232,11 +232,9 @@ async fn votes_and_pre_votes_are_told_apart() {
 async fn a_member_removed_meanwhile_is_told_when_it_campaigns() {
     let removed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let is_removed = removed.clone();
-    let judge =
-        Myself::judging(
-            2,
-            move |_| if is_removed.load(Ordering::SeqCst) { Err(Reject::Removed) } else { Ok(()) },
-        );
+    let judge = Myself::judging(2, move |_| {
+        if is_removed.load(Ordering::SeqCst) { Err(RejectReason::Removed) } else { Ok(()) }
+    });
     let candidate = Myself::new(1);
     let pair = pair_of(candidate.clone(), judge, None, None).await;
     let mut client = append_client(&pair).await;
@@ -245,7 +243,7 @@ async fn a_member_removed_meanwhile_is_told_when_it_campaigns() {
     removed.store(true, Ordering::SeqCst);
     let response = client.pre_vote(request, option()).await;
     assert!(response.is_err(), "{response:?}");
-    assert_eq!(candidate.refusals(), [(2, Reject::Removed)]);
+    assert_eq!(candidate.refusals(), [(2, RejectReason::Removed)]);
     assert_eq!(pair.node.raft.votes.lock().unwrap().len(), 1);
 }
 
@@ -269,5 +267,5 @@ async fn a_node_without_raft_is_unreachable() {
         }
     };
     assert!(matches!(response, Err(RPCError::Unreachable(_))), "{response:?}");
-    assert!(NetBackoff::<Types>::backoff(&client).unwrap().nth(9).unwrap() > Duration::ZERO);
+    assert!(NetBackoff::<RaftTypes>::backoff(&client).unwrap().nth(9).unwrap() > Duration::ZERO);
 }

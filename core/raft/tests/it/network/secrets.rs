@@ -4,8 +4,8 @@ use std::fs;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use coracle_raft::network::tls::{Connector, Credentials, Keyring, PeerTls};
-use coracle_raft::network::{CallError, Peers, Reject};
+use coracle_raft::transport::tls::{Connector, Keyring, PeerTls, TlsCredentials};
+use coracle_raft::transport::{CallError, PeerClient, RejectReason};
 use coracle_tls::Secret;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
@@ -28,7 +28,7 @@ fn file(text: impl AsRef<[u8]>) -> NamedTempFile {
 fn keyring(tls: Option<&PeerTls>, secrets: &[&str], allows_plain: bool) -> Keyring {
     let file = file(secrets.join("\n"));
     let secrets = (!secrets.is_empty()).then(|| file.path());
-    Keyring::new(Credentials::of_peers(tls, secrets, allows_plain).unwrap())
+    Keyring::new(TlsCredentials::for_peers(tls, secrets, allows_plain).unwrap())
 }
 
 async fn pair(dialler: Keyring, listener: Keyring) -> Pair {
@@ -61,7 +61,7 @@ async fn recorder(server: SocketAddr) -> (SocketAddr, Arc<Mutex<Vec<u8>>>) {
 /// Returns what a client sends until it gets its first response.
 async fn recorded(pair: &Pair) -> Vec<u8> {
     let (address, sent) = recorder(pair.server.address()).await;
-    pair.peers.learn(2, &member(address));
+    pair.peers.set_member(2, &member(address));
     assert_eq!(pair.ask("planted words").await.unwrap(), "planted words");
     sent.lock().unwrap().clone()
 }
@@ -137,7 +137,8 @@ async fn nobody_speaks_behind_the_proof_of_another() {
     let (pair, secret) = closed().await;
     let connector = Connector::tls(Arc::new(client(&secret)));
     let tcp = TcpStream::connect(pair.server.address()).await.unwrap();
-    let coracle_raft::network::stream::Stream::Tls(mut proven) = connector.connect("a:1", tcp).await.unwrap()
+    let coracle_raft::transport::stream::Stream::Tls(mut proven) =
+        connector.connect("a:1", tcp).await.unwrap()
     else {
         panic!("no TLS")
     };
@@ -155,7 +156,7 @@ async fn nobody_speaks_behind_the_proof_of_another() {
 async fn a_node_is_not_taken_in_by_its_own_proof() {
     let (pair, secret) = closed().await;
     let mirror = listen().await;
-    pair.peers.learn(2, &member(mirror.local_addr().unwrap()));
+    pair.peers.set_member(2, &member(mirror.local_addr().unwrap()));
     tokio::spawn(async move {
         let (mut from, mut to) = mirror.accept().await.unwrap().0.into_split();
         tokio::io::copy(&mut from, &mut to).await
@@ -163,10 +164,10 @@ async fn a_node_is_not_taken_in_by_its_own_proof() {
     assert!(matches!(pair.ask("hello").await, Err(CallError::Unreachable(_))));
 
     // Node 2 dials node 1, but the address leads to its own port.
-    let own = Peers::new(Myself::new(2), keyring(None, &[&secret], false));
-    own.learn(1, &member(pair.server.address()));
-    let asked = own.ask(1, soon(), |out| out.push(1)).await;
-    assert_eq!(asked, Err(CallError::Refused(Reject::WrongNode { theirs: 2 })));
+    let own = PeerClient::new(Myself::new(2), keyring(None, &[&secret], false));
+    own.set_member(1, &member(pair.server.address()));
+    let asked = own.forward_async(1, soon(), |out| out.push(1)).await;
+    assert_eq!(asked, Err(CallError::Refused(RejectReason::WrongNode { theirs: 2 })));
     assert!(pair.node.requests.lock().unwrap().is_empty());
 }
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_raft::network::{Connection, Dialer};
+use coracle_raft::transport::{RaftClient, RaftClientFactory};
 use coracle_raft::types::{Membership, SnapshotMeta, StoredMembership, Vote};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
@@ -35,8 +35,8 @@ fn snapshot(
     Snapshot { meta: meta(), snapshot: FakeSnapshot(content) }
 }
 
-async fn client(pair: &Pair, rate: Option<u64>) -> Connection<FakeSnapshot> {
-    let dialer = Dialer::new(pair.peers.clone());
+async fn client(pair: &Pair, rate: Option<u64>) -> RaftClient<FakeSnapshot> {
+    let dialer = RaftClientFactory::new(pair.peers.clone());
     let mut dialer = match rate {
         Some(rate) => dialer.with_snapshot_rate(rate),
         None => dialer,
@@ -109,8 +109,8 @@ async fn a_transfer_cut_off_is_discarded() {
     let pair = pair().await;
     let wire = Wire::to(pair.server.address()).await;
     wire.set(Mode::CutAfter(500_000));
-    let mut client: Connection<FakeSnapshot> =
-        Dialer::new(pair.peers.clone()).new_snapshot_client(2, &member(wire.address)).await;
+    let mut client: RaftClient<FakeSnapshot> =
+        RaftClientFactory::new(pair.peers.clone()).new_snapshot_client(2, &member(wire.address)).await;
     let answer = client
         .full_snapshot(Vote::new(1, 1), snapshot(2_000_000), futures::future::pending(), option())
         .await;

@@ -5,9 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_raft::network::CallError;
-use coracle_raft::network::stream::Stream;
-use coracle_raft::network::tls::{Acceptor, ClientAuth, Connector, Credentials, EdgeTls, Keyring, PeerTls};
+use coracle_raft::transport::CallError;
+use coracle_raft::transport::stream::Stream;
+use coracle_raft::transport::tls::{
+    Acceptor, ClientAuth, ClientPortTls, Connector, Keyring, PeerTls, TlsCredentials,
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
@@ -149,7 +151,10 @@ fn client(ca: &Authority, shows: Option<&PeerTls>) -> rustls::ClientConfig {
 }
 
 /// Connects to a client port. Returns the client's common name as the server sees it, or the handshake error.
-pub async fn edge(server: &EdgeTls, client: rustls::ClientConfig) -> Result<Option<String>, std::io::Error> {
+pub async fn edge(
+    server: &ClientPortTls,
+    client: rustls::ClientConfig,
+) -> Result<Option<String>, std::io::Error> {
     let listener = listen().await;
     let address = listener.local_addr().unwrap();
     let acceptor = Acceptor::new(Keyring::new(server.read().unwrap()));
@@ -181,7 +186,7 @@ async fn the_edge_knows_its_clients() {
     let (ca, foreign) = (Authority::new(), Authority::new());
     let server = ca.certify("server", "127.0.0.1");
     let (ann, eve) = (ca.certify("ann", "ann.example"), foreign.certify("eve", "eve.example"));
-    let edge_tls = |client_auth| EdgeTls {
+    let edge_tls = |client_auth| ClientPortTls {
         certificate: server.certificate.clone(),
         key: server.key.clone(),
         client_ca: Some(ca.path("ca.pem")),
@@ -224,7 +229,7 @@ fn unusable_files_are_named() {
     let empty = ca.path("empty");
     fs::write(&empty, "").unwrap();
     let said = |tls: &PeerTls, names: &Path, why: &str| {
-        let said = Credentials::of_peers(Some(tls), None, false).err().unwrap().to_string();
+        let said = TlsCredentials::for_peers(Some(tls), None, false).err().unwrap().to_string();
         assert!(said.contains(&names.display().to_string()) && said.contains(why), "{said}");
     };
     said(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
@@ -238,7 +243,7 @@ fn unusable_files_are_named() {
         &one.certificate,
         "does not match the private key",
     );
-    let edge = EdgeTls {
+    let edge = ClientPortTls {
         certificate: one.certificate.clone(),
         key: one.key.clone(),
         client_ca: None,

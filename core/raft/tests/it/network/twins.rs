@@ -5,8 +5,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::network::tls::Keyring;
-use coracle_raft::network::{CallError, Limits, Peers, Reject, Server};
+use coracle_raft::transport::tls::Keyring;
+use coracle_raft::transport::{CallError, PeerClient, PeerServer, PeerServerLimits, RejectReason};
 use tokio::net::TcpListener;
 
 use super::fixture::{FakeNode, Myself, listen, member, soon};
@@ -14,8 +14,8 @@ use super::fixture::{FakeNode, Myself, listen, member, soon};
 /// One process of a member.
 struct Process {
     myself: Arc<Myself>,
-    peers: Peers,
-    server: Server,
+    peers: PeerClient,
+    server: PeerServer,
     node: Arc<FakeNode>,
 }
 
@@ -23,17 +23,17 @@ impl Process {
     fn start(id: u64, number: u64, listener: TcpListener) -> Self {
         let (myself, node) = (Myself::new(id), FakeNode::new());
         myself.process.store(number, Ordering::SeqCst);
-        let peers = Peers::new(myself.clone(), Keyring::default());
-        let server = Server::start(listener, Limits::default(), peers.clone(), node.clone());
+        let peers = PeerClient::new(myself.clone(), Keyring::default());
+        let server = PeerServer::start(listener, PeerServerLimits::default(), peers.clone(), node.clone());
         Self { myself, peers, server, node }
     }
 
     fn knows(&self, id: u64, other: &Process) {
-        self.peers.learn(id, &member(other.server.address()));
+        self.peers.set_member(id, &member(other.server.address()));
     }
 
     async fn ask(&self, text: &'static str) -> Result<Bytes, CallError> {
-        self.peers.ask(2, soon(), |out| out.extend(text.as_bytes())).await
+        self.peers.forward_async(2, soon(), |out| out.extend(text.as_bytes())).await
     }
 
     /// Retries a request until it gets a response or a rejection.
@@ -51,8 +51,8 @@ impl Process {
     }
 }
 
-fn twin_of(original: &Process) -> Reject {
-    Reject::Twin { at: original.server.address().to_string() }
+fn twin_of(original: &Process) -> RejectReason {
+    RejectReason::DuplicateProcess { at: original.server.address().to_string() }
 }
 
 /// Starts members 1 and 2. Member 2 knows the address of member 1.
@@ -117,7 +117,7 @@ async fn a_copy_taken_for_its_original_is_refused_when_that_is_back() {
     let two = Process::start(2, 20, listen().await);
     // The original does not answer yet.
     let place = listen().await;
-    two.peers.learn(1, &member(place.local_addr().unwrap()));
+    two.peers.set_member(1, &member(place.local_addr().unwrap()));
     let copy = Process::start(1, 11, listen().await);
     copy.knows(2, &two);
     assert_eq!(copy.insist("copy").await.unwrap(), "copy");

@@ -3,9 +3,9 @@
 //! After each crash, the log must be in one of the requested states, no older than the last acknowledged one. That
 //! must still hold after further crashes and writes.
 
-use coracle_raft::files::sim::{Loss, SimDisk};
+use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::storage::wal::{Options, Wal, WalError};
 use coracle_raft::types::{Entry, LogId, Vote};
-use coracle_raft::wal::{Options, Wal, WalError};
 use openraft::storage::RaftLogStorage;
 
 use super::fixture::{View, append, entries, entry, id, open_with, options, queue, run, view, vote};
@@ -136,7 +136,7 @@ async fn work(wal: &Wal, steps: &[Step], history: &mut History) -> bool {
 }
 
 /// Reopens the log. If `crash` is set, a first attempt crashes at that operation.
-fn reopen(disk: &SimDisk, options: &Options, crash: Option<u64>, loss: Loss) -> Wal {
+fn reopen(disk: &SimDisk, options: &Options, crash: Option<u64>, loss: DataLoss) -> Wal {
     disk.restart(loss);
     if let Some(n) = crash {
         disk.crash_after(n);
@@ -167,7 +167,7 @@ fn go_on(wal: &Wal, found: View, before: &History) -> History {
     history
 }
 
-fn crash_everywhere(seed: u64, loss: Loss, options: &Options) {
+fn crash_everywhere(seed: u64, loss: DataLoss, options: &Options) {
     let steps = script();
     for n in 0.. {
         let disk = SimDisk::new(seed * 1_000_003 + n);
@@ -188,7 +188,7 @@ fn crash_everywhere(seed: u64, loss: Loss, options: &Options) {
         );
         let mut history = go_on(&wal, found, &history);
         drop(wal);
-        let wal = reopen(&disk, options, None, Loss::All);
+        let wal = reopen(&disk, options, None, DataLoss::All);
         let found = run(view(&wal));
         history.all_acknowledged();
         assert!(history.allows(&found), "second crash: seed={seed} loss={loss:?} crash={n} found {found:?}");
@@ -201,18 +201,18 @@ fn crash_everywhere(seed: u64, loss: Loss, options: &Options) {
 
 #[test]
 fn of_the_process() {
-    crash_everywhere(1, Loss::Nothing, &options());
+    crash_everywhere(1, DataLoss::Nothing, &options());
 }
 
 #[test]
 fn of_the_power_with_everything_unsynced_lost() {
-    crash_everywhere(2, Loss::All, &options());
+    crash_everywhere(2, DataLoss::All, &options());
 }
 
 #[test]
 fn of_the_power_with_sectors_lost_at_random() {
     for seed in 3..6 {
-        crash_everywhere(seed, Loss::Some, &options());
+        crash_everywhere(seed, DataLoss::Some, &options());
     }
 }
 
@@ -224,5 +224,5 @@ fn with_a_lazy_mark_and_no_recycling() {
         fill_bytes: 1 << 20,
         ..options()
     };
-    crash_everywhere(6, Loss::Some, &lazy);
+    crash_everywhere(6, DataLoss::Some, &lazy);
 }

@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use coracle_raft::files::sim::{Loss, SimDisk};
-use coracle_raft::wal::{Identity, Options, Recovered, Wal, WalError};
+use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::storage::wal::{Options, RecoveryReport, Wal, WalError, WalIdentity};
 use openraft::storage::RaftLogStorage;
 
 use super::fixture::{IDENTITY, append, dir, entries, entry, id, open, open_with, options, run, view, vote};
@@ -37,7 +37,7 @@ fn six_batches(disk: &SimDisk) -> Vec<usize> {
 
 /// A healthy disk with the same files.
 fn copy(image: &[(PathBuf, Vec<u8>)]) -> SimDisk {
-    use coracle_raft::files::Files;
+    use coracle_raft::storage::files::FileSystem;
     let disk = SimDisk::new(1);
     disk.create_dir(dir()).expect("healthy");
     for (path, bytes) in image {
@@ -112,7 +112,7 @@ fn zero_mark() -> Vec<u8> {
     // The first write of the mark is the third operation after creation and allocation, its sync the fourth.
     disk.crash_after(4);
     assert!(open(&disk).is_err());
-    disk.restart(Loss::Nothing);
+    disk.restart(DataLoss::Nothing);
     disk.contents(&mark()).expect("the mark was written")
 }
 
@@ -182,7 +182,7 @@ fn leftovers_of_a_torn_batch_never_come_back() {
 }
 
 /// Writes at least four segments. With `purge`, files are also reused.
-fn several_segments(disk: &SimDisk, purge: bool) -> (Wal, Recovered) {
+fn several_segments(disk: &SimDisk, purge: bool) -> (Wal, RecoveryReport) {
     let (wal, recovered) = open(disk).expect("a new log opens");
     run(async {
         for index in 0..40 {
@@ -217,11 +217,11 @@ fn damage_in_the_middle_of_the_log_is_refused() {
     refused(whole, "a segment stands in the place of another");
     for (number, what) in [(1, "the first is missing"), (2, "a middle one is missing")] {
         let incomplete = copy(&image);
-        incomplete.forget(&segment(number));
+        incomplete.force_remove(&segment(number));
         refused(incomplete, what);
     }
     let unmarked = copy(&image);
-    unmarked.forget(&mark());
+    unmarked.force_remove(&mark());
     refused(unmarked, "the mark is missing");
     refused(with_change(&image, &mark(), |bytes| bytes.fill(7)), "the mark is damaged");
 }
@@ -240,7 +240,7 @@ fn a_log_that_went_backwards_is_refused() {
     restored.set_contents(&segment(1), &old);
     assert!(matches!(open_error(&restored), WalError::RolledBack { .. }));
     let wiped = copy(&image);
-    wiped.forget(&segment(1));
+    wiped.force_remove(&segment(1));
     assert!(matches!(open_error(&wiped), WalError::RolledBack { .. }));
 
     // A vote alone counts as well.
@@ -275,7 +275,7 @@ fn a_truncation_is_not_mistaken_for_a_loss() {
 fn a_foreign_log_is_refused() {
     let disk = SimDisk::new(1);
     six_batches(&disk);
-    for identity in [Identity { node: 8, ..IDENTITY }, Identity { cluster: 1, ..IDENTITY }] {
+    for identity in [WalIdentity { node: 8, ..IDENTITY }, WalIdentity { cluster: 1, ..IDENTITY }] {
         match open_with(&disk, Options { identity, ..options() }) {
             Err(WalError::Foreign { found, expected, .. }) => {
                 assert_eq!((found, expected), (IDENTITY, identity));
@@ -307,7 +307,7 @@ fn a_second_process_is_refused() {
     open(&disk).expect("opens once the first is gone");
 
     let real = tempfile::tempdir().expect("a temporary directory");
-    let files = coracle_raft::files::native();
+    let files = coracle_raft::storage::files::native();
     let (wal, _) = Wal::open(files.clone(), real.path(), options()).expect("opens");
     match Wal::open(files.clone(), real.path(), options()) {
         Err(e @ WalError::Locked { .. }) => {

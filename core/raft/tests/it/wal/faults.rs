@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use coracle_raft::files::sim::{Loss, Operation, SimDisk};
-use coracle_raft::wal::Options;
+use coracle_raft::storage::files::sim::{DataLoss, Operation, SimDisk};
+use coracle_raft::storage::wal::Options;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
@@ -59,11 +59,11 @@ fn pages_that_a_failed_sync_left_behind_are_written_again() {
     });
     drop(wal);
     // The process starts again and finds the entry in the page cache, where it looks clean but is not on the disk.
-    disk.restart(Loss::Nothing);
+    disk.restart(DataLoss::Nothing);
     let (wal, recovered) = open(&disk).expect("opens");
     assert_eq!(recovered.stamp.last, Some(id(1, 3)));
     drop(wal);
-    disk.restart(Loss::All);
+    disk.restart(DataLoss::All);
     let (_, recovered) = open(&disk).expect("opens");
     assert_eq!(recovered.stamp.last, Some(id(1, 3)), "what recovery reported was not durable");
 }
@@ -140,7 +140,7 @@ fn beyond_the_spare_the_log_waits_and_goes_on() {
         stuck.await.expect("durable once there is room");
     });
     drop(wal);
-    disk.restart(Loss::All);
+    disk.restart(DataLoss::All);
     let (_, recovered) = open(&disk).expect("opens");
     assert_eq!(recovered.entries, 40);
 }
@@ -167,7 +167,7 @@ fn room_is_waited_for_where_writing_over_takes_some() {
     });
     disk.set_capacity(Some(disk.used()));
     drop(wal);
-    disk.restart(Loss::All);
+    disk.restart(DataLoss::All);
     let (_, recovered) = open(&disk).expect("opens on a full disk");
     assert_eq!(recovered.entries, 13);
 }
@@ -243,7 +243,7 @@ fn a_committed_index_is_written_without_a_sync() {
         assert_eq!(wal.stats().sync_micros.count(), syncs);
     });
     drop(wal);
-    disk.restart(Loss::Nothing);
+    disk.restart(DataLoss::Nothing);
     let (_, recovered) = open(&disk).expect("opens");
     assert_eq!(recovered.stamp.committed, Some(id(1, 1)));
 }
@@ -257,7 +257,7 @@ fn what_is_queued_is_written_before_the_log_closes() {
         wal.clone().save_committed(Some(id(1, 20))).await.expect("queued");
     });
     drop(wal);
-    disk.restart(Loss::Nothing);
+    disk.restart(DataLoss::Nothing);
     let (_, recovered) = open(&disk).expect("opens");
     assert_eq!((recovered.entries, recovered.stamp.committed), (30, Some(id(1, 20))));
 }

@@ -7,16 +7,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::files::Files;
-use coracle_raft::files::sim::SimDisk;
-use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, Types, Vote};
-use coracle_raft::wal::{Identity, Options, Recovered, Stamp, Wal, WalError};
+use coracle_raft::storage::files::FileSystem;
+use coracle_raft::storage::files::sim::SimDisk;
+use coracle_raft::storage::wal::{LogSummary, Options, RecoveryReport, Wal, WalError, WalIdentity};
+use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, RaftTypes, Vote};
 use coracle_store::Timestamp;
 use openraft::RaftLogReader;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::type_config::TypeConfigExt;
 
-pub const IDENTITY: Identity = Identity { cluster: 0x00c0_ffee, node: 7 };
+pub const IDENTITY: WalIdentity = WalIdentity { cluster: 0x00c0_ffee, node: 7 };
 
 pub fn dir() -> &'static Path {
     Path::new("/data/wal")
@@ -35,12 +35,12 @@ pub fn options() -> Options {
     }
 }
 
-pub fn open_with(disk: &SimDisk, options: Options) -> Result<(Wal, Recovered), WalError> {
-    let files: Arc<dyn Files> = Arc::new(disk.clone());
+pub fn open_with(disk: &SimDisk, options: Options) -> Result<(Wal, RecoveryReport), WalError> {
+    let files: Arc<dyn FileSystem> = Arc::new(disk.clone());
     Wal::open(files, dir(), options)
 }
 
-pub fn open(disk: &SimDisk) -> Result<(Wal, Recovered), WalError> {
+pub fn open(disk: &SimDisk) -> Result<(Wal, RecoveryReport), WalError> {
     open_with(disk, options())
 }
 
@@ -68,7 +68,7 @@ pub async fn queue(
     wal: &Wal,
     entries: Vec<Entry>,
 ) -> io::Result<impl Future<Output = io::Result<()>> + use<>> {
-    let (tx, rx) = Types::oneshot();
+    let (tx, rx) = RaftTypes::oneshot();
     wal.clone().append(entries, IOFlushed::signal(tx)).await?;
     Ok(async move { rx.await.map_err(|_| io::Error::other("the callback was dropped"))? })
 }
@@ -107,7 +107,7 @@ impl View {
 }
 
 pub async fn view(wal: &Wal) -> View {
-    let Stamp { vote, purged, last, .. } = wal.stamp();
+    let LogSummary { vote, purged, last, .. } = wal.stamp();
     let entries = wal.clone().try_get_log_entries(..).await.expect("the whole log can be read");
     View { vote, purged, last, entries: entries.into_iter().map(|e| (e.log_id.index, e)).collect() }
 }

@@ -4,9 +4,9 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use coracle_raft::files::sim::SimDisk;
+use coracle_raft::storage::files::sim::SimDisk;
+use coracle_raft::storage::wal::{Options, Wal};
 use coracle_raft::types::{Entry, EntryPayload, LogId};
-use coracle_raft::wal::{Options, Wal};
 use futures::StreamExt;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;

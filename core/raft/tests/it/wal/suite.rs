@@ -3,9 +3,9 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use coracle_raft::files;
-use coracle_raft::types::{EntryPayload, LogId, SnapshotMeta, StoredMembership, Types};
-use coracle_raft::wal::{Options, Wal};
+use coracle_raft::storage::files;
+use coracle_raft::storage::wal::{Options, Wal};
+use coracle_raft::types::{EntryPayload, LogId, RaftTypes, SnapshotMeta, StoredMembership};
 use futures::{Stream, TryStreamExt};
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use openraft::testing::log::{StoreBuilder, Suite};
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 
 use super::fixture::{IDENTITY, run};
 
-type Snapshot = openraft::type_config::alias::SnapshotOf<Types, ()>;
+type Snapshot = openraft::type_config::alias::SnapshotOf<RaftTypes, ()>;
 
 /// A minimal state machine that only remembers its applied position.
 #[derive(Clone, Default)]
@@ -33,7 +33,7 @@ impl Machine {
     }
 }
 
-impl RaftSnapshotBuilder<Types> for Machine {
+impl RaftSnapshotBuilder<RaftTypes> for Machine {
     type SnapshotData = ();
 
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -45,7 +45,7 @@ impl RaftSnapshotBuilder<Types> for Machine {
     }
 }
 
-impl RaftStateMachine<Types> for Machine {
+impl RaftStateMachine<RaftTypes> for Machine {
     type SnapshotData = ();
     type SnapshotBuilder = Self;
 
@@ -55,7 +55,7 @@ impl RaftStateMachine<Types> for Machine {
 
     async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
     where
-        S: Stream<Item = Result<EntryResponder<Types>, io::Error>> + Unpin + OptionalSend,
+        S: Stream<Item = Result<EntryResponder<RaftTypes>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, _)) = entries.try_next().await? {
             self.change(|state| {
@@ -90,8 +90,8 @@ struct Builder {
     tail_bytes: usize,
 }
 
-impl StoreBuilder<Types, Wal, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Wal, Machine), StorageError<Types>> {
+impl StoreBuilder<RaftTypes, Wal, Machine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, Wal, Machine), StorageError<RaftTypes>> {
         let dir = tempfile::tempdir().expect("a temporary directory");
         let options =
             Options { segment_bytes: 16 << 10, tail_bytes: self.tail_bytes, ..Options::new(IDENTITY) };

@@ -9,7 +9,7 @@ use super::*;
 #[test]
 fn sessions_end_behind_the_last_id_also_in_the_past() {
     let mut node = Node::new();
-    node.ask(Ask::Grant(SessionId(u64::MAX), Millis(2_000)));
+    node.ask(EtcdCommand::Grant(SessionId(u64::MAX), Millis(2_000)));
     node.step(put("a", b"1", None));
     for view in [node.store.view(), node.store.view_at(Revision(1)).unwrap()] {
         assert_eq!([u64::MAX - 1, u64::MAX].map(|id| view.sessions(Some(SessionId(id))).count()), [1, 0]);
@@ -20,15 +20,15 @@ fn sessions_end_behind_the_last_id_also_in_the_past() {
 fn a_leap_reaches_a_cluster_that_was_restored_and_none_that_will_be() {
     let (mut node, epoch) = (Node::new(), Epoch(1_800_000_000));
     node.now = epoch.0 * 1000;
-    assert!(node.ask(Ask::Leap(Revision(epoch.start().0 + 5))).result.is_ok());
-    assert!(node.ask(Ask::Leap(Epoch(epoch.0 + 10).start())).result.is_err());
+    assert!(node.ask(EtcdCommand::BumpRevision(Revision(epoch.start().0 + 5))).result.is_ok());
+    assert!(node.ask(EtcdCommand::BumpRevision(Epoch(epoch.0 + 10).start())).result.is_err());
 }
 
 #[test]
 fn a_long_key_is_named_only_from_level_five_on() {
     let get = || Action::One(Operation::Get(kv(&"k".repeat(513))));
-    let mut former = Node { store: Store::new(Box::new(NoProgram), Level::FOUR), ..Node::new() };
-    assert_eq!(former.act(get()).result, Err(Refusal::OutOfBounds("key".into(), 512, 513)));
+    let mut former = Node { store: Store::new(Box::new(NoProgram), FeatureLevel::EPOCHS), ..Node::new() };
+    assert_eq!(former.act(get()).result, Err(Rejection::OutOfBounds("key".into(), 512, 513)));
     assert!(Node::new().act(get()).result.is_ok());
 }
 
@@ -45,16 +45,16 @@ fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> b
             precondition: Precondition::None,
             return_previous: false,
         })));
-        then.push(Step::Put(Put {
+        then.push(EtcdOp::Put(EtcdPut {
             key,
             value: None,
             lease: None,
             keeps_lease: false,
-            answers_previous: false,
+            return_previous: false,
         }));
     }
     node.store.take_delta();
-    let reply = node.ask(Ask::Transact(Transaction { then, ..Transaction::default() }));
+    let reply = node.ask(EtcdCommand::Transact(EtcdTxn { then, ..EtcdTxn::default() }));
     assert!(reply.result.is_ok());
     for row in rows_of(&node.store.take_delta()) {
         let bytes = row.key.len() + row.value.map_or(0, |value| value.len());

@@ -5,18 +5,18 @@ use std::sync::OnceLock;
 
 use serde_json::{Map, Value};
 
-use crate::{guide, routes};
+use crate::{docs, routes};
 
 const STYLE: &str = include_str!("page.css");
 
 /// Returns the page, which is rendered once.
 pub fn html() -> &'static str {
     static HTML: OnceLock<String> = OnceLock::new();
-    HTML.get_or_init(|| Page { document: super::document() }.html())
+    HTML.get_or_init(|| ReferencePage { document: super::document() }.html())
 }
 
 /// Builds a complete HTML page from its navigation and its main content.
-pub fn framed(title: &str, nav: &str, main: &str) -> String {
+pub fn html_document(title: &str, nav: &str, main: &str) -> String {
     let title = escaped(title);
     format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" \
@@ -25,14 +25,14 @@ pub fn framed(title: &str, nav: &str, main: &str) -> String {
     )
 }
 
-struct Page {
+struct ReferencePage {
     document: Value,
 }
 
 /// Method and path.
 type Operation = (String, String);
 
-impl Page {
+impl ReferencePage {
     fn html(&self) -> String {
         let mut nav = String::new();
         let mut main = String::new();
@@ -58,9 +58,9 @@ impl Page {
         for (name, schema) in self.document["components"]["schemas"].as_object().into_iter().flatten() {
             let _ = write!(nav, "<a href=\"#{name}\">{name}</a>");
             let _ = write!(main, "<h3 id=\"{name}\"><a href=\"#{name}\">{name}</a></h3>");
-            shape(schema, &mut main);
+            render_schema(schema, &mut main);
         }
-        framed("Coracle", &(guide::contents() + &nav), &main)
+        html_document("Coracle", &(docs::contents() + &nav), &main)
     }
 
     fn operation(&self, (method, path): &Operation, nav: &mut String, out: &mut String) {
@@ -83,7 +83,7 @@ impl Page {
             let must = if operation["requestBody"]["required"] == true { ", required" } else { "" };
             let _ = write!(out, "<h4>Body</h4><p><code>{}</code>{must} ", escaped(kind));
             if content["schema"].as_object().is_some_and(|schema| !schema.is_empty()) {
-                let _ = write!(out, "{}", kind_of(&content["schema"]));
+                let _ = write!(out, "{}", type_summary(&content["schema"]));
             }
             let _ = write!(out, " {}</p>", prose(text(&operation["requestBody"]["description"])));
         }
@@ -102,7 +102,7 @@ impl Page {
                     }
                     continue;
                 }
-                let what = kind_of(&content["schema"]);
+                let what = type_summary(&content["schema"]);
                 let when = text(&content["x-with"]);
                 let when = if when.is_empty() {
                     String::new()
@@ -127,7 +127,7 @@ impl Page {
 
 /// Returns the operations with a tag, in the order of their route table.
 fn operations(family: &str) -> Vec<Operation> {
-    let families = routes::families().into_iter().filter(|it| it.name == family);
+    let families = routes::route_groups().into_iter().filter(|it| it.name == family);
     let rows = families.flat_map(|family| family.rows);
     rows.map(|row| (row.method.as_str().to_ascii_lowercase(), row.documented_path())).collect()
 }
@@ -187,7 +187,8 @@ fn parameters(params: &[&Value], out: &mut String) {
         let must =
             if param["required"] == true && place.is_empty() { " <small>required</small>" } else { "" };
         let _ = write!(out, "<tr><td><code>{}</code>{place}{must}", escaped(name));
-        let _ = write!(out, "<td>{}<td>{}", kind_of(&param["schema"]), prose(text(&param["description"])));
+        let _ =
+            write!(out, "<td>{}<td>{}", type_summary(&param["schema"]), prose(text(&param["description"])));
         if let Some(with) = param["x-with"].as_str() {
             let _ = write!(out, " <small>With <code>{}</code>.</small>", escaped(with));
         }
@@ -200,15 +201,16 @@ fn parameters(params: &[&Value], out: &mut String) {
 }
 
 /// Summarizes a schema's type in a few words, with links to named types.
-fn kind_of(schema: &Value) -> String {
+fn type_summary(schema: &Value) -> String {
     if let Some(name) = schema["$ref"].as_str().and_then(|to| to.rsplit('/').next()) {
         return format!("<a href=\"#{name}\">{name}</a>");
     }
     if let Some(value) = schema.get("const") {
         return format!("<code>{}</code>", escaped(value.as_str().unwrap_or(&value.to_string())));
     }
-    let all =
-        |schemas: &Value, between: &str| list(schemas).iter().map(kind_of).collect::<Vec<_>>().join(between);
+    let all = |schemas: &Value, between: &str| {
+        list(schemas).iter().map(type_summary).collect::<Vec<_>>().join(between)
+    };
     for word in ["anyOf", "oneOf"] {
         if schema.get(word).is_some() {
             return all(&schema[word], " or ");
@@ -220,7 +222,7 @@ fn kind_of(schema: &Value) -> String {
     }
     match &schema["type"] {
         Value::Array(kinds) => kinds.iter().map(text).collect::<Vec<_>>().join(" or "),
-        Value::String(kind) if kind == "array" => format!("list of {}", kind_of(&schema["items"])),
+        Value::String(kind) if kind == "array" => format!("list of {}", type_summary(&schema["items"])),
         Value::String(kind) if kind == "integer" => {
             let bound =
                 |word: &str| schema.get(word).filter(|b| b.as_u64() != Some(u64::MAX)).map(Value::to_string);
@@ -242,7 +244,7 @@ fn kind_of(schema: &Value) -> String {
         Value::String(kind)
             if kind == "object" && schema.get("additionalProperties").is_some_and(Value::is_object) =>
         {
-            format!("map to {}", kind_of(&schema["additionalProperties"]))
+            format!("map to {}", type_summary(&schema["additionalProperties"]))
         }
         Value::String(kind) => kind.clone(),
         _ => "anything".to_owned(),
@@ -250,32 +252,33 @@ fn kind_of(schema: &Value) -> String {
 }
 
 /// Renders a named schema in full.
-fn shape(schema: &Value, out: &mut String) {
+fn render_schema(schema: &Value, out: &mut String) {
     let _ = write!(out, "<p>{}</p>", prose(text(&schema["description"])));
     if let Some(members) = schema["properties"].as_object() {
-        members_of(members, &schema["required"], out);
+        render_fields(members, &schema["required"], out);
     } else if let Some(choices) = schema.get("oneOf").or_else(|| schema.get("anyOf")) {
         for choice in list(choices) {
             if choice.get("properties").is_some() {
-                shape(choice, out);
+                render_schema(choice, out);
             } else {
-                let _ = write!(out, "<p>{} {}</p>", kind_of(choice), prose(text(&choice["description"])));
+                let _ =
+                    write!(out, "<p>{} {}</p>", type_summary(choice), prose(text(&choice["description"])));
             }
         }
     } else {
-        let _ = write!(out, "<p>{}</p>", kind_of(schema));
+        let _ = write!(out, "<p>{}</p>", type_summary(schema));
         if let Some(pattern) = schema["pattern"].as_str() {
             let _ = write!(out, "<p><small><code>{}</code></small></p>", escaped(pattern));
         }
     }
 }
 
-fn members_of(members: &Map<String, Value>, required: &Value, out: &mut String) {
+fn render_fields(members: &Map<String, Value>, required: &Value, out: &mut String) {
     out.push_str("<table>");
     for (name, member) in members {
         let optional =
             if list(required).iter().any(|r| r == name.as_str()) { "" } else { " <small>optional</small>" };
-        let _ = write!(out, "<tr><td><code>{}</code>{optional}<td>{}", escaped(name), kind_of(member));
+        let _ = write!(out, "<tr><td><code>{}</code>{optional}<td>{}", escaped(name), type_summary(member));
         let _ = write!(out, "<td>{}", prose(text(&member["description"])));
     }
     out.push_str("</table>");
@@ -316,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn loads_nothing_and_leads_nowhere_else() {
+    fn page_has_no_external_resources_or_links() {
         for foreign in
             ["<script", "<link", "<img", "<iframe", "src=", "url(", "@import", "href=\"http", "href=\"//"]
         {
@@ -325,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn has_every_operation_and_every_link_a_target() {
+    fn page_has_every_operation_and_no_broken_anchor() {
         let document = super::super::document();
         for operation in object(&document["paths"]).flat_map(|(_, methods)| object(methods)).map(|(_, it)| it)
         {

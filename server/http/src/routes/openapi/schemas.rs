@@ -14,7 +14,7 @@ const REQUEST: &str = "request ";
 
 /// Collects schemas while the document is built.
 pub struct Schemas {
-    answers: SchemaGenerator,
+    responses: SchemaGenerator,
     requests: SchemaGenerator,
 }
 
@@ -29,11 +29,11 @@ impl Schemas {
         };
         let mut answers = generator(Contract::Serialize);
         answers.subschema_for::<Problem>();
-        Self { answers, requests: generator(Contract::Deserialize) }
+        Self { responses: answers, requests: generator(Contract::Deserialize) }
     }
 
-    pub fn answer(&mut self, schema: impl FnOnce(&mut SchemaGenerator) -> Schema) -> Value {
-        never_null(schema(&mut self.answers).to_value())
+    pub fn response(&mut self, schema: impl FnOnce(&mut SchemaGenerator) -> Schema) -> Value {
+        never_null(schema(&mut self.responses).to_value())
     }
 
     pub fn request(&mut self, schema: impl FnOnce(&mut SchemaGenerator) -> Schema) -> Value {
@@ -43,13 +43,13 @@ impl Schemas {
     /// Adds all referenced schemas to the document.
     pub fn put_into(mut self, mut document: Value) -> Value {
         let answers: Map<String, Value> = self
-            .answers
+            .responses
             .take_definitions(true)
             .into_iter()
             .map(|(name, schema)| (name, never_null(schema)))
             .collect();
         let requests = self.requests.take_definitions(true);
-        let own = names_of_their_own(&answers, &requests);
+        let own = differing_types(&answers, &requests);
         let name = |name: &str| {
             let Some(plain) = name.strip_prefix(REQUEST) else { return name.to_owned() };
             if own.contains(plain) { format!("{plain}Request") } else { plain.to_owned() }
@@ -66,7 +66,7 @@ impl Schemas {
 }
 
 /// Returns the types whose request and response schemas differ, directly or through a reference.
-fn names_of_their_own(answers: &Map<String, Value>, requests: &Map<String, Value>) -> BTreeSet<String> {
+fn differing_types(answers: &Map<String, Value>, requests: &Map<String, Value>) -> BTreeSet<String> {
     let mut own: BTreeSet<String> = BTreeSet::new();
     loop {
         let before = own.len();

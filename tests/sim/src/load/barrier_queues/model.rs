@@ -4,20 +4,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
-use coracle_recipes::queue::barrier::{Act, Barrier, HandOut, OnBreak};
-use coracle_recipes::queue::{Delivery, Message, MessageId, Operation, Outcome, Receipt, Role, Sent};
+use coracle_recipes::queue::barrier::{BarrierQueueConfig, ControlAction, DeliveryMode, OnBreak};
+use coracle_recipes::queue::{
+    BarrierMessageRole, Delivery, Message, MessageId, Operation, Outcome, Receipt, Sent,
+};
 use coracle_recipes::topic::Settle;
 use coracle_store::{Revision, SessionId, Timestamp, Value};
 
 use super::NAME;
 use crate::ledger::Entry;
 use crate::load::messaging::{Queue, Source, advances, described, ended, on_queue};
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, Violation, ensure};
 
 /// The position of an item, as reported to a client.
 #[derive(Debug, Clone, Copy)]
-pub struct Place {
+pub struct ItemPosition {
     pub id: MessageId,
     pub generation: u64,
     pub ordinal: u64,
@@ -35,14 +37,14 @@ struct Item {
 struct Task {
     generation: u64,
     released: Revision,
-    role: Role,
+    role: BarrierMessageRole,
     id: Option<MessageId>,
     was_assigned: bool,
 }
 
 #[derive(Default)]
 pub struct Model {
-    barrier: Barrier,
+    barrier: BarrierQueueConfig,
     /// The number of the generation being filled. The next three fields also describe that generation.
     number: u64,
     items: Vec<Item>,
@@ -56,7 +58,7 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn replay(scene: &Scene, queue: Queue, barrier: Barrier) -> Result<Self, Violation> {
+    pub fn replay(scene: &LoadContext, queue: Queue, barrier: BarrierQueueConfig) -> Result<Self, Violation> {
         let mut model = Self { barrier, number: 1, ..Self::default() };
         for entry in &scene.ledger().entries {
             model
@@ -85,18 +87,22 @@ impl Model {
             && advances(entry)
             && since.after(deadline.after) <= entry.time
         {
-            act = Some(if deadline.breaks { Act::Break("".into(), None) } else { Act::Open });
+            act = Some(if deadline.breaks {
+                ControlAction::Break("".into(), None)
+            } else {
+                ControlAction::Open
+            });
         }
         match act {
-            Some(Act::Signal(_)) => self.is_signalled = true,
-            Some(Act::Break(..)) if self.is_signalled || !self.items.is_empty() => {
+            Some(ControlAction::Signal(_)) => self.is_signalled = true,
+            Some(ControlAction::Break(..)) if self.is_signalled || !self.items.is_empty() => {
                 self.items.retain(|_| self.barrier.on_break == OnBreak::CarryOver);
                 self.begin_next();
             }
             _ => {}
         }
         let is_released = described(entry, "released").any(|it| it.name == NAME);
-        if !self.items.is_empty() && (act == Some(Act::Open) || self.holds()) {
+        if !self.items.is_empty() && (act == Some(ControlAction::Open) || self.holds()) {
             ensure!(is_released, "B2", NAME, "generation {} is complete, and is not released", self.number);
             self.release(entry.revision);
         } else {
@@ -125,7 +131,7 @@ impl Model {
     }
 
     fn holds(&self) -> bool {
-        let Barrier { any, size, contains, absent, signals, .. } = &self.barrier;
+        let BarrierQueueConfig { any, size, contains, absent, signals, .. } = &self.barrier;
         let is_there = |name: &str| self.items.iter().any(|it| it.sent.item.as_deref() == Some(name));
         let mut conditions = Vec::from_iter(size.map(|size| self.items.len() as u64 >= size));
         conditions.extend(contains.first().map(|_| contains.iter().all(|name| is_there(name))));
@@ -137,11 +143,13 @@ impl Model {
     fn release(&mut self, released: Revision) {
         let task = |role, id| Task { generation: self.number, released, role, id, was_assigned: false };
         match self.barrier.delivery {
-            HandOut::Work => self.tasks.extend(self.items.iter().map(|item| task(Role::Item, Some(item.id)))),
-            HandOut::Batch => self.tasks.push(task(Role::Batch, None)),
-            HandOut::Own | HandOut::Broadcast => {}
+            DeliveryMode::Work => {
+                self.tasks.extend(self.items.iter().map(|item| task(BarrierMessageRole::Item, Some(item.id))))
+            }
+            DeliveryMode::Batch => self.tasks.push(task(BarrierMessageRole::Batch, None)),
+            DeliveryMode::Own | DeliveryMode::Broadcast => {}
         }
-        self.tasks.extend(self.barrier.finalizer.as_ref().map(|_| task(Role::Finalizer, None)));
+        self.tasks.extend(self.barrier.finalizer.as_ref().map(|_| task(BarrierMessageRole::Finalizer, None)));
         self.released.insert(self.number, take(&mut self.items));
         self.begin_next();
     }
@@ -156,7 +164,8 @@ impl Model {
             queue.logged(entry).filter(|it| it.how == Settle::Ack).into_iter().flat_map(|it| it.receipts);
         for (receipt, _) in acks.filter(|(_, was_current)| *was_current) {
             let task = self.tasks.remove(self.task(receipt.id)?);
-            self.batches.extend((task.role == Role::Batch).then_some((receipt, task.generation)));
+            self.batches
+                .extend((task.role == BarrierMessageRole::Batch).then_some((receipt, task.generation)));
         }
         self.assign(queue.messages(entry, "received"))?;
         match on_queue(entry, NAME) {
@@ -195,7 +204,7 @@ impl Model {
         Ok(())
     }
 
-    fn deliver(&self, Delivery { id, place, value, .. }: &Delivery) -> Verdict {
+    fn deliver(&self, Delivery { id, generation_info: place, value, .. }: &Delivery) -> Verdict {
         let Task { generation, role, .. } = self.tasks[self.task(*id)?];
         let items = &self.released[&generation];
         let item = (0..).zip(items).find(|(_, it)| it.id == *id && it.sent.value == *value);
@@ -205,7 +214,7 @@ impl Model {
         Ok(())
     }
 
-    pub fn check(&self, place: Place) -> Verdict {
+    pub fn check(&self, place: ItemPosition) -> Verdict {
         let items = self.released.get(&place.generation).map_or(&[][..], Vec::as_slice);
         let is_there = (0..).zip(items).any(|(ordinal, it)| (ordinal, it.id) == (place.ordinal, place.id));
         let bodies = self.bodies(place.generation);

@@ -5,41 +5,41 @@ use std::fmt;
 use std::rc::Rc;
 
 use coracle_api::{Effect, Span};
-use coracle_app::claim::{Claim, Claimed, Patience};
-use coracle_app::hold::{Frame, Hold};
-use coracle_app::{App, Caller, Fault};
+use coracle_app::claim::{Claim, ClaimResult, WaitOptions};
+use coracle_app::stream::hold::{HoldOptions, HoldStreamFrame};
+use coracle_app::{ApiError, App, Caller};
 use coracle_store::command::OpenSession;
-use coracle_store::{Attach, ClaimId, Idempotency, Millis, Revision, SessionId};
+use coracle_store::{Attach, ClaimId, IdempotencyKey, Millis, Revision, SessionId};
 
 use super::TTL;
-use crate::client::{Client, Out, awaited};
-use crate::story::{self, Time};
+use crate::client::{Client, ResponseSender, awaited};
+use crate::trace::{self, Time};
 
 /// The parameters that all requests of one claim have.
 #[derive(Clone)]
-pub struct Manner {
+pub struct RequestOptions {
     /// Without one, each request brings a private session with the ttl.
     pub session: Option<SessionId>,
     pub claim: ClaimId,
-    pub key: Option<Idempotency>,
-    pub hold: Option<Hold>,
+    pub key: Option<IdempotencyKey>,
+    pub hold: Option<HoldOptions>,
     pub keep: bool,
     pub wait: Span,
     ttl: Span,
 }
 
-impl Manner {
+impl RequestOptions {
     pub fn draw(client: &Client, session: Option<(SessionId, ClaimId)>, has_line: bool) -> Self {
-        let dice = &client.dice;
-        let ttl = dice.millis(1000..=TTL).into();
-        let is_held = has_line && session.is_none() && dice.chance(0.5);
+        let rng = &client.rng;
+        let ttl = rng.millis(1000..=TTL).into();
+        let is_held = has_line && session.is_none() && rng.chance(0.5);
         Self {
             session: session.map(|(id, _)| id),
             claim: session.map_or(ClaimId::UNNAMED, |(_, claim)| claim),
-            key: dice.chance(0.6).then(|| client.key()),
-            hold: is_held.then(|| Hold { ttl, expire_at_once: dice.chance(0.7) }),
-            keep: has_line && !is_held && dice.chance(0.25),
-            wait: dice.millis(0..=dice.pick(&[0, 300, 2000, 4000, 4000])).into(),
+            key: rng.chance(0.6).then(|| client.key()),
+            hold: is_held.then(|| HoldOptions { ttl, expire_at_once: rng.chance(0.7) }),
+            keep: has_line && !is_held && rng.chance(0.25),
+            wait: rng.millis(0..=rng.pick(&[0, 300, 2000, 4000, 4000])).into(),
             ttl,
         }
     }
@@ -58,7 +58,7 @@ impl Manner {
     }
 }
 
-impl fmt::Display for Manner {
+impl fmt::Display for RequestOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let parameters = [
             self.session.is_none().then(|| format!("ttl={}", self.ttl)),
@@ -81,14 +81,14 @@ pub struct Request {
     /// When the client disconnected.
     pub closed: Cell<Time>,
     /// The node's reports, whether or not the client received them.
-    pub words: RefCell<Vec<Word>>,
+    pub reports: RefCell<Vec<ClaimReport>>,
     /// When the node finished the request, unless the request was dropped first.
-    pub end: OnceCell<(Time, Result<(), Fault>)>,
+    pub end: OnceCell<(Time, Result<(), ApiError>)>,
 }
 
 /// A node's report that a session holds a grant or is waiting.
 #[derive(Clone, Copy)]
-pub struct Word {
+pub struct ClaimReport {
     pub at: Time,
     pub session: SessionId,
     /// The fencing token, or `None` while waiting. For several locks, the first lock's token.
@@ -97,7 +97,7 @@ pub struct Word {
     pub until: Time,
 }
 
-impl fmt::Debug for Word {
+impl fmt::Debug for ClaimReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = self.token.map_or("a place".into(), |token| format!("grant {token}"));
         write!(f, "\"{} has {what} from {:?} to {:?}\"", self.session, self.at, self.until)
@@ -107,90 +107,90 @@ impl fmt::Debug for Word {
 impl Request {
     pub fn new(session: SessionId) -> Self {
         let (closed, words, end) = Default::default();
-        Self { session, sent: story::now(), closed, words, end }
+        Self { session, sent: trace::now(), closed, reports: words, end }
     }
 
     /// The reports sent while the client was connected.
-    pub fn heard(&self) -> Vec<Word> {
-        self.words.borrow().iter().copied().filter(|word| word.at < self.closed.get()).collect()
+    pub fn heard(&self) -> Vec<ClaimReport> {
+        self.reports.borrow().iter().copied().filter(|word| word.at < self.closed.get()).collect()
     }
 
     /// The error, if the node reported that the request had no effect.
-    pub fn refusal(&self) -> Option<(Time, &Fault)> {
+    pub fn rejection(&self) -> Option<(Time, &ApiError)> {
         let (at, end) = self.end.get()?;
         Some((*at, end.as_ref().err().filter(|fault| fault.effect == Effect::None)?))
     }
 }
 
 /// A request inside a node.
-pub struct Serving {
+pub struct ServedRequest {
     pub app: App,
     pub caller: Caller,
-    pub patience: Patience,
+    pub patience: WaitOptions,
     /// Whether the request joins the wait queue.
     pub waits: bool,
     pub received: Time,
-    hold: Option<Hold>,
+    hold: Option<HoldOptions>,
     request: Rc<Request>,
-    out: Out<Word>,
+    out: ResponseSender<ClaimReport>,
 }
 
-impl Serving {
+impl ServedRequest {
     pub(super) fn new(
         app: App,
         caller: Caller,
-        manner: Manner,
+        manner: RequestOptions,
         request: Rc<Request>,
-        out: Out<Word>,
+        out: ResponseSender<ClaimReport>,
     ) -> Self {
-        let Manner { session, claim, key, hold, keep, wait, ttl } = manner;
+        let RequestOptions { session, claim, key, hold, keep, wait, ttl } = manner;
         let attach = match session {
             Some(id) => Attach::Session(id),
             None => Attach::Private(OpenSession::new(request.session, Millis(ttl.as_millis()))),
         };
         let private = session.is_none().then_some((request.session, ttl));
-        let patience = Patience { attach, private, wait: Some(wait), keep };
+        let time_limit = WaitOptions { attach, private, wait: Some(wait), keep };
         let (caller, waits) = (Caller { idempotency: key, claim, ..caller }, keep || !wait.is_zero());
-        Self { app, caller, patience, waits, received: story::now(), hold, request, out }
+        Self { app, caller, patience: time_limit, waits, received: trace::now(), hold, request, out }
     }
 
-    pub fn say(&self, session: SessionId, token: Option<Revision>, until: Time) {
-        let word = Word { at: story::now(), session, token, until };
-        self.request.words.borrow_mut().push(word);
-        self.out.say(word);
+    pub fn report(&self, session: SessionId, token: Option<Revision>, until: Time) {
+        let word = ClaimReport { at: trace::now(), session, token, until };
+        self.request.reports.borrow_mut().push(word);
+        self.out.respond(word);
     }
 
     /// Makes a claim that can wait. `read` extracts the session and the token from its grant.
     pub async fn claim<C: Claim>(
         self,
         claim: C,
-        read: impl Fn(C::Grant) -> Result<(SessionId, Revision), Fault>,
-    ) -> Result<(), Fault> {
-        let (app, caller, patience) = (&self.app, self.caller.clone(), self.patience.clone());
+        read: impl Fn(C::Grant) -> Result<(SessionId, Revision), ApiError>,
+    ) -> Result<(), ApiError> {
+        let (app, caller, time_limit) = (&self.app, self.caller.clone(), self.patience.clone());
         let Some(hold) = self.hold else {
-            let (session, token, valid) = match awaited(app.claim(caller, patience, claim).await?)
-                .await?
-                .outcome
-            {
-                Claimed::Granted(grant, valid) => read(grant).map(|(id, token)| (id, Some(token), valid))?,
-                Claimed::Kept(_, standing, valid) => (standing.session, None, valid),
-            };
-            self.say(session, token, self.received + valid.waited + valid.valid_for.as_duration());
+            let (session, token, valid) =
+                match awaited(app.claim(caller, time_limit, claim).await?).await?.outcome {
+                    ClaimResult::Granted(grant, valid) => {
+                        read(grant).map(|(id, token)| (id, Some(token), valid))?
+                    }
+                    ClaimResult::Queued(_, standing, valid) => (standing.session, None, valid),
+                };
+            self.report(session, token, self.received + valid.waited + valid.valid_for.as_duration());
             return Ok(());
         };
-        let mut stream = app.hold(caller, hold, &patience, app.open_stream()?, claim).await?.outcome;
+        let mut stream = app.hold(caller, hold, &time_limit, app.admit_stream()?, claim).await?.outcome;
         let mut token = None;
         while let Some(frames) = stream.next().await {
             for frame in frames {
                 let valid_for = match frame {
-                    Frame::Own((grant, valid_for)) => {
+                    HoldStreamFrame::Resource((grant, valid_for)) => {
                         token = Some(read(grant)?.1);
                         valid_for
                     }
-                    Frame::Held { valid_for } => valid_for,
+                    HoldStreamFrame::Held { valid_for } => valid_for,
                     _ => continue,
                 };
-                self.say(stream.session(), token, story::now() + valid_for.as_duration());
+                self.report(stream.session(), token, trace::now() + valid_for.as_duration());
             }
         }
         Ok(())

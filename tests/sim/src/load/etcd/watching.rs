@@ -3,38 +3,39 @@
 
 use std::time::Duration;
 
-use coracle_app::etcd::watch::{Told, Wanted, Watches};
+use coracle_app::etcd::watch::{EtcdWatchUpdate, WatchSet, WatcherOptions};
 use coracle_app::{App, Caller};
-use coracle_store::etcd::{Ask, Keys};
+use coracle_store::etcd::{EtcdCommand, EtcdKeyRange};
 use coracle_store::{Action, Cause, Event, Revision};
 use tokio::time::{interval, timeout};
 
 use super::{FOLDER, SUBJECT, all};
-use crate::client::{Client, Out};
-use crate::scene::Scene;
+use crate::client::{Client, ResponseSender};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
 /// A watch as its client knows it.
-struct Known {
-    keys: Keys,
+struct WatchProgress {
+    keys: EtcdKeyRange,
     /// The client has received everything up to this revision.
     after: Revision,
 }
 
-pub async fn watch(scene: &Scene, client: &Client) -> Verdict {
-    let dice = &client.dice;
-    let mut known = [all(), Keys::One(FOLDER.any_key(dice))].map(|keys| Known { keys, after: Revision(0) });
-    while scene.goes_on() {
-        dice.rest(0..=1500).await;
-        let (asks, together, pause) = (dice.millis(20..=500), dice.pick(&[0, 1 << 20]), dice.millis(0..=30));
-        let wanted = known.each_ref().map(|Known { keys, after }| Wanted {
+pub async fn watch(scene: &LoadContext, client: &Client) -> Verdict {
+    let rng = &client.rng;
+    let mut known = [all(), EtcdKeyRange::One(FOLDER.any_key(rng))]
+        .map(|keys| WatchProgress { keys, after: Revision(0) });
+    while scene.is_running() {
+        rng.sleep_millis(0..=1500).await;
+        let (asks, together, pause) = (rng.millis(20..=500), rng.pick(&[0, 1 << 20]), rng.millis(0..=30));
+        let wanted = known.each_ref().map(|WatchProgress { keys, after }| WatcherOptions {
             from: Some(after.next()),
             progress: true,
-            together,
-            ..Wanted::all_of(keys)
+            max_batch_bytes: together,
+            ..WatcherOptions::all_of(keys)
         });
-        let request = async move |app: App, caller: Caller, out: Out<Told>| {
-            let mut watches = Watches::open(&app, Some(Duration::from_millis(700)))?.with_leader(true);
+        let request = async move |app: App, caller: Caller, out: ResponseSender<EtcdWatchUpdate>| {
+            let mut watches = WatchSet::open(&app, Some(Duration::from_millis(700)))?.with_leader(true);
             for (id, wanted) in (0..).zip(wanted) {
                 watches.add(&caller, id, wanted).await?;
             }
@@ -43,8 +44,8 @@ pub async fn watch(scene: &Scene, client: &Client) -> Verdict {
             loop {
                 tokio::select! {
                     biased;
-                    _ = asks.tick() => watches.ask_progress(),
-                    told = watches.next() => out.say(told?),
+                    _ = asks.tick() => watches.request_progress(),
+                    told = watches.next() => out.respond(told?),
                 }
                 tokio::time::sleep(pause).await;
             }
@@ -52,31 +53,36 @@ pub async fn watch(scene: &Scene, client: &Client) -> Verdict {
         let (mut stream, mut ended) = (client.stream(SUBJECT, "watch", request), [false; 2]);
         let follow = async {
             while let Some(Ok(told)) = stream.next().await {
-                judge(scene, &mut known, &mut ended, &told)?;
+                check_response(scene, &mut known, &mut ended, &told)?;
             }
             Ok(())
         };
-        timeout(dice.millis(100..=4000), follow).await.unwrap_or(Ok(()))?;
+        timeout(rng.millis(100..=4000), follow).await.unwrap_or(Ok(()))?;
     }
     Ok(())
 }
 
-fn judge(scene: &Scene, known: &mut [Known; 2], ended: &mut [bool; 2], told: &Told) -> Verdict {
+fn check_response(
+    scene: &LoadContext,
+    known: &mut [WatchProgress; 2],
+    ended: &mut [bool; 2],
+    told: &EtcdWatchUpdate,
+) -> Verdict {
     let place = |id: i64| usize::try_from(id).expect("0 or 1");
     match told {
-        Told::Events { id, events, revision } => {
+        EtcdWatchUpdate::Events { id, events, revision } => {
             scene.count("etcd: events");
             known[place(*id)].is_told(scene, "W1", events, *revision)
         }
-        Told::Progress { id, revision } => {
+        EtcdWatchUpdate::Progress { id, revision } => {
             scene.count("etcd: progress");
             let mut meant = (0..2).filter(|at| !ended[*at] && id.is_none_or(|id| place(id) == *at));
             meant.try_for_each(|at| known[at].is_told(scene, "W6", &[], *revision))
         }
-        Told::Compacted { id, oldest } => {
+        EtcdWatchUpdate::Compacted { id, oldest } => {
             let (ledger, watch) = (scene.ledger(), &mut known[place(*id)]);
             let floors = ledger.entries.iter().filter_map(|entry| match entry.command.as_ref()?.action {
-                Action::Etcd(Ask::Compact(floor)) if entry.reply.result.is_ok() => Some(floor),
+                Action::Etcd(EtcdCommand::Compact(floor)) if entry.reply.result.is_ok() => Some(floor),
                 _ => None,
             });
             let real = floors.fold(ledger.compacted().next(), Revision::max);
@@ -94,10 +100,10 @@ fn judge(scene: &Scene, known: &mut [Known; 2], ended: &mut [bool; 2], told: &To
     }
 }
 
-impl Known {
+impl WatchProgress {
     fn is_told(
         &mut self,
-        scene: &Scene,
+        scene: &LoadContext,
         rule: &'static str,
         events: &[(Revision, Event)],
         upto: Revision,

@@ -3,20 +3,20 @@
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 
+use coracle_store::command::reply::{DeleteOutcome, PutOutcome, TransactionOutcome};
 use coracle_store::command::{Comparison, Delete, DeleteRange, Precondition, Put};
-use coracle_store::reply::{DeleteOutcome, PutOutcome, TransactionOutcome};
-use coracle_store::{Action, Condition, Key, Operation, Outcome, Record, Refusal, Revision};
+use coracle_store::{Action, Condition, Key, Operation, Outcome, Record, Rejection, Revision};
 
 use super::Folder;
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
-pub fn check(scene: &Scene, folder: Folder) -> Verdict {
+pub fn check(scene: &LoadContext, folder: Folder) -> Verdict {
     let (mut keys, ours) = (BTreeMap::new(), folder.all().selection());
     for entry in &scene.ledger().entries {
         let events = entry.change.iter().flat_map(|change| &change.events);
         let events: BTreeMap<_, _> = events
-            .filter(|event| ours.concerns(event))
+            .filter(|event| ours.matches(event))
             .map(|event| (&event.key, (event.previous.as_deref(), event.record.as_deref())))
             .collect();
         let asked =
@@ -49,7 +49,7 @@ struct Draft {
 }
 
 impl Draft {
-    fn act(&mut self, action: &Action) -> Result<Outcome, Refusal> {
+    fn act(&mut self, action: &Action) -> Result<Outcome, Rejection> {
         match action {
             Action::One(operation) => self.operate(operation.clone()),
             Action::Transaction(transaction) => {
@@ -62,7 +62,7 @@ impl Draft {
         }
     }
 
-    fn operate(&mut self, operation: Operation) -> Result<Outcome, Refusal> {
+    fn operate(&mut self, operation: Operation) -> Result<Outcome, Rejection> {
         let deleted = |deleted, previous| Outcome::Deleted(DeleteOutcome { deleted, more: false, previous });
         Ok(match operation {
             Operation::Get(key) => Outcome::Got(key.clone(), self.keys.get(&key).cloned()),
@@ -85,7 +85,7 @@ impl Draft {
         })
     }
 
-    fn take(&mut self, key: &Key, precondition: Precondition) -> Result<Option<Record>, Refusal> {
+    fn take(&mut self, key: &Key, precondition: Precondition) -> Result<Option<Record>, Rejection> {
         let revision = self.keys.get(key).map(|record| record.mod_revision);
         let holds = match precondition {
             Precondition::None => true,
@@ -94,7 +94,7 @@ impl Draft {
             Precondition::Present => revision.is_some(),
         };
         if !holds {
-            return Err(Refusal::RevisionMismatch(key.clone(), revision.unwrap_or_default()));
+            return Err(Rejection::RevisionMismatch(key.clone(), revision.unwrap_or_default()));
         }
         Ok(self.keys.remove(key))
     }

@@ -3,20 +3,20 @@
 use std::fmt::{Debug, Display};
 
 use coracle_api::Code;
-use coracle_app::kv::{self, List, Row};
-use coracle_app::{App, Fact, Fault};
+use coracle_app::resources::kv::{self, KeyListQuery, KeyListRow};
+use coracle_app::{ApiError, App, ErrorField};
 use coracle_store::{Key, Order, Revision, Selection};
 
 use super::FOLDER;
-use crate::load::asking::{Reader, rest_or_rush};
+use crate::load::requests::{Reader, rest_or_rush};
 use crate::verdict::{Verdict, Violation, ensure};
 
 pub async fn read(reader: Reader<'_>) -> Verdict {
-    let dice = &reader.client.dice;
-    while reader.scene.goes_on() {
-        rest_or_rush(dice, 1200).await;
-        let at = dice.chance(0.3).then(|| Revision(reader.seen.get().0.saturating_sub(dice.draw(0..30))));
-        match dice.draw(0..4) {
+    let rng = &reader.client.rng;
+    while reader.scene.is_running() {
+        rest_or_rush(rng, 1200).await;
+        let at = rng.chance(0.3).then(|| Revision(reader.seen.get().0.saturating_sub(rng.draw(0..30))));
+        match rng.draw(0..4) {
             0 => list(&reader, at).await?,
             1 => count(&reader, at).await?,
             _ => one(&reader, at).await?,
@@ -26,7 +26,7 @@ pub async fn read(reader: Reader<'_>) -> Verdict {
 }
 
 async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
-    let key = FOLDER.any_key(&reader.client.dice);
+    let key = FOLDER.any_key(&reader.client.rng);
     let (what, selection) = (format!("read {key:?}"), Selection::Key(key.clone()));
     let look = async move |app: &App| kv::read(app, &key, at);
     let Some((told, at)) = as_of(reader, at, &what, look).await? else { return Ok(()) };
@@ -45,16 +45,17 @@ async fn count(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
 
 /// Each page may come from another node.
 async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
-    let dice = &reader.client.dice;
-    let (keys, limit) = (FOLDER.some_keys(dice), dice.draw(1..=3));
-    let order = dice.pick(&[Order::Ascending, Order::Descending]);
+    let rng = &reader.client.rng;
+    let (keys, limit) = (FOLDER.some_keys(rng), rng.draw(1..=3));
+    let order = rng.pick(&[Order::Ascending, Order::Descending]);
     let mut told: Vec<(Key, _)> = Vec::new();
     loop {
         let (asked, last) = (keys.clone(), told.last().map(|(key, _)| key.clone()));
         let what = format!("list {limit} behind {last:?}");
         let look = async move |app: &App| {
             let after = last.as_ref().map(Key::name);
-            let page = kv::list(app, &List { keys: &asked, order, delimiter: None, after, limit, at })?;
+            let page =
+                kv::list(app, &KeyListQuery { keys: &asked, order, delimiter: None, after, limit, at })?;
             Ok(((page.rows, page.more), page.revision))
         };
         let Some(((rows, more), revision)) = as_of(reader, at, what, look).await? else { return Ok(()) };
@@ -64,8 +65,8 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
         }
         let due = real.len().min(told.len() + limit);
         told.extend(rows.into_iter().filter_map(|row| match row {
-            Row::Key(key, record) => Some((key, record)),
-            Row::Folder(_) => None,
+            KeyListRow::Key(key, record) => Some((key, record)),
+            KeyListRow::Folder(_) => None,
         }));
         let is_exact = told == real[..due] && more == (due < real.len());
         ensure!(is_exact, "C8", FOLDER.0, "pages at {revision} show {told:?} and more={more}, of {real:?}");
@@ -74,7 +75,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             return Ok(());
         }
         at = Some(revision);
-        rest_or_rush(dice, 200).await;
+        rest_or_rush(rng, 200).await;
     }
 }
 
@@ -84,7 +85,7 @@ async fn as_of<T: Debug + 'static>(
     reader: &Reader<'_>,
     at: Option<Revision>,
     what: impl Display,
-    look: impl AsyncFnOnce(&App) -> Result<(T, Revision), Fault> + 'static,
+    look: impl AsyncFnOnce(&App) -> Result<(T, Revision), ApiError> + 'static,
 ) -> Result<Option<(T, Revision)>, Violation> {
     let what = at.map_or_else(|| what.to_string(), |at| format!("{what} at {at}"));
     let read = reader.read(&what, async move |app| (look(&app).await, app.revision()));
@@ -93,12 +94,12 @@ async fn as_of<T: Debug + 'static>(
     let is_right = match &found {
         Ok((_, shown)) => {
             reader.scene.count(if at < newest { "keys: read in the past" } else { "keys: read" });
-            let oldest = ledger.made(newest).map_or(Revision(0), |entry| entry.compacted);
+            let oldest = ledger.entry_of_revision(newest).map_or(Revision(0), |entry| entry.compacted);
             *shown == at && (oldest..=newest).contains(&at)
         }
         Err(fault) if fault.code == Code::Compacted => {
             reader.scene.count("keys: refused as compacted");
-            matches!(fault.facts[..], [(_, Fact::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
+            matches!(fault.fields[..], [(_, ErrorField::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
         }
         Err(_) => at > newest,
     };

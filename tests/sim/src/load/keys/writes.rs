@@ -1,25 +1,25 @@
 //! Callers that put, delete, compare and transact.
 
-use coracle_app::{kv, txn};
+use coracle_app::resources::{kv, txn};
 use coracle_store::command::{Comparison, Delete, DeleteRange, Precondition, Put, Transaction};
 use coracle_store::{Action, Attach, Condition, ContentType, Key, Operation, Outcome, Revision, Selection};
 
 use super::{Folder, model};
 use crate::client::Client;
-use crate::dice::Dice;
-use crate::load::asking::{Write, rest_or_rush};
-use crate::scene::Scene;
+use crate::load::requests::{Write, rest_or_rush};
+use crate::load_context::LoadContext;
+use crate::rng::SeededRng;
 use crate::verdict::{Verdict, ensure};
 
 /// Writes keys in a folder until the run ends. The responses must match the log, and the log must match the model.
-pub async fn write(scene: &Scene, folder: Folder) -> Verdict {
-    let pace = scene.dice.pick(&[200, 500, 1200]);
+pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
+    let pace = scene.rng.pick(&[200, 500, 1200]);
     let work = async |client: Client| {
         let mut writes = Vec::new();
-        while scene.goes_on() {
-            let action = Wishes { scene, dice: &client.dice, folder }.action();
+        while scene.is_running() {
+            let action = WriteGenerator { scene, rng: &client.rng, folder }.action();
             // Meanwhile others may change what it compares.
-            rest_or_rush(&client.dice, pace).await;
+            rest_or_rush(&client.rng, pace).await;
             writes.push((ask(&client, folder, action.clone()).await, action));
         }
         writes
@@ -28,7 +28,7 @@ pub async fn write(scene: &Scene, folder: Folder) -> Verdict {
     let ledger = scene.ledger();
     for (write, action) in writes.iter().flatten() {
         let Some(entry) = write.effect(&ledger)? else { continue };
-        let told = write.call.yes().map(|done| &done.outcome);
+        let told = write.call.success().map(|done| &done.outcome);
         let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
             && told.is_none_or(|told| entry.reply.result.as_ref() == Ok(told));
         ensure!(is_same, "C1", folder.0, "{action:?} was answered {told:?}, and the log has {entry:?}");
@@ -47,64 +47,64 @@ async fn ask(client: &Client, folder: Folder, action: Action) -> Write<Outcome> 
             other => unreachable!("nobody draws {other:?}"),
         })
     };
-    Write::ask(client, folder.0, format_args!("{what:?}"), request).await
+    Write::submit(client, folder.0, format_args!("{what:?}"), request).await
 }
 
 /// Generates random writes.
-struct Wishes<'a> {
-    scene: &'a Scene,
-    dice: &'a Dice,
+struct WriteGenerator<'a> {
+    scene: &'a LoadContext,
+    rng: &'a SeededRng,
     folder: Folder,
 }
 
-impl Wishes<'_> {
+impl WriteGenerator<'_> {
     fn action(&self) -> Action {
-        if self.dice.chance(0.7) {
-            return Action::One(self.change(self.folder.any_key(self.dice)));
+        if self.rng.chance(0.7) {
+            return Action::One(self.change(self.folder.any_key(self.rng)));
         }
-        let conditions = (0..self.dice.draw(0..=2)).map(|_| self.condition()).collect();
+        let conditions = (0..self.rng.draw(0..=2)).map(|_| self.condition()).collect();
         Action::Transaction(Transaction { conditions, then: self.branch(), otherwise: self.branch() })
     }
 
     fn change(&self, key: Key) -> Operation {
-        let precondition = match self.dice.draw(0..12) {
+        let precondition = match self.rng.draw(0..12) {
             0 => Precondition::Absent,
             1 => Precondition::Present,
             2..=4 => Precondition::Matches(self.revision_of(&key)),
             _ => Precondition::None,
         };
-        let return_previous = self.dice.chance(0.3);
-        if self.dice.chance(0.2) {
+        let return_previous = self.rng.chance(0.3);
+        if self.rng.chance(0.2) {
             return Operation::Delete(Delete { key, precondition, return_previous });
         }
-        let value = self.dice.draw(0..1_000_000).to_string().into_bytes().into();
+        let value = self.rng.draw(0..1_000_000).to_string().into_bytes().into();
         let (content_type, attach) = (ContentType::Text, Attach::None);
         Operation::Put(Put { key, value, content_type, attach, precondition, return_previous })
     }
 
     /// Each operation has two keys to itself: a transaction may write none twice.
     fn branch(&self) -> Vec<Operation> {
-        let Self { dice, folder, .. } = self;
-        let operation = |first| match dice.draw(0..8) {
+        let Self { rng, folder, .. } = self;
+        let operation = |first| match rng.draw(0..8) {
             0 | 1 => None,
-            2 => Some(Operation::Get(folder.any_key(dice))),
+            2 => Some(Operation::Get(folder.any_key(rng))),
             3 => Some(Operation::DeleteRange(DeleteRange {
                 start: folder.key(first),
                 end: Some(folder.key(first + 2)),
             })),
-            _ => Some(self.change(folder.key(first + dice.draw(0..2)))),
+            _ => Some(self.change(folder.key(first + rng.draw(0..2)))),
         };
         (0..Folder::SIZE).step_by(2).filter_map(operation).collect()
     }
 
     fn condition(&self) -> Condition {
-        let key = self.folder.any_key(self.dice);
+        let key = self.folder.any_key(self.rng);
         let revision = self.revision_of(&key);
         let how =
-            self.dice.pick(&[Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater]);
-        match self.dice.draw(0..5) {
-            0 => Condition::Exists(key, self.dice.chance(0.7)),
-            1 => Condition::Version(key, how, self.dice.draw(0..4)),
+            self.rng.pick(&[Comparison::Equal, Comparison::NotEqual, Comparison::Less, Comparison::Greater]);
+        match self.rng.draw(0..5) {
+            0 => Condition::Exists(key, self.rng.chance(0.7)),
+            1 => Condition::Version(key, how, self.rng.draw(0..4)),
             2 => Condition::Value(key, how, b"5".as_slice().into()),
             3 => Condition::CreateRevision(key, how, revision),
             _ => Condition::ModRevision(key, how, revision),

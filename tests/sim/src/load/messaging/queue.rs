@@ -2,23 +2,27 @@
 
 use std::collections::BTreeSet;
 
-use coracle_app::claim::Patience;
-use coracle_app::hold::Hold;
-use coracle_app::queue::{self as app, Consume, QUEUE, Received};
-use coracle_app::read::Freshness;
-use coracle_app::{App, Caller, Fault, draw_session, session};
+use coracle_app::claim::WaitOptions;
+use coracle_app::request::read::Freshness;
+use coracle_app::resources::queue::{self as app, ConsumeRequest, QUEUE, QueueReceived};
+use coracle_app::resources::session;
+use coracle_app::stream::hold::HoldOptions;
+use coracle_app::{ApiError, App, Caller, generate_session_id};
 use coracle_recipes::queue::{
-    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Statistics, Terms,
+    self, Config, Kind, Message, MessageId, Nack, Operation, Outcome, QueueReceiveOptions, Receipt, Receipts,
+    Statistics,
 };
 use coracle_recipes::topic::{self, Settle};
-use coracle_recipes::{self as recipes, Verb};
+use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, ContentType, Epoch, Millis, Revision, Value};
 
-use super::{Ask, Job, Logged, Sending, Source, achieve, asked, described, relay, sent_once};
-use crate::client::{Out, awaited};
+use super::{
+    Job, Logged, Sending, Source, WorkerRequest, call_until_success, described, recipe_call, relay, sent_once,
+};
+use crate::client::{ResponseSender, awaited};
 use crate::ledger::Entry;
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::Verdict;
 
 /// A handle to the queue under test.
@@ -30,22 +34,26 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub async fn configure(scene: &Scene, name: &'static str, config: Config) -> Self {
+    pub async fn configure(scene: &LoadContext, name: &'static str, config: Config) -> Self {
         let (queue, what) =
             (Self { name, kind: config.kind, single_active: config.single_active }, format!("{config:?}"));
         let request =
             async move |app, caller| app::configure(&app, caller, name, config.clone()).await.map(drop);
-        achieve(&scene.client("owner"), name, what, request).await;
+        call_until_success(&scene.client("owner"), name, what, request).await;
         queue
     }
 
-    pub async fn look(self, app: &App, caller: &Caller) -> Result<(Revision, Statistics), Fault> {
-        app.settle(caller, &QUEUE.selection(self.name)?, Freshness::default()).await?;
-        let found = app.one(&QUEUE, self.name).await?;
-        Ok((found.revision, found.shown.ok_or_else(|| app::not_found(self.name))?.statistics))
+    pub async fn read_statistics(
+        self,
+        app: &App,
+        caller: &Caller,
+    ) -> Result<(Revision, Statistics), ApiError> {
+        app.prepare_read(caller, &QUEUE.selection(self.name)?, Freshness::default()).await?;
+        let found = app.read_object(&QUEUE, self.name).await?;
+        Ok((found.revision, found.value.ok_or_else(|| app::not_found(self.name))?.statistics))
     }
 
-    pub fn sent_once(self, scene: &Scene, sends: &[Sending]) -> Verdict {
+    pub fn sent_once(self, scene: &LoadContext, sends: &[Sending]) -> Verdict {
         sent_once(scene, ("Q1", self.name), sends, |entry| match on_queue(entry, self.name)? {
             (Operation::Send(send), Some(_)) => Some(send.messages[0].value.clone()),
             _ => None,
@@ -69,7 +77,7 @@ pub fn message(value: Value) -> Message {
 
 /// The operation on this queue in an entry, and its outcome unless it was rejected.
 pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>)> {
-    let (recipes::Operation::Queue(operation), outcome) = asked(entry)? else { return None };
+    let (recipes::Operation::Queue(operation), outcome) = recipe_call(entry)? else { return None };
     let queue = match &operation {
         Operation::Send(it) => &it.queue,
         Operation::Receive(it) => &it.queue,
@@ -84,16 +92,22 @@ pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>
     (**queue == *name).then(|| (operation, outcome.and_then(Operation::outcome)))
 }
 
-fn terms(ask: Ask<Queue>, bound: bool) -> Terms {
-    Terms { max: ask.max, visibility: ask.visibility, bound, at_most_once: ask.at_most_once, node: None }
+fn terms(ask: WorkerRequest<Queue>, bound: bool) -> QueueReceiveOptions {
+    QueueReceiveOptions {
+        max: ask.max,
+        visibility: ask.visibility,
+        bound,
+        at_most_once: ask.at_most_once,
+        node: None,
+    }
 }
 
-fn jobs(Received { delivered, batches, .. }: Received) -> Vec<Job<Queue>> {
+fn jobs(QueueReceived { delivered, batches, .. }: QueueReceived) -> Vec<Job<Queue>> {
     let job = |it: queue::Delivery| Job {
         receipt: Receipt { id: it.id, delivery: it.delivery },
         body: it.value,
         items: it
-            .place
+            .generation_info
             .iter()
             .filter_map(|place| batches.get(&place.generation))
             .flatten()
@@ -119,12 +133,21 @@ impl Source for Queue {
         self.kind != Kind::Barrier
     }
 
-    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault> {
+    async fn receive(
+        self,
+        app: &App,
+        caller: Caller,
+        ask: WorkerRequest<Self>,
+    ) -> Result<Vec<Job<Self>>, ApiError> {
         let (attach, private) = ask.ttl.map(|ttl| session::private(Epoch::FIRST, ttl)).unzip();
-        let patience =
-            Patience { attach: attach.unwrap_or(Attach::None), private, wait: Some(ask.wait), keep: false };
+        let time_limit = WaitOptions {
+            attach: attach.unwrap_or(Attach::None),
+            private,
+            wait: Some(ask.wait),
+            keep: false,
+        };
         let (terms, acks) = (terms(ask, private.is_some()), Vec::from_iter(ask.ack));
-        let soon = app::receive(app, caller, patience, self.name.into(), terms, acks).await?;
+        let soon = app::receive(app, caller, time_limit, self.name.into(), terms, acks).await?;
         Ok(jobs(awaited(soon).await?.outcome))
     }
 
@@ -132,16 +155,22 @@ impl Source for Queue {
         self,
         app: &App,
         caller: Caller,
-        hold: Hold,
-        ask: Ask<Self>,
-        out: Out<Job<Self>>,
-    ) -> Result<(), Fault> {
-        let open = OpenSession::new(draw_session(Epoch::FIRST), Millis(hold.ttl.as_millis()));
-        let wanted = Consume { queue: self.name.into(), terms: terms(ask, true), open, wait: None };
-        relay(app::consume(app, caller, hold, app.open_stream()?, wanted).await?.outcome, out, jobs).await
+        hold: HoldOptions,
+        ask: WorkerRequest<Self>,
+        out: ResponseSender<Job<Self>>,
+    ) -> Result<(), ApiError> {
+        let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(hold.ttl.as_millis()));
+        let wanted = ConsumeRequest { queue: self.name.into(), terms: terms(ask, true), open, wait: None };
+        relay(app::consume(app, caller, hold, app.admit_stream()?, wanted).await?.outcome, out, jobs).await
     }
 
-    async fn settle(self, app: &App, caller: Caller, receipt: Receipt, how: Settle) -> Result<bool, Fault> {
+    async fn settle(
+        self,
+        app: &App,
+        caller: Caller,
+        receipt: Receipt,
+        how: Settle,
+    ) -> Result<bool, ApiError> {
         let receipts = Receipts { queue: self.name.into(), receipts: vec![receipt], all: false };
         let done = match how {
             Settle::Ack => app::ack(app, caller, receipts).await,
@@ -154,8 +183,8 @@ impl Source for Queue {
         Ok(done?.outcome.current == [true])
     }
 
-    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault> {
-        let (_, it) = self.look(app, &caller).await?;
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, ApiError> {
+        let (_, it) = self.read_statistics(app, &caller).await?;
         Ok(it.ready + it.blocked + it.delayed + it.in_flight)
     }
 
@@ -173,7 +202,7 @@ impl Source for Queue {
         };
         let (current, handed) = match outcome? {
             Outcome::Delivered(delivered) => {
-                (delivered.acked.clone(), jobs(Received { delivered, ..Received::default() }))
+                (delivered.acked.clone(), jobs(QueueReceived { delivered, ..QueueReceived::default() }))
             }
             Outcome::Waiting(.., current) | Outcome::Settled(current, _) => (current, Vec::new()),
             _ => return None,
@@ -184,22 +213,23 @@ impl Source for Queue {
 
 #[cfg(test)]
 mod tests {
-    use coracle_app::hold::Frame;
+    use coracle_app::stream::hold::HoldStreamFrame;
 
     use super::*;
     use crate::load::Load;
-    use crate::load::messaging::PATIENCE;
-    use crate::{Plan, Wishes, live};
+    use crate::load::messaging::CALL_TIMEOUT;
+    use crate::{Plan, PlanOverrides, simulate};
 
     /// Regression: a stream renewed its session only when it was idle.
     #[test]
-    fn a_busy_stream_outlives_its_ttl() {
+    fn busy_stream_keeps_renewing_its_session() {
         static LOAD: Load = Load { name: "busy", run: |scene| Box::pin(consume_a_backlog(scene)) };
-        let plan = Plan { loads: vec![&LOAD], faults: Vec::new(), ..Plan::draw(1, &Wishes::default()) };
-        assert_eq!(live(&plan).violation(), None);
+        let plan =
+            Plan { loads: vec![&LOAD], faults: Vec::new(), ..Plan::generate(1, &PlanOverrides::default()) };
+        assert_eq!(simulate(&plan).violation(), None);
     }
 
-    async fn consume_a_backlog(scene: Scene) -> Verdict {
+    async fn consume_a_backlog(scene: LoadContext) -> Verdict {
         let script = async |app: App, caller: Caller| {
             let (queue, messages) = (Box::<str>::from("backlog"), vec![message(vec![1].into()); 60]);
             app::send(
@@ -208,23 +238,24 @@ mod tests {
                 queue::Send { queue: queue.clone(), messages, attach: Attach::None },
             )
             .await?;
-            let terms = Terms { max: 1, visibility: None, bound: true, at_most_once: true, node: None };
-            let hold = Hold { ttl: PATIENCE.into(), expire_at_once: false };
-            let open = OpenSession::new(draw_session(Epoch::FIRST), Millis(hold.ttl.as_millis()));
-            let wanted = Consume { queue, terms, open, wait: None };
-            let mut stream = app::consume(&app, caller, hold, app.open_stream()?, wanted).await?.outcome;
+            let terms =
+                QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: true, node: None };
+            let hold = HoldOptions { ttl: CALL_TIMEOUT.into(), expire_at_once: false };
+            let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(hold.ttl.as_millis()));
+            let wanted = ConsumeRequest { queue, terms, open, wait: None };
+            let mut stream = app::consume(&app, caller, hold, app.admit_stream()?, wanted).await?.outcome;
             let mut got = 0;
             while got < 60
                 && let Some(frames) = stream.next().await
             {
-                got += frames.iter().filter(|frame| matches!(frame, Frame::Own(_))).count();
-                tokio::time::sleep(PATIENCE / 10).await;
+                got += frames.iter().filter(|frame| matches!(frame, HoldStreamFrame::Resource(_))).count();
+                tokio::time::sleep(CALL_TIMEOUT / 10).await;
             }
             Ok(got)
         };
-        scene.calm().await;
+        scene.faults_ended().await;
         assert_eq!(
-            scene.client("worker").call("backlog", "consume", 60 * PATIENCE, script).await.yes(),
+            scene.client("worker").call("backlog", "consume", 60 * CALL_TIMEOUT, script).await.success(),
             Some(&60)
         );
         Ok(())

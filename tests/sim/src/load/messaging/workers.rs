@@ -6,17 +6,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_api::Span;
-use coracle_app::hold::{Frame, Held, Hold, Stream};
-use coracle_app::{App, Caller, Fault};
+use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
+use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::topic::{Nack, Settle};
-use coracle_store::{Idempotency, Millis, Value};
+use coracle_store::{IdempotencyKey, Millis, Value};
 use tokio::time::{sleep, timeout};
 
-use super::{AT_ONCE, PATIENCE, attempt};
-use crate::client::{Client, Out};
+use super::{AT_ONCE, CALL_TIMEOUT, attempt};
+use crate::client::{Client, ResponseSender};
 use crate::ledger::Entry;
-use crate::scene::Scene;
-use crate::story::Time;
+use crate::load_context::LoadContext;
+use crate::trace::Time;
 use crate::verdict::{Verdict, Violation};
 
 /// Long enough for disconnected receivers to leave the wait queue when their sessions expire.
@@ -31,15 +31,20 @@ pub trait Source: Copy + 'static {
     fn is_exclusive(self) -> bool;
     /// Workers may receive at most once, and declare a message dead.
     fn may_lose(self) -> bool;
-    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault>;
+    async fn receive(
+        self,
+        app: &App,
+        caller: Caller,
+        ask: WorkerRequest<Self>,
+    ) -> Result<Vec<Job<Self>>, ApiError>;
     async fn consume(
         self,
         app: &App,
         caller: Caller,
-        hold: Hold,
-        ask: Ask<Self>,
-        out: Out<Job<Self>>,
-    ) -> Result<(), Fault>;
+        hold: HoldOptions,
+        ask: WorkerRequest<Self>,
+        out: ResponseSender<Job<Self>>,
+    ) -> Result<(), ApiError>;
     /// Whether the receipt was current.
     async fn settle(
         self,
@@ -47,15 +52,15 @@ pub trait Source: Copy + 'static {
         caller: Caller,
         receipt: Self::Receipt,
         how: Settle,
-    ) -> Result<bool, Fault>;
+    ) -> Result<bool, ApiError>;
     /// How many messages are still to be worked on.
-    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault>;
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, ApiError>;
     fn logged(self, entry: &Entry) -> Option<Logged<Self>>;
 }
 
 /// How a worker receives.
 #[derive(Clone, Copy)]
-pub struct Ask<S: Source> {
+pub struct WorkerRequest<S: Source> {
     pub max: u32,
     pub wait: Span,
     pub visibility: Option<Millis>,
@@ -91,16 +96,16 @@ pub struct Logged<S: Source> {
 }
 
 /// Pass the deliveries of a stream on to its listener.
-pub async fn relay<H: Held, T>(
-    mut stream: Stream<H>,
-    out: Out<T>,
-    news: impl Fn(H::News) -> Vec<T>,
-) -> Result<(), Fault> {
+pub async fn relay<H: HoldTarget, T>(
+    mut stream: HoldStream<H>,
+    out: ResponseSender<T>,
+    news: impl Fn(H::Update) -> Vec<T>,
+) -> Result<(), ApiError> {
     while let Some(frames) = stream.next().await {
         for frame in frames {
             match frame {
-                Frame::Own(own) => news(own).into_iter().for_each(|it| out.say(it)),
-                Frame::Fault(fault) => return Err(fault),
+                HoldStreamFrame::Resource(own) => news(own).into_iter().for_each(|it| out.respond(it)),
+                HoldStreamFrame::Error(fault) => return Err(fault),
                 _ => {}
             }
         }
@@ -110,53 +115,53 @@ pub async fn relay<H: Held, T>(
 
 /// The workers of one source and the responses that they received.
 pub struct Workers<'a, S: Source> {
-    pub(super) scene: &'a Scene,
+    pub(super) scene: &'a LoadContext,
     pub(super) source: S,
     /// The receipts that nodes sent, whether or not they arrived.
-    pub(super) said: Rc<RefCell<Vec<S::Receipt>>>,
+    pub(super) sent_receipts: Rc<RefCell<Vec<S::Receipt>>>,
     /// What arrived, and whether on a stream.
     pub got: RefCell<Vec<(Job<S>, bool)>>,
     /// The settlements that nodes confirmed.
     pub(super) settled: RefCell<Vec<(S::Receipt, Settle)>>,
     /// The intervals in which a worker waited and received nothing.
-    pub in_vain: RefCell<Vec<(Time, Time)>>,
+    pub empty_waits: RefCell<Vec<(Time, Time)>>,
 }
 
 impl<'a, S: Source> Workers<'a, S> {
-    pub fn new(scene: &'a Scene, source: S) -> Self {
+    pub fn new(scene: &'a LoadContext, source: S) -> Self {
         let (said, got, settled, in_vain) = Default::default();
-        Self { scene, source, said, got, settled, in_vain }
+        Self { scene, source, sent_receipts: said, got, settled, empty_waits: in_vain }
     }
 
     /// Runs the workers until the workload ends.
     pub async fn run(&self) {
         let work = async |client: Client| {
-            let (dice, mut ack) = (&client.dice, None);
-            while self.scene.goes_on() {
-                let ask = Ask {
-                    max: dice.pick(&[1, 1, 3]),
-                    wait: Span::from_millis_saturating(dice.pick(&[0, 100, 1000, 2500])),
-                    visibility: dice.pick(&[None, Some(Millis(1000))]),
-                    ttl: Span::from_secs(1).filter(|_| self.source.is_exclusive() || dice.chance(0.2)),
-                    at_most_once: self.source.may_lose() && dice.chance(0.05),
+            let (rng, mut ack) = (&client.rng, None);
+            while self.scene.is_running() {
+                let ask = WorkerRequest {
+                    max: rng.pick(&[1, 1, 3]),
+                    wait: Span::from_millis_saturating(rng.pick(&[0, 100, 1000, 2500])),
+                    visibility: rng.pick(&[None, Some(Millis(1000))]),
+                    ttl: Span::from_secs(1).filter(|_| self.source.is_exclusive() || rng.chance(0.2)),
+                    at_most_once: self.source.may_lose() && rng.chance(0.05),
                     ack: None,
                 };
-                if dice.chance(if self.source.is_exclusive() { 0.5 } else { 0.08 }) {
+                if rng.chance(if self.source.is_exclusive() { 0.5 } else { 0.08 }) {
                     // A second stream with the same key continues the first stream's session.
                     let key = client.key();
-                    for _ in 0..dice.draw(1..=2) {
+                    for _ in 0..rng.draw(1..=2) {
                         let listen =
                             self.listen(&client, key.clone(), ask, async |it| self.work(&client, it).await);
-                        let _ = timeout(dice.millis(5..=2000), listen).await;
+                        let _ = timeout(rng.millis(5..=2000), listen).await;
                     }
                 } else {
-                    let mut receipts = self.receive(&client, Ask { ack, ..ask }).await;
-                    ack = receipts.pop_if(|_| dice.chance(0.2));
+                    let mut receipts = self.receive(&client, WorkerRequest { ack, ..ask }).await;
+                    ack = receipts.pop_if(|_| rng.chance(0.2));
                     for receipt in receipts {
                         self.work(&client, receipt).await;
                     }
                 }
-                dice.rest(0..=200).await;
+                rng.sleep_millis(0..=200).await;
             }
         };
         self.scene.callers("worker", 2..=4, work).await;
@@ -164,18 +169,24 @@ impl<'a, S: Source> Workers<'a, S> {
 
     /// After the faults, processes all remaining messages with one reliable worker.
     pub async fn drain(&self, rule: &'static str) -> Verdict {
-        self.scene.calm().await;
+        self.scene.faults_ended().await;
         let (client, source) = (self.scene.client("finisher"), self.source);
-        let ask =
-            Ask { max: 100, wait: AT_ONCE, visibility: None, ttl: None, at_most_once: false, ack: None };
+        let ask = WorkerRequest {
+            max: 100,
+            wait: AT_ONCE,
+            visibility: None,
+            ttl: None,
+            at_most_once: false,
+            ack: None,
+        };
         let ack = async |receipt| {
             let ack = async move |app, caller| source.settle(&app, caller, receipt, Settle::Ack).await;
-            client.insist(source.name(), format!("Ack {receipt:?}"), PATIENCE, ack).await;
+            client.call_until_decided(source.name(), format!("Ack {receipt:?}"), CALL_TIMEOUT, ack).await;
         };
         let is_empty = async {
             let left = async move |app, caller| source.left(&app, caller).await;
-            while client.call(source.name(), "what is left", PATIENCE, left).await.yes() != Some(&0) {
-                sleep(PATIENCE / 2).await;
+            while client.call(source.name(), "what is left", CALL_TIMEOUT, left).await.success() != Some(&0) {
+                sleep(CALL_TIMEOUT / 2).await;
             }
         };
         let why = tokio::select! {
@@ -187,28 +198,36 @@ impl<'a, S: Source> Workers<'a, S> {
         Err(Violation::new(rule, source.name(), why))
     }
 
-    async fn receive(&self, client: &Client, ask: Ask<S>) -> Vec<S::Receipt> {
-        let (source, said) = (self.source, self.said.clone());
+    async fn receive(&self, client: &Client, ask: WorkerRequest<S>) -> Vec<S::Receipt> {
+        let (source, said) = (self.source, self.sent_receipts.clone());
         let request = async move |app, caller| {
             let jobs = source.receive(&app, caller, ask).await?;
             said.borrow_mut().extend(jobs.iter().map(|job| job.receipt));
             Ok(jobs)
         };
-        let Ask { max, wait, visibility, ttl, at_most_once, ack } = ask;
+        let WorkerRequest { max, wait, visibility, ttl, at_most_once, ack } = ask;
         let what = format!(
             "receive max={max} wait={wait} visibility={visibility:?} ttl={ttl:?} once={at_most_once} ack={ack:?}"
         );
         let call = attempt(client, source.name(), what, wait, request).await;
-        let Some(jobs) = call.yes() else { return Vec::new() };
-        self.in_vain.borrow_mut().extend(jobs.is_empty().then_some((call.asked, call.answered)));
+        let Some(jobs) = call.success() else { return Vec::new() };
+        self.empty_waits.borrow_mut().extend(jobs.is_empty().then_some((call.sent_at, call.answered_at)));
         self.got.borrow_mut().extend(jobs.iter().map(|job| (job.clone(), false)));
         jobs.iter().map(|job| job.receipt).collect()
     }
 
-    async fn listen(&self, client: &Client, key: Idempotency, ask: Ask<S>, work: impl AsyncFn(S::Receipt)) {
+    async fn listen(
+        &self,
+        client: &Client,
+        key: IdempotencyKey,
+        ask: WorkerRequest<S>,
+        work: impl AsyncFn(S::Receipt),
+    ) {
         let (source, idempotency) = (self.source, Some(key));
-        let hold =
-            Hold { ttl: client.dice.millis(1000..=3000).into(), expire_at_once: client.dice.chance(0.5) };
+        let hold = HoldOptions {
+            ttl: client.rng.millis(1000..=3000).into(),
+            expire_at_once: client.rng.chance(0.5),
+        };
         let request = async move |app, caller, out| {
             source.consume(&app, Caller { idempotency, ..caller }, hold, ask, out).await
         };
@@ -221,32 +240,32 @@ impl<'a, S: Source> Workers<'a, S> {
     }
 
     async fn work(&self, client: &Client, receipt: S::Receipt) {
-        let dice = &client.dice;
-        if dice.chance(0.15) {
+        let rng = &client.rng;
+        if rng.chance(0.15) {
             // Use a slightly old receipt, as a paused worker would.
-            let old = self.got.borrow().iter().nth_back(dice.draw(1..=3)).map(|(job, _)| job.receipt);
+            let old = self.got.borrow().iter().nth_back(rng.draw(1..=3)).map(|(job, _)| job.receipt);
             self.settle(
                 client,
                 old.unwrap_or(receipt),
-                dice.pick(&[Settle::Ack, Settle::Ack, Settle::Renew(None)]),
+                rng.pick(&[Settle::Ack, Settle::Ack, Settle::Renew(None)]),
             )
             .await;
         }
-        if dice.chance(0.1) {
-            dice.rest(0..=900).await;
-            self.settle(client, receipt, Settle::Renew(dice.pick(&[None, Some(Millis(1500))]))).await;
+        if rng.chance(0.1) {
+            rng.sleep_millis(0..=900).await;
+            self.settle(client, receipt, Settle::Renew(rng.pick(&[None, Some(Millis(1500))]))).await;
         }
-        dice.rest(if dice.chance(0.05) { 800..=1600 } else { 0..=30 }).await;
+        rng.sleep_millis(if rng.chance(0.05) { 800..=1600 } else { 0..=30 }).await;
         let nack = Nack {
-            delay: Millis(dice.pick(&[0, 0, 300])),
-            uncounted: dice.chance(0.2),
-            fatal: self.source.may_lose() && dice.chance(0.1),
+            delay: Millis(rng.pick(&[0, 0, 300])),
+            uncounted: rng.chance(0.2),
+            fatal: self.source.may_lose() && rng.chance(0.1),
             reason: "failed".into(),
         };
-        match dice.draw(0..100) {
+        match rng.draw(0..100) {
             0..70 => self.settle(client, receipt, Settle::Ack).await,
             70..95 => self.settle(client, receipt, Settle::Nack(nack)).await,
-            _ => client.tell(self.source.name(), format_args!("forgets {receipt:?}")),
+            _ => client.trace(self.source.name(), format_args!("forgets {receipt:?}")),
         }
     }
 
@@ -254,6 +273,6 @@ impl<'a, S: Source> Workers<'a, S> {
         let (source, asked) = (self.source, how.clone());
         let request = async move |app, caller| source.settle(&app, caller, receipt, asked.clone()).await;
         let call = attempt(client, source.name(), format!("{how:?} {receipt:?}"), AT_ONCE, request).await;
-        self.settled.borrow_mut().extend((call.yes() == Some(&true)).then_some((receipt, how)));
+        self.settled.borrow_mut().extend((call.success() == Some(&true)).then_some((receipt, how)));
     }
 }

@@ -5,8 +5,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coracle_recipes::queue::{Config, Message, MessageId, Nack, Overflow, Receipt, Terms, Ticket};
-use coracle_store::{Level, Millis, Revision, SessionId, Timestamp, Value};
+use coracle_recipes::queue::{
+    Config, Message, MessageId, Nack, Overflow, QueueReceiveOptions, Receipt, Ticket,
+};
+use coracle_store::{FeatureLevel, Millis, Revision, SessionId, Timestamp, Value};
 
 #[derive(Clone, Default)]
 pub struct Model {
@@ -14,8 +16,8 @@ pub struct Model {
     /// The log time of the entry being applied. `revision` and `level` also refer to that entry.
     pub now: Timestamp,
     pub revision: Revision,
-    pub level: Level,
-    pub messages: BTreeMap<MessageId, Kept>,
+    pub level: FeatureLevel,
+    pub messages: BTreeMap<MessageId, QueueModelMessage>,
     /// The body and the delivery count of each dead letter.
     pub dead: BTreeMap<MessageId, (Value, u32)>,
     pub line: BTreeMap<Ticket, Receiver>,
@@ -28,7 +30,7 @@ pub struct Model {
 }
 
 #[derive(Clone)]
-pub struct Kept {
+pub struct QueueModelMessage {
     pub sent: Message,
     pub state: State,
     pub deliveries: u32,
@@ -65,7 +67,7 @@ impl State {
 #[derive(Clone, Copy)]
 pub struct Receiver {
     pub session: Option<SessionId>,
-    pub terms: Terms,
+    pub terms: QueueReceiveOptions,
 }
 
 /// Timer events. Events that are due at the same time occur in this order.
@@ -92,7 +94,7 @@ impl Model {
         self.messages.iter().filter(|(_, it)| wanted(it.state)).map(|(id, _)| *id).collect()
     }
 
-    pub fn kept(&mut self, id: MessageId) -> &mut Kept {
+    pub fn kept(&mut self, id: MessageId) -> &mut QueueModelMessage {
         self.messages.get_mut(&id).expect("the model names only its own messages")
     }
 
@@ -109,17 +111,17 @@ impl Model {
             let Some(least) = least.filter(|_| self.config.overflow == Overflow::DropOldest) else {
                 return false;
             };
-            self.bury(least);
+            self.dead_letter(least);
         }
         self.known
             .extend(sent.dedup_id.clone().map(|name| (name, (id, self.now.after(self.config.dedup_window)))));
         let state = if sent.delay.0 > 0 { State::Delayed(self.now.after(sent.delay)) } else { State::Ready };
         let expires = sent.ttl.map(|ttl| self.now.after(ttl));
-        self.messages.insert(id, Kept { sent, state, deliveries: 0, expires });
+        self.messages.insert(id, QueueModelMessage { sent, state, deliveries: 0, expires });
         true
     }
 
-    fn bury(&mut self, id: MessageId) {
+    fn dead_letter(&mut self, id: MessageId) {
         self.dead.extend(self.messages.remove(&id).map(|it| (id, (it.sent.value, it.deliveries))));
     }
 
@@ -148,7 +150,8 @@ impl Model {
         if self.config.single_active && self.consumer.is_none() {
             self.consumer = self.line.values().next().and_then(|first| first.session);
         }
-        let collect_by = self.now.after(Millis(if self.level < Level::THREE { 15_000 } else { 1_000 }));
+        let collect_by =
+            self.now.after(Millis(if self.level < FeatureLevel::CLAIM_TRACKING { 15_000 } else { 1_000 }));
         for (ticket, receiver) in self.line.clone() {
             for _ in 0..receiver.terms.max {
                 let Some(id) = self.take(receiver) else { break };
@@ -188,7 +191,7 @@ impl Model {
         self.kept(id).deliveries -= u32::from(how.uncounted);
         let failures = self.kept(id).deliveries;
         if how.fatal || (!how.uncounted && (1..=failures).contains(&self.config.max_deliveries)) {
-            return self.bury(id);
+            return self.dead_letter(id);
         }
         let backoff = self.config.retry.filter(|_| !how.uncounted);
         let backoff = backoff
@@ -237,7 +240,7 @@ impl Model {
         let Some(next) = self.line.values().find(|it| it.session != Some(session)) else { return };
         self.consumer = next.session;
         self.give_back(self.held_by(session), true);
-        if self.level >= Level::TWO {
+        if self.level >= FeatureLevel::UNIQUE_TOKENS {
             self.recall(session);
         }
     }

@@ -10,8 +10,8 @@ use coracle_store::{Attach, Revision};
 use super::NAME;
 use super::model::{Model, Receiver, State};
 use crate::ledger::Entry;
-use crate::load::messaging::{PATIENCE, Queue, advances, ended, is_taken_back, on_queue};
-use crate::scene::Scene;
+use crate::load::messaging::{CALL_TIMEOUT, Queue, advances, ended, is_taken_back, on_queue};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, Violation, ensure};
 
 /// A queue's statistics at a revision.
@@ -49,14 +49,19 @@ impl Counts {
 
 /// The state of a replay of the log against the model.
 pub struct Replay<'a> {
-    scene: &'a Scene,
+    scene: &'a LoadContext,
     queue: Queue,
     model: Model,
 }
 
 impl<'a> Replay<'a> {
     /// The model at the end of the log.
-    pub fn run(scene: &'a Scene, queue: Queue, config: Config, looks: &[Counts]) -> Result<Model, Violation> {
+    pub fn run(
+        scene: &'a LoadContext,
+        queue: Queue,
+        config: Config,
+        looks: &[Counts],
+    ) -> Result<Model, Violation> {
         let mut replay = Self { scene, queue, model: Model::default() };
         replay.model.config = config;
         for entry in &scene.ledger().entries {
@@ -109,9 +114,9 @@ impl<'a> Replay<'a> {
             );
         }
         let late =
-            model.overdue().filter(|_| self.scene.was_quiet(entry.at.saturating_sub(PATIENCE), entry.at));
+            model.overdue().filter(|_| self.scene.was_quiet(entry.at.saturating_sub(CALL_TIMEOUT), entry.at));
         ensure!(
-            late.is_none_or(|late| late < PATIENCE),
+            late.is_none_or(|late| late < CALL_TIMEOUT),
             "Q5",
             NAME,
             "a delay or a visibility has been over for {late:?}"
@@ -123,7 +128,7 @@ impl<'a> Replay<'a> {
     fn has_no_ghost(&self, entry: &Entry) -> Verdict {
         let ledger = self.scene.ledger();
         let late = self.model.called.iter().filter(|(_, (_, until))| *until <= entry.time);
-        for joined in late.filter_map(|(ticket, _)| ledger.made(ticket.revision)) {
+        for joined in late.filter_map(|(ticket, _)| ledger.entry_of_revision(ticket.revision)) {
             ensure!(
                 !is_taken_back(self.scene, joined, entry.at),
                 "Q5",

@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 
 use coracle_recipes as recipes;
-use coracle_recipes::service::{Instance, Named, Operation, Refusal, Settings, Status, told};
+use coracle_recipes::service::{
+    Instance, InstanceRef, Operation, Rejection, Settings, Status, instance_change,
+};
 use coracle_store::{self as store, Action, Attach, Cause, Millis, Revision, SessionId, Timestamp, session};
 
 use super::NAME;
 use crate::ledger::Entry;
-use crate::scene::Scene;
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
 #[derive(Debug, PartialEq, Eq)]
@@ -26,7 +28,7 @@ impl Row {
             generation: it.generation,
             session: it.session()?,
             status: it.status(),
-            leaves: it.leaves,
+            leaves: it.remove_at,
         })
     }
 }
@@ -37,7 +39,7 @@ struct Table {
     settings: Settings,
 }
 
-pub fn check(scene: &Scene) -> Verdict {
+pub fn check(scene: &LoadContext) -> Verdict {
     let (mut table, mut real) = (Table::default(), BTreeMap::new());
     for entry in &scene.ledger().entries {
         let mut rule = "D2";
@@ -45,7 +47,7 @@ pub fn check(scene: &Scene) -> Verdict {
             && !entry.reply.replayed
         {
             rule = "D3";
-            let done = table.operate(operation, entry.revision).map_err(store::Refusal::from);
+            let done = table.operate(operation, entry.revision).map_err(store::Rejection::from);
             let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
             ensure!(is_same, rule, NAME, "a table answers {done:?} to {entry:?}");
             scene.count(done.unwrap_or("services: a late call refused"));
@@ -53,7 +55,7 @@ pub fn check(scene: &Scene) -> Verdict {
             table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time));
         }
         for event in entry.change.iter().flat_map(|change| &change.events) {
-            if let Some((id, _, is)) = told(event) {
+            if let Some((id, _, is)) = instance_change(event) {
                 real.remove(&*id);
                 real.extend(is.as_ref().and_then(Row::of).map(|row| (id.into_boxed_str(), row)));
             } else if let (Some(session), None) = (session::id_of(&event.key), &event.record)
@@ -75,7 +77,7 @@ pub fn check(scene: &Scene) -> Verdict {
 
 impl Table {
     /// Applies an operation and returns the name of the coverage counter to increment.
-    fn operate(&mut self, operation: Operation, generation: Revision) -> Result<&'static str, Refusal> {
+    fn operate(&mut self, operation: Operation, generation: Revision) -> Result<&'static str, Rejection> {
         match operation {
             Operation::Configure(_, settings) => {
                 self.settings = settings;
@@ -92,7 +94,7 @@ impl Table {
             Operation::Renew(named, news) => {
                 let row = self.find(&named)?;
                 if row.leaves.is_some() {
-                    return Err(Refusal::Lost(row.session));
+                    return Err(Rejection::Lost(row.session));
                 }
                 row.status = news.status.unwrap_or(row.status);
                 Ok("services: a new status")
@@ -106,12 +108,12 @@ impl Table {
         }
     }
 
-    fn find(&mut self, named: &Named) -> Result<&mut Row, Refusal> {
-        let row = self.rows.get_mut(&named.id).ok_or(Refusal::NotFound)?;
+    fn find(&mut self, named: &InstanceRef) -> Result<&mut Row, Rejection> {
+        let row = self.rows.get_mut(&named.id).ok_or(Rejection::NotFound)?;
         if named.generation == Some(row.generation) {
             Ok(row)
         } else {
-            Err(Refusal::Replaced(row.generation))
+            Err(Rejection::Replaced(row.generation))
         }
     }
 

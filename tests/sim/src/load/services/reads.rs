@@ -2,26 +2,26 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coracle_app::service;
-use coracle_recipes::service::{Filter, Instance, Strategy, Wish, told};
+use coracle_app::resources::service;
+use coracle_recipes::service::{Filter, Instance, PickRequest, Strategy, instance_change};
 use coracle_store::{Cause, Event, Revision};
 use futures::TryFutureExt;
 
 use super::{IDS, NAME, ZONES, keys};
 use crate::client::awaited;
-use crate::load::asking::Reader;
+use crate::load::requests::Reader;
 use crate::verdict::{Verdict, ensure};
 
 const STRATEGIES: [Strategy; 5] =
     [Strategy::RoundRobin, Strategy::Random, Strategy::Weighted, Strategy::Least, Strategy::Sticky];
 
 pub async fn seek(reader: Reader<'_>) -> Verdict {
-    let dice = &reader.client.dice;
-    while reader.scene.goes_on() {
-        dice.rest(0..=300).await;
-        let filter = Filter { zone: dice.chance(0.3).then(|| dice.pick(&ZONES).into()), ..Filter::default() };
-        if dice.chance(0.3) {
-            list(&reader, Filter { healthy: dice.chance(0.5), ..filter }).await?;
+    let rng = &reader.client.rng;
+    while reader.scene.is_running() {
+        rng.sleep_millis(0..=300).await;
+        let filter = Filter { zone: rng.chance(0.3).then(|| rng.pick(&ZONES).into()), ..Filter::default() };
+        if rng.chance(0.3) {
+            list(&reader, Filter { healthy: rng.chance(0.5), ..filter }).await?;
         } else {
             pick(&reader, filter).await?;
         }
@@ -33,7 +33,7 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
     let asked = filter.clone();
     let look = async move |app| {
         let found = service::read(&app, NAME, asked).await;
-        (found.shown.map(|shown| shown.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
+        (found.value.map(|shown| shown.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
     };
     let Some((told, at)) = reader.read("list", look).await? else { return Ok(()) };
     let real = Vec::from_iter(instances(reader, &filter, at));
@@ -44,10 +44,15 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
 
 /// Checks that a pick returns the requested number of distinct healthy instances, if that many exist.
 async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
-    let (dice, asked) = (&reader.client.dice, filter.clone());
-    let (strategy, count, excluded) = (dice.pick(&STRATEGIES), dice.draw(1..=3), dice.pick(&IDS));
-    let wish =
-        Wish { strategy, key: "ann".into(), zone: None, count, exclude: BTreeSet::from([excluded.into()]) };
+    let (rng, asked) = (&reader.client.rng, filter.clone());
+    let (strategy, count, excluded) = (rng.pick(&STRATEGIES), rng.draw(1..=3), rng.pick(&IDS));
+    let wish = PickRequest {
+        strategy,
+        key: "ann".into(),
+        zone: None,
+        count,
+        exclude: BTreeSet::from([excluded.into()]),
+    };
     let look = async move |app| match service::pick(&app, NAME, &asked, wish, None).and_then(awaited).await {
         Ok((picked, at)) => (picked.candidates, at),
         Err(nobody) => (Vec::new(), nobody.revision.unwrap_or_default()),
@@ -79,7 +84,8 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
 
 fn instances(reader: &Reader<'_>, filter: &Filter, at: Revision) -> BTreeMap<String, Instance> {
     let admitted = |(key, record)| {
-        let (id, _, is) = told(&Event { key, record: Some(record), previous: None, cause: Cause::Command })?;
+        let (id, _, is) =
+            instance_change(&Event { key, record: Some(record), previous: None, cause: Cause::Command })?;
         Some((id, is.filter(|instance| filter.admits(instance))?))
     };
     reader.scene.ledger().records(&keys(), at).into_iter().filter_map(admitted).collect()

@@ -6,10 +6,10 @@ use coracle_api::Code;
 use coracle_store::{Action, Cause, Millis, SessionId, session};
 use tokio::time::sleep;
 
-use crate::client::{Call, Told};
-use crate::dice::Dice;
-use crate::scene::Scene;
-use crate::story::{self, Time};
+use crate::client::{Call, CallResult};
+use crate::load_context::LoadContext;
+use crate::rng::SeededRng;
+use crate::trace::{self, Time};
 use crate::verdict::{Verdict, ensure};
 
 /// How long a session may outlive its ttl in a healthy cluster.
@@ -25,7 +25,7 @@ const OVER: [Code; 5] = [
 
 /// The rules violated if a session ends too early, ends too late, or is wrongly reported as alive or ended.
 #[derive(Clone, Copy)]
-pub struct Rules {
+pub struct ExpiryRules {
     pub early: &'static str,
     pub late: &'static str,
     pub over: &'static str,
@@ -33,8 +33,8 @@ pub struct Rules {
 
 /// A session as its owner sees it.
 pub struct Lease<'a> {
-    pub scene: &'a Scene,
-    rules: Rules,
+    pub scene: &'a LoadContext,
+    rules: ExpiryRules,
     subject: String,
     pub session: SessionId,
     ttl: Duration,
@@ -50,26 +50,26 @@ pub struct Lease<'a> {
 
 impl<'a> Lease<'a> {
     pub fn new(
-        scene: &'a Scene,
-        rules: Rules,
+        scene: &'a LoadContext,
+        rules: ExpiryRules,
         subject: &str,
         session: SessionId,
         ttl: Millis,
         until: Time,
     ) -> Self {
-        let (subject, ttl, tried) = (subject.into(), Duration::from_millis(ttl.0), story::now());
+        let (subject, ttl, tried) = (subject.into(), Duration::from_millis(ttl.0), trace::now());
         Self { scene, rules, subject, session, ttl, until, tried, may_be_ended: false, is_over: false }
     }
 
     /// How long to wait so that a renewal races the expiry.
-    pub fn last_moment(&self, dice: &Dice) -> Duration {
-        (self.until + dice.millis(0..=120)).saturating_sub(story::now() + Duration::from_millis(20))
+    pub fn last_moment(&self, rng: &SeededRng) -> Duration {
+        (self.until + rng.millis(0..=120)).saturating_sub(trace::now() + Duration::from_millis(20))
     }
 
     /// Records a renewal, whose response says how long the session remains valid.
     pub fn renewed(&mut self, call: &Call<Duration>) -> Verdict {
-        self.tried = call.answered;
-        if let Some(valid_for) = call.yes() {
+        self.tried = call.answered_at;
+        if let Some(valid_for) = call.success() {
             ensure!(
                 *valid_for == self.ttl,
                 self.rules.early,
@@ -77,17 +77,17 @@ impl<'a> Lease<'a> {
                 "a ttl of {:?} is renewed for {valid_for:?}",
                 self.ttl
             );
-            self.until = self.until.max(call.asked + *valid_for);
+            self.until = self.until.max(call.sent_at + *valid_for);
         }
         self.answered(call)
     }
 
     /// Any call that needs the session alive.
     pub fn answered<T>(&mut self, call: &Call<T>) -> Verdict {
-        match &call.told {
-            Told::Yes(_) => self.told_alive(call.asked),
-            Told::No(fault) if OVER.contains(&fault.code) => self.told_over(),
-            Told::No(_) | Told::Unknown => Ok(()),
+        match &call.result {
+            CallResult::Success(_) => self.told_alive(call.sent_at),
+            CallResult::Failure(fault) if OVER.contains(&fault.code) => self.told_over(),
+            CallResult::Failure(_) | CallResult::Unknown => Ok(()),
         }
     }
 
@@ -120,7 +120,7 @@ impl<'a> Lease<'a> {
         let Self { scene, rules, subject, session, ttl, until, tried, .. } = self;
         loop {
             let end = self.end();
-            let alive = end.map_or_else(story::now, |(at, _)| at);
+            let alive = end.map_or_else(trace::now, |(at, _)| at);
             let since = alive.saturating_sub(*ttl + SLACK);
             let is_late = since > *tried && scene.was_quiet(since, alive);
             ensure!(

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coracle_store::command::OnExpire;
-use coracle_store::{Cause, Family, Session, session};
+use coracle_store::{Cause, ResourceType, Session, session};
 
 use crate::load::etcd::is_leased;
-use crate::scene::Scene;
-use crate::story::Time;
+use crate::load_context::LoadContext;
+use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
-pub fn check(scene: &Scene) -> Verdict {
+pub fn check(scene: &LoadContext) -> Verdict {
     // Each with the time of the last entry that opened or renewed it.
     let mut living = BTreeMap::<_, (Session, Time)>::new();
     let mut owners = BTreeMap::new();
@@ -40,7 +40,7 @@ pub fn check(scene: &Scene) -> Verdict {
         }
         for event in change.events.iter().filter(|event| !is_leased(&event.key)) {
             let (key, owner) = (&event.key, owners.remove(&event.key));
-            if key.family() == Family::KV && event.cause != Cause::Command {
+            if key.resource_type() == ResourceType::KV && event.cause != Cause::Command {
                 let done = if event.record.is_some() { OnExpire::Release } else { OnExpire::Delete };
                 let due = owner.and_then(|owner| ended.get(&owner));
                 ensure!(

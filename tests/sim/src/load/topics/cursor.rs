@@ -2,26 +2,26 @@
 //! (P2).
 
 use coracle_recipes::topic::{Nack, Operation, Outcome, Receipt, Receive, Received, Settle, is_pattern};
-use coracle_store::{Level, SessionId, Timestamp};
+use coracle_store::{FeatureLevel, SessionId, Timestamp};
 
 use super::NAME;
 use super::model::{Model, Published, on_topics};
 use super::subscription::{Subscription, VISIBILITY};
 use crate::ledger::Entry;
-use crate::load::messaging::{PATIENCE, Source, advances, ended};
-use crate::scene::Scene;
-use crate::story::Time;
+use crate::load::messaging::{CALL_TIMEOUT, Source, advances, ended};
+use crate::load_context::LoadContext;
+use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
 struct Cursor<'a> {
-    scene: &'a Scene,
+    scene: &'a LoadContext,
     subscription: Subscription,
-    letters: Vec<Letter<'a>>,
+    letters: Vec<TrackedMessage<'a>>,
     /// The active consumer of an exclusive subscription.
     consumer: Option<SessionId>,
 }
 
-struct Letter<'a> {
+struct TrackedMessage<'a> {
     message: &'a Published,
     state: State,
     deliveries: u64,
@@ -38,9 +38,14 @@ enum State {
 }
 
 /// `in_vain`: from when to when workers waited and got nothing.
-pub fn replay(scene: &Scene, model: &Model, subscription: Subscription, in_vain: &[(Time, Time)]) -> Verdict {
+pub fn replay(
+    scene: &LoadContext,
+    model: &Model,
+    subscription: Subscription,
+    in_vain: &[(Time, Time)],
+) -> Verdict {
     let letters = model.of(subscription.subject).into_iter();
-    let letters = letters.map(|message| Letter {
+    let letters = letters.map(|message| TrackedMessage {
         message,
         state: State::Due,
         deliveries: 0,
@@ -60,7 +65,7 @@ pub fn replay(scene: &Scene, model: &Model, subscription: Subscription, in_vain:
             && let (Some(body), since) = std::mem::replace(&mut first, (next, entry.at))
         {
             let slept = |(from, to): &(Time, Time)| {
-                since.max(*from) + PATIENCE / 2 < entry.at.min(*to) && scene.was_quiet(*from, *to)
+                since.max(*from) + CALL_TIMEOUT / 2 < entry.at.min(*to) && scene.was_quiet(*from, *to)
             };
             ensure!(
                 !in_vain.iter().any(slept),
@@ -74,7 +79,7 @@ pub fn replay(scene: &Scene, model: &Model, subscription: Subscription, in_vain:
     Ok(())
 }
 
-impl Letter<'_> {
+impl TrackedMessage<'_> {
     fn is_ready(&self, entry: &Entry) -> bool {
         self.state == State::Due && self.message.is_kept_at(entry.revision)
     }
@@ -104,7 +109,10 @@ impl Cursor<'_> {
             }
         }
         for (id, was_closed) in ended(entry) {
-            let how = Nack { uncounted: was_closed && entry.level >= Level::TWO, ..Nack::default() };
+            let how = Nack {
+                uncounted: was_closed && entry.level >= FeatureLevel::UNIQUE_TOKENS,
+                ..Nack::default()
+            };
             let held = self
                 .letters
                 .iter_mut()
@@ -154,8 +162,8 @@ impl Cursor<'_> {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
                 // Feature level 1 reports a loss by position only, which misses some losses.
-                it.is_excused |=
-                    gap.is_some_and(|gap| it.message.is_in(subject, gap)) || entry.level < Level::TWO;
+                it.is_excused |= gap.is_some_and(|gap| it.message.is_in(subject, gap))
+                    || entry.level < FeatureLevel::UNIQUE_TOKENS;
                 ensure!(
                     it.is_excused || it.state != State::Due || room == 0,
                     "P2",

@@ -4,13 +4,13 @@
 use std::collections::BTreeMap;
 
 use coracle_recipes::topic::{Operation, Outcome, Overflow, Publish, Retention, is_pattern};
-use coracle_recipes::{self as recipes, Verb};
+use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{Revision, Timestamp, Value};
 
 use super::{NAME, TOPICS};
 use crate::ledger::Entry;
-use crate::load::messaging::{asked, described};
-use crate::scene::Scene;
+use crate::load::messaging::{described, recipe_call};
+use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, Violation, ensure};
 
 #[derive(Default)]
@@ -50,12 +50,12 @@ impl Published {
 
 /// The topic operation in an entry, and its outcome unless it was rejected.
 pub fn on_topics(entry: &Entry) -> Option<(Operation, Option<Outcome>)> {
-    let (recipes::Operation::Topic(operation), outcome) = asked(entry)? else { return None };
+    let (recipes::Operation::Topic(operation), outcome) = recipe_call(entry)? else { return None };
     Some((operation, outcome.and_then(Operation::outcome)))
 }
 
 impl Model {
-    pub fn replay(scene: &Scene) -> Result<Self, Violation> {
+    pub fn replay(scene: &LoadContext) -> Result<Self, Violation> {
         let mut model = Self::default();
         for entry in &scene.ledger().entries {
             model.apply(entry).map_err(|violation| violation.during(entry))?;

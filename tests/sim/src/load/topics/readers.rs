@@ -4,25 +4,25 @@
 use std::time::Duration;
 
 use coracle_api::Span;
-use coracle_app::follow::Frame;
-use coracle_app::read::Freshness;
-use coracle_app::topic::{self as app, Begin, Wanted};
-use coracle_app::{App, Caller, Fault};
-use coracle_recipes::topic::Found;
+use coracle_app::request::read::Freshness;
+use coracle_app::resources::topic::{self as app, TopicReadRequest, TopicStart};
+use coracle_app::stream::watch::WatchFrame;
+use coracle_app::{ApiError, App, Caller};
+use coracle_recipes::topic::LocatedMessage;
 use coracle_store::{Revision, Value};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::model::{Model, Published};
 use super::{NAME, SUBJECTS};
-use crate::client::{Client, Out, awaited};
-use crate::load::messaging::{PATIENCE, attempt};
-use crate::scene::Scene;
-use crate::story::{self, Time};
+use crate::client::{Client, ResponseSender, awaited};
+use crate::load::messaging::{CALL_TIMEOUT, attempt};
+use crate::load_context::LoadContext;
+use crate::trace::{self, Time};
 use crate::verdict::{Verdict, ensure};
 
 /// A page, or a frame of a stream.
 #[derive(Debug, Clone, Default)]
-struct News {
+struct ReadBatch {
     gap: Option<(u64, u64)>,
     messages: Vec<(u64, Value)>,
     /// The position to resume from.
@@ -35,57 +35,57 @@ struct News {
 pub struct Reader {
     name: String,
     subject: &'static str,
-    news: Vec<(Time, News)>,
+    news: Vec<(Time, ReadBatch)>,
     /// From when to when it waited for messages.
     listened: Vec<(Time, Time)>,
 }
 
 impl Reader {
-    pub async fn run(scene: &Scene, client: &Client) -> Self {
-        let (dice, subject) = (&client.dice, client.dice.pick(&SUBJECTS));
+    pub async fn run(scene: &LoadContext, client: &Client) -> Self {
+        let (rng, subject) = (&client.rng, client.rng.pick(&SUBJECTS));
         let mut reader = Self { name: client.name.clone(), subject, news: Vec::new(), listened: Vec::new() };
-        while scene.goes_on() {
+        while scene.is_running() {
             let after = reader.news.last().map_or(0, |(_, news)| news.after);
-            let freshness = Freshness { stale: dice.chance(0.3), ..Freshness::default() };
+            let freshness = Freshness { stale: rng.chance(0.3), ..Freshness::default() };
             let what = format!("{subject} after={after} stale={}", freshness.stale);
-            if dice.chance(0.5) {
-                let (slowness, began) = (Duration::from_millis(dice.pick(&[0, 0, 700])), story::now());
+            if rng.chance(0.5) {
+                let (slowness, began) = (Duration::from_millis(rng.pick(&[0, 0, 700])), trace::now());
                 let request = async move |app, caller, out| {
                     follow(&app, &caller, (subject, after), freshness, slowness, out).await
                 };
                 let (mut stream, end) = (
                     client.stream(NAME, format!("follow {what}"), request),
-                    Instant::now() + dice.millis(5..=4000),
+                    Instant::now() + rng.millis(5..=4000),
                 );
                 while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
-                    reader.news.push((story::now(), news));
+                    reader.news.push((trace::now(), news));
                 }
-                reader.listened.extend(slowness.is_zero().then_some((began, story::now())));
+                reader.listened.extend(slowness.is_zero().then_some((began, trace::now())));
             } else {
-                let wait = Span::from_millis_saturating(dice.pick(&[0, 1500]));
-                let wanted = Wanted {
+                let wait = Span::from_millis_saturating(rng.pick(&[0, 1500]));
+                let wanted = TopicReadRequest {
                     subject: subject.into(),
-                    begin: Some(Begin::After(after)),
-                    limit: dice.pick(&[2, 100]),
+                    begin: Some(TopicStart::After(after)),
+                    limit: rng.pick(&[2, 100]),
                     wait: Some(wait),
                 };
                 let request = async move |app, caller| {
                     let page = awaited(app::read(&app, &caller, wanted.clone(), freshness).await?).await?;
                     let (after, complete) =
                         (app::position(subject, page.upto), (!page.more).then_some(page.revision));
-                    Ok(News { gap: page.gap, messages: numbered(page.found), after, complete })
+                    Ok(ReadBatch { gap: page.gap, messages: numbered(page.found), after, complete })
                 };
                 let call = attempt(client, NAME, format!("read {what} wait={wait}"), wait, request).await;
-                reader.news.extend(call.yes().map(|news| (call.answered, news.clone())));
-                reader.listened.push((call.asked, call.answered));
+                reader.news.extend(call.success().map(|news| (call.answered_at, news.clone())));
+                reader.listened.push((call.sent_at, call.answered_at));
             }
-            dice.rest(0..=dice.pick(&[50, 50, 2000])).await;
+            rng.sleep_millis(0..=rng.pick(&[50, 50, 2000])).await;
         }
         reader
     }
 
     /// Checks that the reader got each message once and in order, or was notified of its loss before moving past it.
-    pub fn judge(&self, scene: &Scene, model: &Model) -> Verdict {
+    pub fn check(&self, scene: &LoadContext, model: &Model) -> Verdict {
         let Self { name, subject, .. } = self;
         let all = model.of(subject);
         let (mut ahead, mut gaps) = (&all[..], Vec::new());
@@ -137,9 +137,9 @@ impl Reader {
     }
 
     /// Checks that in a healthy cluster a waiting reader receives new messages immediately.
-    fn was_woken(&self, scene: &Scene, revision: Revision, arrived: Time) -> Verdict {
-        let published = scene.ledger().made(revision).map_or(arrived, |entry| entry.at);
-        let due = published + PATIENCE / 2;
+    fn was_woken(&self, scene: &LoadContext, revision: Revision, arrived: Time) -> Verdict {
+        let published = scene.ledger().entry_of_revision(revision).map_or(arrived, |entry| entry.at);
+        let due = published + CALL_TIMEOUT / 2;
         let listened = self
             .listened
             .iter()
@@ -162,55 +162,55 @@ async fn follow(
     (subject, after): (&str, u64),
     freshness: Freshness,
     slowness: Duration,
-    out: Out<News>,
-) -> Result<(), Fault> {
+    out: ResponseSender<ReadBatch>,
+) -> Result<(), ApiError> {
     let (_, mut stream) =
-        app::follow(app, caller, subject.into(), Some(Begin::After(after)), freshness).await?;
-    while let Some(frame) = stream.next(Instant::now() + PATIENCE).await {
-        let mut news = News { after: stream.after(), ..News::default() };
+        app::watch_messages(app, caller, subject.into(), Some(TopicStart::After(after)), freshness).await?;
+    while let Some(frame) = stream.next(Instant::now() + CALL_TIMEOUT).await {
+        let mut news = ReadBatch { after: stream.resume_position(), ..ReadBatch::default() };
         match frame {
-            Frame::Changes(found) => news.messages = numbered(found),
-            Frame::Gap { from, to } => news.gap = Some((from, to)),
-            Frame::Synced { revision, .. } | Frame::Progress { revision, .. } => {
+            WatchFrame::Changes(found) => news.messages = numbered(found),
+            WatchFrame::Gap { from, to } => news.gap = Some((from, to)),
+            WatchFrame::Synced { revision, .. } | WatchFrame::Progress { revision, .. } => {
                 news.complete = Some(revision);
             }
-            Frame::Lagged { .. } | Frame::Bye { .. } => {}
+            WatchFrame::Lagged { .. } | WatchFrame::Bye { .. } => {}
         }
-        out.say(news);
+        out.respond(news);
         sleep(slowness).await;
     }
     Ok(())
 }
 
-fn numbered(found: Vec<Found>) -> Vec<(u64, Value)> {
-    found.into_iter().map(|it| (it.place.seq, it.message.body)).collect()
+fn numbered(found: Vec<LocatedMessage>) -> Vec<(u64, Value)> {
+    found.into_iter().map(|it| (it.position.seq, it.message.body)).collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use coracle_recipes::topic::{Draft, Publish, Retention};
-    use coracle_store::{ContentType, Level};
+    use coracle_recipes::topic::{NewTopicMessage, Publish, Retention};
+    use coracle_store::{ContentType, FeatureLevel};
 
     use super::*;
     use crate::load::Load;
-    use crate::load::messaging::achieve;
-    use crate::{Plan, Wishes, live};
+    use crate::load::messaging::call_until_success;
+    use crate::{Plan, PlanOverrides, simulate};
 
     /// Regression: losses are not numbered at feature level 1, and a stream checked for a gap only when that number
     /// rose.
     #[test]
-    fn a_follower_is_told_each_gap_at_level_1() {
+    fn reader_is_notified_of_every_gap_at_level_1() {
         static LOAD: Load = Load { name: "behind", run: |scene| Box::pin(fall_behind(scene)) };
         let plan = Plan {
-            build: Level(1),
+            build: FeatureLevel(1),
             loads: vec![&LOAD],
             faults: Vec::new(),
-            ..Plan::draw(1, &Wishes::default())
+            ..Plan::generate(1, &PlanOverrides::default())
         };
-        assert_eq!(live(&plan).violation(), None);
+        assert_eq!(simulate(&plan).violation(), None);
     }
 
-    async fn fall_behind(scene: Scene) -> Verdict {
+    async fn fall_behind(scene: LoadContext) -> Verdict {
         let script = async |app: App, caller: Caller| {
             let caller = caller.unconditional();
             app::configure(
@@ -220,25 +220,35 @@ mod tests {
                 Retention { max_messages: Some(1), ..Retention::default() },
             )
             .await?;
-            let (_, mut stream) = app::follow(&app, &caller, NAME.into(), None, Freshness::default()).await?;
+            let (_, mut stream) =
+                app::watch_messages(&app, &caller, NAME.into(), None, Freshness::default()).await?;
             let (key, ttl, headers, dead) = Default::default();
-            let draft =
-                Draft { key, ttl, headers, dead, content_type: ContentType::Binary, body: vec![1].into() };
+            let draft = NewTopicMessage {
+                key,
+                ttl,
+                headers,
+                dead,
+                content_type: ContentType::Binary,
+                body: vec![1].into(),
+            };
             let publish = Publish { topic: NAME.into(), messages: vec![draft], expect_last_seq: None };
             let mut gaps = Vec::new();
             for last in [2, 4] {
                 app::publish(&app, caller.clone(), publish.clone()).await?;
                 app.catch_up(app::publish(&app, caller.clone(), publish.clone()).await?.revision).await?;
-                while stream.after() < last {
-                    if let Some(Frame::Gap { from, to }) = stream.next(caller.deadline).await {
+                while stream.resume_position() < last {
+                    if let Some(WatchFrame::Gap { from, to }) = stream.next(caller.deadline).await {
                         gaps.push((from, to));
                     }
                 }
             }
             Ok(gaps)
         };
-        scene.calm().await;
-        assert_eq!(achieve(&scene.client("follower"), NAME, "fall behind", script).await, [(0, 1), (2, 3)]);
+        scene.faults_ended().await;
+        assert_eq!(
+            call_until_success(&scene.client("follower"), NAME, "fall behind", script).await,
+            [(0, 1), (2, 3)]
+        );
         Ok(())
     }
 }

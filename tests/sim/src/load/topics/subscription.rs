@@ -1,19 +1,20 @@
 //! Adapts the subscription for the workers, and extracts its operations from the log.
 
-use coracle_app::hold::Hold;
-use coracle_app::read::Freshness;
-use coracle_app::topic::{self as app, Begin};
-use coracle_app::{App, Caller, Fault, session};
+use coracle_app::request::read::Freshness;
+use coracle_app::resources::session;
+use coracle_app::resources::topic::{self as app, TopicStart};
+use coracle_app::stream::hold::HoldOptions;
+use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::topic::{
-    self, Delivery, Mode, Name, Operation, Outcome, Receipt, Receive, Received, Settings, Settle,
+    self, Delivery, Mode, Operation, Outcome, Receipt, Receive, Received, Settings, Settle, SubscriptionName,
 };
 use coracle_store::{Attach, Epoch, Millis};
 
 use super::model::on_topics;
 use super::{NAME, SUBJECTS};
-use crate::client::{Client, Out, awaited};
+use crate::client::{Client, ResponseSender, awaited};
 use crate::ledger::Entry;
-use crate::load::messaging::{Ask, Job, Logged, Source, achieve, relay};
+use crate::load::messaging::{Job, Logged, Source, WorkerRequest, call_until_success, relay};
 
 pub const VISIBILITY: Millis = Millis(1200);
 
@@ -27,23 +28,23 @@ pub struct Subscription {
 
 impl Subscription {
     pub async fn make(client: &Client) -> Self {
-        let dice = &client.dice;
+        let rng = &client.rng;
         let (mode, max_deliveries) =
-            (if dice.chance(0.2) { Mode::Exclusive } else { Mode::Shared }, dice.pick(&[0, 2, 3]));
-        let it = Self { subject: dice.pick(&SUBJECTS), max_deliveries, mode };
+            (if rng.chance(0.2) { Mode::Exclusive } else { Mode::Shared }, rng.pick(&[0, 2, 3]));
+        let it = Self { subject: rng.pick(&SUBJECTS), max_deliveries, mode };
         let request = async move |app, caller| {
             let settings = Settings { mode, visibility: VISIBILITY, max_deliveries, ..Settings::default() };
-            app::subscribe(&app, caller, it.full_name(), settings, Begin::First).await.map(drop)
+            app::subscribe(&app, caller, it.full_name(), settings, TopicStart::First).await.map(drop)
         };
-        achieve(client, NAME, format!("{it:?}"), request).await;
+        call_until_success(client, NAME, format!("{it:?}"), request).await;
         it
     }
 
-    fn full_name(self) -> Name {
-        Name { subject: self.subject.into(), name: "archive".into() }
+    fn full_name(self) -> SubscriptionName {
+        SubscriptionName { subject: self.subject.into(), name: "archive".into() }
     }
 
-    fn wanted(self, ask: Ask<Self>) -> Receive {
+    fn wanted(self, ask: WorkerRequest<Self>) -> Receive {
         Receive {
             from: self.full_name(),
             attach: ask.ttl.map_or(Attach::None, |ttl| session::private(Epoch::FIRST, ttl).0),
@@ -80,7 +81,12 @@ impl Source for Subscription {
         true
     }
 
-    async fn receive(self, app: &App, caller: Caller, ask: Ask<Self>) -> Result<Vec<Job<Self>>, Fault> {
+    async fn receive(
+        self,
+        app: &App,
+        caller: Caller,
+        ask: WorkerRequest<Self>,
+    ) -> Result<Vec<Job<Self>>, ApiError> {
         let soon = app::receive(app, caller, self.wanted(ask), ask.wait).await?;
         Ok(jobs(awaited(soon).await?.outcome.received))
     }
@@ -89,20 +95,26 @@ impl Source for Subscription {
         self,
         app: &App,
         caller: Caller,
-        hold: Hold,
-        ask: Ask<Self>,
-        out: Out<Job<Self>>,
-    ) -> Result<(), Fault> {
-        let done = app::hold(app, caller, hold, app.open_stream()?, self.wanted(ask), None).await?;
+        hold: HoldOptions,
+        ask: WorkerRequest<Self>,
+        out: ResponseSender<Job<Self>>,
+    ) -> Result<(), ApiError> {
+        let done = app::hold(app, caller, hold, app.admit_stream()?, self.wanted(ask), None).await?;
         relay(done.outcome, out, jobs).await
     }
 
-    async fn settle(self, app: &App, caller: Caller, receipt: Receipt, how: Settle) -> Result<bool, Fault> {
+    async fn settle(
+        self,
+        app: &App,
+        caller: Caller,
+        receipt: Receipt,
+        how: Settle,
+    ) -> Result<bool, ApiError> {
         Ok(app::settle(app, caller, self.full_name(), vec![receipt], how).await?.outcome.settled == [true])
     }
 
-    async fn left(self, app: &App, caller: Caller) -> Result<u64, Fault> {
-        app.settle(&caller, &topic::messages(self.subject), Freshness::default()).await?;
+    async fn left(self, app: &App, caller: Caller) -> Result<u64, ApiError> {
+        app.prepare_read(&caller, &topic::message_selection(self.subject), Freshness::default()).await?;
         let (it, _) = app::read_subscription(app, &self.full_name()).await?;
         Ok(it.lag.messages as u64 + it.subscription.in_flight + it.subscription.returned)
     }

@@ -3,22 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_app::follow::{self, Items};
+use coracle_app::stream::watch::{self, SnapshotItems};
 use coracle_store::{Change, Revision, Selection};
 
 use crate::client::Client;
-use crate::scene::Scene;
-use crate::story::{self, Time};
+use crate::load_context::LoadContext;
+use crate::trace::{self, Time};
 use crate::verdict::{Verdict, Violation, ensure};
 
 /// How soon a healthy cluster reports a change.
 pub const PROMPT: Duration = Duration::from_secs(1);
 
-pub type Frame = follow::Frame<Items, Vec<Arc<Change>>>;
+pub type Frame = watch::WatchFrame<SnapshotItems, Vec<Arc<Change>>>;
 
 /// A watcher's position in the ledger.
 pub struct Position<'a> {
-    pub(super) scene: &'a Scene,
+    pub(super) scene: &'a LoadContext,
     name: String,
     pub(super) subject: &'static str,
     pub(super) keys: Selection,
@@ -29,14 +29,14 @@ pub struct Position<'a> {
 }
 
 impl<'a> Position<'a> {
-    pub fn new(scene: &'a Scene, client: &Client, subject: &'static str, keys: Selection) -> Self {
+    pub fn new(scene: &'a LoadContext, client: &Client, subject: &'static str, keys: Selection) -> Self {
         Self { scene, name: client.name.clone(), subject, keys, after: Revision(0), awaits_snapshot: false }
     }
 
     pub(super) fn take(&mut self, frame: &Frame) -> Verdict {
         let Self { scene, subject, after, ref name, .. } = *self;
         match (frame, self.awaits_snapshot) {
-            (Frame::Snapshot { revision, items: Items::Records(told), more: false }, true) => {
+            (Frame::Snapshot { revision, items: SnapshotItems::Records(told), more: false }, true) => {
                 let real = scene.ledger().records(&self.keys, *revision);
                 ensure!(*told == real, "C4", subject, "{name} is shown {told:?} at {revision}, of {real:?}");
                 ensure!(*revision >= after, "W1", subject, "{name} is taken back from {after} to {revision}");
@@ -131,8 +131,8 @@ impl<'a> Position<'a> {
     /// Checks that a watcher connected since `since` has received all but the most recent changes.
     pub(super) fn is_not_behind(&self, since: Time) -> Verdict {
         let Some((revision, made)) = self.next() else { return Ok(()) };
-        let due = story::now().saturating_sub(PROMPT);
-        let is_late = made.max(since) < due && self.scene.was_quiet(due, story::now());
+        let due = trace::now().saturating_sub(PROMPT);
+        let is_late = made.max(since) < due && self.scene.was_quiet(due, trace::now());
         ensure!(
             !is_late,
             "W11",

@@ -1,0 +1,14 @@
+//! Request and response bodies for the recipes, except queues, which are in [`crate::queue`].
+
+pub(crate) mod barrier;
+pub(crate) mod counter;
+pub(crate) mod delivery;
+pub(crate) mod election;
+pub(crate) mod fence;
+pub(crate) mod group;
+pub(crate) mod hold;
+pub(crate) mod latch;
+pub(crate) mod lock;
+pub(crate) mod semaphore;
+pub(crate) mod service;
+pub(crate) mod topic;

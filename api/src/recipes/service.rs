@@ -1,0 +1,391 @@
+//! Request and response bodies for service discovery: instances, service settings and picks.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::{Instant, SessionId, Span};
+
+/// A number from 0 to 1 with three decimal places, such as a load or a threshold.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ratio(u16);
+
+/// The error for a value that is not a valid [`Ratio`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("expected a number from 0 to 1 with at most three decimal places")]
+pub struct InvalidRatio;
+
+impl Ratio {
+    /// Returns `None` if `thousandths` exceeds 1000.
+    #[must_use]
+    pub const fn from_thousandths(thousandths: u16) -> Option<Self> {
+        if thousandths <= 1000 { Some(Self(thousandths)) } else { None }
+    }
+
+    /// Rounds to the nearest thousandth. Returns `None` for NaN and for numbers outside 0 to 1.
+    #[must_use]
+    #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "0 to 1000 after the check")]
+    pub fn from_f64(number: f64) -> Option<Self> {
+        (0.0..=1.0).contains(&number).then(|| Self((number * 1000.0).round() as u16))
+    }
+
+    #[must_use]
+    pub const fn thousandths(self) -> u16 {
+        self.0
+    }
+}
+
+impl std::fmt::Display for Ratio {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        (f64::from(self.0) / 1000.0).fmt(f)
+    }
+}
+
+impl std::str::FromStr for Ratio {
+    type Err = InvalidRatio;
+
+    /// Parses digits with at most one decimal point, such as `0`, `1`, `0.75` or `.5`.
+    fn from_str(text: &str) -> Result<Self, InvalidRatio> {
+        let (whole, decimals) = text.split_once('.').unwrap_or((text, ""));
+        let digits = |text: &str| text.bytes().all(|byte| byte.is_ascii_digit());
+        let empty = whole.is_empty() && decimals.is_empty();
+        if empty || whole.len() > 1 || decimals.len() > 3 || !digits(whole) || !digits(decimals) {
+            return Err(InvalidRatio);
+        }
+        let number = format!("{whole:0>1}{decimals:0<3}").parse().map_err(|_| InvalidRatio)?;
+        Self::from_thousandths(number).ok_or(InvalidRatio)
+    }
+}
+
+impl Serialize for Ratio {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.0 {
+            0 => serializer.serialize_u8(0),
+            1000 => serializer.serialize_u8(1),
+            part => serializer.serialize_f64(f64::from(part) / 1000.0),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for Ratio {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::from_f64(f64::deserialize(deserializer)?).ok_or_else(|| serde::de::Error::custom(InvalidRatio))
+    }
+}
+
+/// The health status of a service instance.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Status {
+    /// Not ready yet.
+    Starting,
+    #[default]
+    Passing,
+    /// Working, but needs attention.
+    Warning,
+    Critical,
+    /// About to be removed.
+    Draining,
+    /// Taken out of service by an operator.
+    Maintenance,
+}
+
+impl Status {
+    /// Every status with its name in the API.
+    pub const WORDS: [(&str, Self); 6] = [
+        ("starting", Self::Starting),
+        ("passing", Self::Passing),
+        ("warning", Self::Warning),
+        ("critical", Self::Critical),
+        ("draining", Self::Draining),
+        ("maintenance", Self::Maintenance),
+    ];
+
+    /// Returns the name in the API, such as `passing`.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        Self::WORDS.iter().find(|(_, status)| *status == self).map_or("", |(word, _)| word)
+    }
+}
+
+/// What keeps an instance registered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Liveness {
+    /// The instance stays until it is deregistered.
+    #[default]
+    Permanent,
+    /// The instance is attached to a session of its owner.
+    Session,
+    /// The instance has its own TTL, which it must renew.
+    Ttl,
+}
+
+/// Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct Registration {
+    /// The host name or IP address.
+    pub address: String,
+    /// The main port.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// Additional ports, by name.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<String, u16>,
+    /// The URL scheme, such as `http`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<String>,
+    /// The instance's application-defined version.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The instance's zone, which a pick can prefer.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub weight: Option<u16>,
+    /// Application-defined tags.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+    /// Application-defined metadata.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub meta: BTreeMap<String, String>,
+    /// The initial health status. The default is `passing`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub status: Option<Status>,
+}
+
+/// An instance of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Instance {
+    /// The instance's ID within its service.
+    pub id: String,
+    /// The revision of the registration. It increases when the instance registers again.
+    pub generation: u64,
+    /// The host name or IP address.
+    pub address: String,
+    /// The main port.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub port: Option<u16>,
+    /// Additional ports, by name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub ports: BTreeMap<String, u16>,
+    /// The URL scheme, such as `http`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<String>,
+    /// The instance's application-defined version.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub version: Option<String>,
+    /// The instance's zone, which a pick can prefer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone: Option<String>,
+    /// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
+    pub weight: u16,
+    /// Application-defined tags.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub tags: Vec<String>,
+    /// Application-defined metadata.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub meta: BTreeMap<String, String>,
+    /// The effective status: `critical` if the session or TTL has expired, regardless of what the instance reported.
+    pub status: Status,
+    /// The load that the instance last reported, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<Ratio>,
+    /// What keeps the instance registered.
+    pub liveness: Liveness,
+    /// The session that the instance is attached to, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SessionId>,
+    /// The instance's time to live, if it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ttl: Option<Span>,
+    /// Time until the instance expires, if that was requested. Count it from when the request was sent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+    /// When the instance was registered.
+    pub registered: Instant,
+    /// Since when the instance has been available for calls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub up_since: Option<Instant>,
+    /// When the ejection ends. Only present if the instance is ejected because of reported errors.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ejected_until: Option<Instant>,
+    /// When the instance's session or TTL expired. Absent if it has not.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost: Option<Instant>,
+    /// When the instance will be removed. Absent if no removal is scheduled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leaves: Option<Instant>,
+    /// A human-readable warning in the response to a registration that is permanent without having requested it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+}
+
+impl Instance {
+    /// Returns `host:port`, such as `10.0.0.7:8080` or `[::1]:8080`, or only the address if there is no port.
+    #[must_use]
+    pub fn authority(&self) -> String {
+        authority(&self.address, self.port)
+    }
+
+    /// Returns whether the instance should receive calls: its status is passing or warning, and it is not ejected.
+    #[must_use]
+    pub fn is_healthy(&self) -> bool {
+        matches!(self.status, Status::Passing | Status::Warning) && self.ejected_until.is_none()
+    }
+}
+
+/// Formats an address and port as the authority of a URL.
+#[must_use]
+pub fn authority(address: &str, port: Option<u16>) -> String {
+    match port {
+        Some(port) if address.contains(':') => format!("[{address}]:{port}"),
+        Some(port) => format!("{address}:{port}"),
+        None => address.to_owned(),
+    }
+}
+
+/// A service's configuration, and the body of `PUT /v1/services/{service}`. Absent fields take their defaults.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields, default)]
+pub struct ServiceConfig {
+    /// If the healthy fraction of the instances is below this threshold, all instances are returned. The default of 0
+    /// disables this.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub protect: Option<Ratio>,
+    /// How long an instance whose session or TTL expired is listed as critical before it is removed. The default is 60
+    /// seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub deregister_after: Option<Span>,
+    /// The time until a new instance gets its full share of traffic. The default is 0 (immediately).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub slow_start: Option<Span>,
+    /// The number of consecutive reported errors that eject an instance. The default is 2, and 0 disables ejection.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_errors: Option<u16>,
+    /// How long an ejection lasts. The default is 30 seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub eject_for: Option<Span>,
+}
+
+/// A summary of a service, as returned in a list of services.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Service {
+    /// The service's name.
+    pub name: String,
+    /// The number of registered instances.
+    pub instances: u64,
+    /// The number of instances that are passing or warning, and not ejected.
+    pub healthy: u64,
+    /// The number of ejected instances.
+    pub ejected: u64,
+    /// The number of permanent instances, which keep their status even if their process has died. Absent if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub permanent: Option<u64>,
+    /// The service's configuration, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<ServiceConfig>,
+}
+
+/// Response of `GET /v1/services/{service}`: the instances of a service.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ServiceInstances {
+    /// The service's name.
+    pub name: String,
+    /// The service's configuration, if one was set.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub config: Option<ServiceConfig>,
+    /// The number of healthy instances among those that match the other filters.
+    pub healthy: u64,
+    /// True if so few instances are healthy (see `protect`) that all are returned, even if only healthy ones were
+    /// requested.
+    pub degraded: bool,
+    /// The instances that match the filters.
+    pub items: Vec<Instance>,
+    /// A human-readable warning, present if some instances are permanent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+}
+
+/// Response of `GET /v1/services/{service}/pick`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Picked {
+    /// The selected instances. There is at least one.
+    pub items: Vec<Instance>,
+    /// True if no or too few instances were healthy, so that these are only the best available.
+    pub degraded: bool,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+}
+
+/// Response to renewing an instance.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct InstanceRenewed {
+    /// Time until the instance expires, counted from when the request was sent. Absent for a permanent instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+    /// The revision of the registration. It increases when the instance registers again.
+    pub generation: u64,
+    /// The status recorded in the cluster. `draining` means that the instance has been asked to shut down.
+    pub status: Status,
+    /// When the instance will be removed. Absent if no removal is scheduled.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub leaves: Option<Instant>,
+}
+
+/// One target group for Prometheus HTTP service discovery (`format=prometheus`).
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct PrometheusGroup {
+    /// The addresses to scrape.
+    pub targets: Vec<String>,
+    /// The labels of these targets.
+    pub labels: BTreeMap<String, String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn ratios_have_three_decimals() {
+        for (text, thousandths) in
+            [("0", 0), ("1", 1000), ("0.75", 750), (".5", 500), ("0.001", 1), ("1.", 1000)]
+        {
+            assert_eq!(text.parse::<Ratio>().unwrap().thousandths(), thousandths, "{text}");
+        }
+        for text in ["", ".", "1.001", "2", "-0.1", "+1", "0.0001", "1e-1", "0,5", "00.5", "nan"] {
+            assert_eq!(text.parse::<Ratio>(), Err(InvalidRatio), "{text}");
+        }
+        for json in ["1.1", "-0.1", "\"0.5\"", "null"] {
+            assert!(serde_json::from_str::<Ratio>(json).is_err(), "{json}");
+        }
+        for json in ["0", "1", "0.25", "0.001"] {
+            let ratio: Ratio = serde_json::from_str(json).unwrap();
+            assert_eq!(
+                (serde_json::to_string(&ratio).unwrap(), ratio.to_string()),
+                (json.into(), json.into())
+            );
+        }
+    }
+
+    #[test]
+    fn formats_url_authority() {
+        assert_eq!(authority("10.0.0.7", Some(80)), "10.0.0.7:80");
+        assert_eq!(authority("::1", Some(80)), "[::1]:80");
+        assert_eq!(authority("web.example", None), "web.example");
+    }
+}

@@ -1,0 +1,8 @@
+//! Basic types that many bodies and headers share: IDs, timestamps, keys, values and trace context.
+
+pub(crate) mod cluster_identity;
+pub(crate) mod instant;
+pub(crate) mod key;
+pub(crate) mod session_id;
+pub(crate) mod trace;
+pub(crate) mod value;

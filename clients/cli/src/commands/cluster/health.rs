@@ -1,0 +1,169 @@
+//! The `cluster health` command, which queries each member directly to check that it is serving.
+
+use std::collections::BTreeSet;
+use std::time::{Duration, Instant};
+
+use coracle_client::Coracle;
+use coracle_client::api::{Cluster as Status, ClusterIdentity, Member};
+use serde::Serialize;
+
+use crate::support::connection::Connection;
+use crate::support::exit::{Failure, UNAVAILABLE};
+use crate::support::script;
+
+#[derive(Serialize)]
+struct MemberHealth {
+    name: String,
+    /// Empty if no known URL reaches the member.
+    url: String,
+    ready: bool,
+    /// Why the member is unhealthy, if it is.
+    problem: Option<String>,
+    milliseconds: u64,
+    revision: Option<u64>,
+    leader: Option<String>,
+}
+
+/// Probes every known URL, from both the command line and the member list. A member that none of them reaches is
+/// reported as unhealthy. A URL that reaches a different cluster is reported as a separate failure.
+pub async fn run(connection: &Connection) -> Result<(), Failure> {
+    if connection.curl {
+        return script::show(connection, script::HEALTH, &[], &[]);
+    }
+    let client = connection.client()?;
+    let members = client.cluster().members().await?;
+    let own = match client.cluster_identity() {
+        Some(identity) => Some(identity),
+        None => identity(&client, client.cluster().status().await.ok().as_ref()),
+    };
+    let advertised = members.iter().map(|member| member.client_url.trim_end_matches('/'));
+    let given = connection.url.split(',').map(|url| url.trim().trim_end_matches('/'));
+    let urls: BTreeSet<&str> = advertised.chain(given).filter(|url| !url.is_empty()).collect();
+    let asked = futures::future::join_all(urls.into_iter().map(|url| probe(connection, url, own))).await;
+
+    let mut healths = Vec::new();
+    for member in &members {
+        let mut of_this_cluster = asked.iter().filter(|a| a.other_cluster.is_none());
+        let by_id =
+            of_this_cluster.find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
+        let by_url = || asked.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
+        healths.push(match by_id.or_else(by_url) {
+            Some(asked) => asked.health(member),
+            None => MemberHealth {
+                name: member.name.clone(),
+                url: String::new(),
+                ready: false,
+                problem: Some("no URL leads to it".to_owned()),
+                milliseconds: 0,
+                revision: None,
+                leader: None,
+            },
+        });
+    }
+    for asked in &asked {
+        let Some(other) = asked.other_cluster else { continue };
+        let own = own.map(|own| own.to_string()).unwrap_or_default();
+        report!(
+            "coracle: the URLs lead to different clusters: {} belongs to \"{other}\", but {} to \"{own}\". Stop the one that was replaced, or correct the URLs",
+            asked.url,
+            client.endpoint()
+        );
+        if healths.iter().all(|health| health.url != asked.url) {
+            let name = asked.status.as_ref().map(|status| status.name.clone()).unwrap_or_default();
+            healths.push(asked.row(name, None));
+        }
+    }
+    connection.output().list(
+        &healths,
+        &["NAME", "READY", "MS", "REVISION", "LEADER", "URL", "PROBLEM"],
+        |h| {
+            vec![
+                h.name.clone(),
+                h.ready.to_string(),
+                h.milliseconds.to_string(),
+                h.revision.map(|revision| revision.to_string()).unwrap_or_default(),
+                h.leader.clone().unwrap_or_default(),
+                h.url.clone(),
+                h.problem.clone().unwrap_or_default(),
+            ]
+        },
+    )?;
+    if healths.iter().all(|health| health.problem.is_none()) {
+        Ok(())
+    } else {
+        Err(Failure::Exit(UNAVAILABLE))
+    }
+}
+
+/// The result of probing one URL.
+struct HealthProbe {
+    url: String,
+    milliseconds: u64,
+    status: Result<Status, String>,
+    /// Why the node is not ready, if it is not.
+    unready: Option<String>,
+    /// Its warning that the storage quota is full. It is ready nevertheless.
+    quota: Option<String>,
+    /// Set if the node belongs to a different cluster than the one that listed the members.
+    other_cluster: Option<ClusterIdentity>,
+}
+
+impl HealthProbe {
+    fn health(&self, member: &Member) -> MemberHealth {
+        let status = self.status.as_ref();
+        // If a different member responds at this URL, its response proves nothing about `member`.
+        let other_member = status.ok().filter(|status| status.member_id != member.id);
+        let other_member = other_member.map(|status| format!("{} answers there", status.name));
+        self.row(member.name.clone(), other_member)
+    }
+
+    fn row(&self, name: String, problem: Option<String>) -> MemberHealth {
+        let status = self.status.as_ref();
+        let other_cluster = self.other_cluster.map(|other| format!("belongs to another cluster: {other}"));
+        let problem = other_cluster.or(problem).or_else(|| self.unready.clone());
+        MemberHealth {
+            name,
+            url: self.url.clone(),
+            ready: problem.is_none(),
+            problem: problem.or_else(|| self.quota.clone()),
+            milliseconds: self.milliseconds,
+            revision: status.ok().map(|status| status.revision),
+            leader: status.ok().and_then(|status| status.leader.clone()),
+        }
+    }
+}
+
+/// Servers up to version 0.1.1 identify their cluster only in their status.
+fn identity(client: &Coracle, status: Option<&Status>) -> Option<ClusterIdentity> {
+    client.cluster_identity().or_else(|| {
+        Some(ClusterIdentity::new(u128::from_str_radix(&status?.cluster_id, 16).ok()?, status?.epoch, None))
+    })
+}
+
+async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>) -> HealthProbe {
+    let start = Instant::now();
+    let client = match connection.client_for_node(url, Duration::from_secs(3)) {
+        Ok(client) => client,
+        Err(failure) => {
+            let problem = format!("{failure:?}");
+            return HealthProbe {
+                url: url.to_owned(),
+                milliseconds: 0,
+                status: Err(problem.clone()),
+                unready: Some(problem),
+                quota: None,
+                other_cluster: None,
+            };
+        }
+    };
+    let checks = client.ready().await.map_err(|error| error.to_string());
+    let mut warnings =
+        checks.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix("[!]"));
+    let quota = warnings.find(|it| it.starts_with("quota full")).map(str::to_owned);
+    let unready = checks.err();
+    let milliseconds = u64::try_from(start.elapsed().as_millis()).unwrap_or(u64::MAX);
+    let status = client.cluster().status().await.map_err(|error| error.to_string());
+    let other_cluster = identity(&client, status.as_ref().ok());
+    let other_cluster = other_cluster.filter(|it| own.is_some_and(|own| own.conflicts_with(it)));
+    HealthProbe { url: url.to_owned(), milliseconds, status, unready, quota, other_cluster }
+}

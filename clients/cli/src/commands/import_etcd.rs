@@ -1,0 +1,168 @@
+//! The `import-etcd` command, which imports keys and leases from a running etcd or an etcd snapshot.
+//!
+//! The whole source is read and compared with the destination first, so that conflicts and oversized keys fail the
+//! import before its first write.
+
+mod gateway;
+mod plan;
+mod source;
+mod wire;
+mod write;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use serde::Serialize;
+
+use self::gateway::GatewayClient;
+use self::plan::ImportPlan;
+use self::source::ImportSource;
+use crate::support::bytes_arg::{bytes, readable};
+use crate::support::connection::Connection;
+use crate::support::exit::{CONDITION_FAILED, ERROR, Failure};
+use crate::support::progress::human_bytes;
+
+const EXAMPLES: &str = "Examples:
+  coracle import-etcd http://etcd1:2379,http://etcd2:2379
+  coracle import-etcd https://etcd1:2379 --etcd-cacert ca.pem --etcd-user root --prefix /service/
+  coracle import-etcd snapshot.db
+
+Keys keep their values and leases. Leases keep their IDs and TTLs, and each TTL restarts. Coracle's revision is \
+first raised above the source's; keys get new revisions and version 1. Nothing is deleted, and only keys that \
+differ are written, so it is safe to repeat an interrupted import. All keys are held in memory during the import.
+
+History, users and v2 API keys are not imported. For the full migration procedure, see \
+/docs/migration/import-from-etcd on any node.";
+
+/// The maximum number of keys that are listed for each kind of problem.
+const MAX_LISTED_KEYS: usize = 20;
+
+#[derive(Debug, clap::Args)]
+#[command(after_help = EXAMPLES)]
+pub struct ImportEtcdArgs {
+    /// Source to import: etcd URLs separated by commas, a file from `etcdctl snapshot save`, or a stopped member's
+    /// data directory or its member/snap/db file
+    #[arg(value_name = "ENDPOINT|SNAPSHOT")]
+    source: PathBuf,
+    /// Prefix of the keys to import; only their leases are imported with them
+    #[arg(long, default_value = "", hide_default_value = true, value_name = "PREFIX")]
+    prefix: OsString,
+    /// Overwrite existing keys that have a different value or lease, instead of aborting the import
+    #[arg(long)]
+    overwrite: bool,
+    /// Skip keys that, with their value, do not fit into a 1.5 MiB request, instead of aborting the import
+    #[arg(long)]
+    skip_too_large: bool,
+    /// Read and compare, but change nothing
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    access: source::EtcdConnectionArgs,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct EtcdImportSummary {
+    /// The number of keys in the source, which is the sum of the next four fields.
+    keys: usize,
+    written: usize,
+    unchanged: usize,
+    too_large: usize,
+    lease_ended: usize,
+    /// Keys under the prefix that exist only in the destination.
+    only_here: usize,
+    leases: usize,
+    /// The total size of the keys and values that were written.
+    bytes: u64,
+    source_revision: i64,
+    revision: i64,
+}
+
+pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Failure> {
+    if connection.curl {
+        return Err(Failure::Usage(
+            "there is no curl command for this: its writes depend on what it reads".into(),
+        ));
+    }
+    let (source, prefix) =
+        (ImportSource::from_args(&args.source, &args.access, connection)?, bytes(&args.prefix));
+    let here = GatewayClient::for_coracle(connection.client()?);
+    let before = here.revision(prefix).await?;
+    let contents = source.read(prefix).await?;
+    if contents.has_users {
+        report!("coracle: warning: the source's users and roles are not imported: recreate them in Coracle");
+    }
+    let (keys, source_revision) = (contents.keys.len(), contents.revision);
+    let plan = ImportPlan::build(contents, &here, prefix).await?;
+
+    report_keys("skipped, because its lease has expired in the source", &plan.lease_ended);
+    report_keys("too large for a request of 1.5 MiB", &plan.too_large);
+    if !plan.too_large.is_empty() && !args.skip_too_large {
+        report!(
+            "coracle: nothing was imported; use --skip-too-large to skip the {} oversized key(s)",
+            plan.too_large.len()
+        );
+        return Err(Failure::Exit(ERROR));
+    }
+    if !plan.conflicts.is_empty() && !args.overwrite {
+        report_keys("already exists with a different value or lease", &plan.conflicts);
+        report!(
+            "coracle: nothing was imported; use --overwrite to replace the {} conflicting key(s)",
+            plan.conflicts.len()
+        );
+        return Err(Failure::Exit(CONDITION_FAILED));
+    }
+    if before <= source_revision {
+        here.bump_revision(source_revision.saturating_add(1), args.dry_run).await?;
+    }
+    let written = if args.dry_run {
+        report!("coracle: dry run, nothing was changed; the summary shows what the import would do");
+        write::planned_totals(&plan)
+    } else {
+        write::write_plan(&here, &plan).await?
+    };
+    if let Some(now) = source.revision(prefix).await.filter(|now| *now > source_revision) {
+        report!(
+            "coracle: warning: etcd has been written to since it was read: read={source_revision} now={now}"
+        );
+    }
+    let (too_large, lease_ended) = (plan.too_large.len(), plan.lease_ended.len());
+    let summary = EtcdImportSummary {
+        keys,
+        written: written.keys,
+        unchanged: keys - written.keys - too_large - lease_ended,
+        too_large,
+        lease_ended,
+        only_here: plan.only_here,
+        leases: plan.leased.len(),
+        bytes: written.bytes,
+        source_revision,
+        revision: here.revision(prefix).await?,
+    };
+    connection.output().item(&summary, &summary.fields())
+}
+
+impl EtcdImportSummary {
+    fn fields(&self) -> [(&'static str, String); 10] {
+        [
+            ("keys", self.keys.to_string()),
+            ("written", self.written.to_string()),
+            ("unchanged", self.unchanged.to_string()),
+            ("too large", self.too_large.to_string()),
+            ("lease ended", self.lease_ended.to_string()),
+            ("only here", self.only_here.to_string()),
+            ("leases", self.leases.to_string()),
+            ("bytes", human_bytes(self.bytes)),
+            ("source revision", self.source_revision.to_string()),
+            ("revision", self.revision.to_string()),
+        ]
+    }
+}
+
+fn report_keys(what: &str, keys: &[Vec<u8>]) {
+    for key in keys.iter().take(MAX_LISTED_KEYS) {
+        report!("coracle: {what}: key={}", readable(key).chars().take(200).collect::<String>());
+    }
+    if keys.len() > MAX_LISTED_KEYS {
+        report!("coracle: {what}: {} more", keys.len() - MAX_LISTED_KEYS);
+    }
+}

@@ -1,0 +1,198 @@
+//! The `kv` command, which reads and writes keys. `get`, `put` and `del` are here; the others are in submodules.
+
+mod content_types;
+mod edit;
+mod exclude;
+mod export;
+mod file_tree;
+mod import;
+mod import_write;
+pub(crate) mod list;
+pub(crate) mod watch;
+mod watch_exec;
+
+use std::ffi::OsString;
+
+use clap::Subcommand;
+use coracle_client::api::{Entry, SessionId, Span};
+
+use crate::support::bytes_arg::{bytes, readable};
+use crate::support::connection::Connection;
+use crate::support::exit::{Failure, NOT_FOUND};
+use crate::support::output::{self, OutputFormat};
+use crate::support::value_arg::ValueArg;
+
+#[derive(Debug, Subcommand)]
+pub enum KvCommand {
+    /// Print the value of a key
+    #[command(after_help = "Examples:\n  coracle kv get app/color\n  coracle kv get app/color -o json\n  \
+                            coracle kv get app/color --revision 41")]
+    Get(KvGetArgs),
+    /// Create or replace a key
+    #[command(
+        after_help = "Examples:\n  coracle kv put app/color blue\n  coracle kv put app/logo < logo.png\n  \
+                            coracle kv put app/color red --if-match 41\n  coracle kv put alive/me 1 --ttl 30s"
+    )]
+    Put(KvPutArgs),
+    /// Delete a key, or all keys with a prefix
+    #[command(after_help = "Examples:\n  coracle kv del app/color\n  coracle kv del --prefix app/")]
+    #[command(alias = "rm", alias = "delete")]
+    Del(KvDelArgs),
+    /// List keys
+    #[command(
+        after_help = "Examples:\n  coracle kv ls\n  coracle kv ls app/ --folder\n  coracle kv ls app/ --count"
+    )]
+    Ls(list::KvLsArgs),
+    /// Show keys as a tree
+    #[command(after_help = "Example:\n  coracle kv tree app/")]
+    Tree(list::KvTreeArgs),
+    /// Watch a key or a prefix, and optionally run a command on each change
+    #[command(after_help = watch::EXAMPLES)]
+    Watch(watch::KvWatchArgs),
+    /// Show the retained versions of a key
+    #[command(after_help = "Example:\n  coracle kv history app/color")]
+    History(list::KvHistoryArgs),
+    /// Edit a value in your editor; fails if another client changes the key in the meantime
+    #[command(after_help = "Example:\n  EDITOR=vim coracle kv edit app/config")]
+    Edit(edit::KvEditArgs),
+    /// Import a directory tree as keys
+    #[command(after_help = import::EXAMPLES)]
+    Import(import::KvImportArgs),
+    /// Export keys as a directory tree
+    #[command(after_help = export::EXAMPLES)]
+    Export(export::KvExportArgs),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct KvGetArgs {
+    /// Key to read
+    key: OsString,
+    /// Revision at which to read the key [default: the latest]
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<u64>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct KvPutArgs {
+    /// Key to write
+    key: OsString,
+    #[command(flatten)]
+    pub value: ValueArg,
+    /// Expected revision: write only if the key was last changed at this revision
+    #[arg(long, value_name = "REVISION", conflicts_with = "if_absent")]
+    if_match: Option<u64>,
+    /// Write only if the key does not exist
+    #[arg(long)]
+    if_absent: bool,
+    /// Time after which the key is deleted, unless its session is renewed
+    #[arg(long, value_name = "DURATION", conflicts_with = "session")]
+    ttl: Option<Span>,
+    /// Existing session to attach the key to
+    #[arg(long, value_name = "ID")]
+    session: Option<SessionId>,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("what").required(true).args(["key", "prefix"])))]
+pub struct KvDelArgs {
+    /// Key to delete
+    key: Option<OsString>,
+    /// Prefix of the keys to delete
+    #[arg(long, value_name = "PREFIX", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Option<String>,
+    /// Expected revision: delete only if the key was last changed at this revision
+    #[arg(long, value_name = "REVISION", requires = "key")]
+    if_match: Option<u64>,
+}
+
+pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> {
+    match kv {
+        KvCommand::Get(args) => get(connection, args).await,
+        KvCommand::Put(args) => put(connection, args).await,
+        KvCommand::Del(args) => del(connection, args).await,
+        KvCommand::Ls(args) => list::ls(connection, args).await,
+        KvCommand::Tree(args) => list::tree(connection, args).await,
+        KvCommand::History(args) => list::history(connection, args).await,
+        KvCommand::Watch(args) => watch::run(connection, args).await,
+        KvCommand::Edit(args) => edit::run(connection, args).await,
+        KvCommand::Import(args) => import::run(connection, args).await,
+        KvCommand::Export(args) => export::run(connection, args).await,
+    }
+}
+
+async fn get(connection: &Connection, args: KvGetArgs) -> Result<(), Failure> {
+    let mut get = connection.client()?.kv().get(bytes(&args.key));
+    if let Some(revision) = args.revision {
+        get = get.revision(revision);
+    }
+    let entry = get.await?.ok_or_else(|| not_found(bytes(&args.key)))?;
+    let value = entry.value.clone().map(|value| value.bytes).unwrap_or_default();
+    // The default output is the value's bytes, even on a terminal.
+    match connection.output().format_or(OutputFormat::Raw) {
+        OutputFormat::Raw => output::value(&value),
+        _ => connection.output().item(&entry, &fields(&entry)),
+    }
+}
+
+/// Reports that a key does not exist, and returns the matching exit code.
+pub fn not_found(key: &[u8]) -> Failure {
+    report!("coracle: key not found key={}", readable(key));
+    Failure::Exit(NOT_FOUND)
+}
+
+fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
+    let value = entry.value.as_ref();
+    vec![
+        ("value", value.map(|value| readable(&value.bytes)).unwrap_or_default()),
+        ("key", readable(entry.key.as_bytes())),
+        ("content type", value.map(|value| value.content_type.clone()).unwrap_or_default()),
+        ("create revision", entry.create_revision.to_string()),
+        ("mod revision", entry.mod_revision.to_string()),
+        ("version", entry.version.to_string()),
+        ("session", entry.session.map(|session| session.to_string()).unwrap_or_default()),
+    ]
+}
+
+async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
+    let mut put = connection.client()?.kv().put(bytes(&args.key), args.value.read()?);
+    if let Some(revision) = args.if_match {
+        put = put.if_match(revision);
+    }
+    if args.if_absent {
+        put = put.if_absent();
+    }
+    if let Some(ttl) = args.ttl {
+        put = put.ttl(ttl.into());
+    }
+    if let Some(session) = args.session {
+        put = put.session_id(session);
+    }
+    let done = put.await?;
+    let mut fields = vec![
+        ("revision", done.revision.to_string()),
+        ("version", done.version.to_string()),
+        ("key", readable(done.key.as_bytes())),
+    ];
+    fields.extend(done.session.map(|session| ("session", session.to_string())));
+    connection.output().item(&done, &fields)
+}
+
+async fn del(connection: &Connection, args: KvDelArgs) -> Result<(), Failure> {
+    let kv = connection.client()?.kv();
+    let done = match (args.key, args.prefix) {
+        (Some(key), _) => {
+            let mut delete = kv.delete(bytes(&key));
+            if let Some(revision) = args.if_match {
+                delete = delete.if_match(revision);
+            }
+            let done = delete.await?;
+            if done.deleted == 0 {
+                return Err(not_found(bytes(&key)));
+            }
+            done
+        }
+        (None, prefix) => kv.delete_prefix(prefix.unwrap_or_default()).await?,
+    };
+    let fields = [("deleted", done.deleted.to_string()), ("revision", done.revision.to_string())];
+    connection.output().item(&done, &fields)
+}

@@ -1,0 +1,361 @@
+//! The `kv export` command, which writes keys to a directory tree. All keys are read at the same revision.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::fs;
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use coracle_client::Kv;
+use coracle_client::api::{Code, KvList, Value};
+use futures::StreamExt;
+use serde::Serialize;
+
+use crate::commands::kv::content_types::ContentTypes;
+use crate::commands::kv::file_tree::{ExportTarget, Unmappable, export_target};
+use crate::support::bytes_arg::{bytes, readable};
+use crate::support::connection::Connection;
+use crate::support::exit::{ERROR, Failure};
+use crate::support::progress::{ItemProgress, human_bytes};
+use crate::support::script;
+
+pub const EXAMPLES: &str = "Examples:
+  coracle kv export ./copy --prefix app/etc/
+  coracle kv export ./copy --prefix app/etc/ --revision 41
+
+The key PREFIXa/b becomes the file DIR/a/b, and a key that ends with / becomes a directory. All keys are read \
+at the same revision. Each file is written atomically, and files that already have the right content are not \
+rewritten, so it is safe to repeat an interrupted export. Files without a matching key are left unchanged.
+
+Keys that cannot be files are reported, and the exit code is 1. These are keys with a zero byte, with a path \
+segment that is empty, . or .., that are too long, or that would be both a file and a directory.
+
+Content types other than plain text and binary are saved for `kv import`, in a file named ..content-types.json \
+in each directory.";
+
+/// The system's maximum path length, minus room for the name of a temporary file or of the content types file.
+const PATH_BYTES: usize = if cfg!(target_os = "linux") { 4096 } else { 1024 } - 32;
+
+#[derive(Debug, clap::Args)]
+pub struct KvExportArgs {
+    /// Directory to write to; created if it does not exist
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Prefix of the keys to export; it is removed from the file paths
+    #[arg(long, default_value = "", value_name = "PREFIX")]
+    prefix: OsString,
+    /// Revision at which to read the keys [default: the latest]
+    #[arg(long, value_name = "REVISION")]
+    revision: Option<u64>,
+    /// Number of concurrent requests
+    #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    parallel: u16,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct KvExportSummary {
+    files: u64,
+    directories: u64,
+    bytes: u64,
+    written: u64,
+    unchanged: u64,
+    /// Keys that cannot be files.
+    unmappable: u64,
+    revision: u64,
+}
+
+pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Failure> {
+    if connection.curl {
+        report!("coracle: the printed command does not save content types");
+        let folder = std::path::absolute(&args.directory)?;
+        let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
+        let variables = [
+            ("folder", script::text(folder.as_os_str())?),
+            ("prefix", script::text(&args.prefix)?),
+            ("revision", revision.as_str()),
+            ("stale", if connection.stale { "&consistency=stale" } else { "" }),
+        ];
+        return script::show(connection, script::EXPORT, &variables, &[]);
+    }
+    let client = connection.client()?;
+    let kv = client.kv();
+    let prefix = bytes(&args.prefix);
+    let mut list = kv.list(prefix).keys_only().limit(1000);
+    if let Some(revision) = args.revision {
+        list = list.revision(revision);
+    }
+    let KvList { items, revision, .. } = list.all().await?;
+    let keys: Vec<Vec<u8>> = items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect();
+
+    let mut summary = KvExportSummary { revision, ..KvExportSummary::default() };
+    let mut writer = TreeWriter::new(&args.directory)?;
+    let files = writer.plan(&keys, prefix.len(), &mut summary)?;
+    let is_directory =
+        |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
+    for key in keys.iter().filter(is_directory) {
+        if !read(&kv, key, revision).await?.bytes.is_empty() {
+            report!(
+                "coracle: the key becomes a directory, so its value is not exported key={}",
+                readable(key)
+            );
+        }
+    }
+    if keys.iter().any(|key| {
+        key[prefix.len()..].split(|byte| *byte == b'/').any(|part| part.len() > 2 && part.starts_with(b".."))
+    }) {
+        report!("coracle: some names begin with ..; `kv import` will skip them");
+    }
+    let mut types = ContentTypes::default();
+    let mut progress = ItemProgress::new("exporting", files.len() as u64);
+    let reads = files.into_iter().map(|(key, path)| {
+        let kv = &kv;
+        async move { Ok::<_, Failure>((path, read(kv, &key, revision).await?)) }
+    });
+    let mut reads = futures::stream::iter(reads).buffer_unordered(args.parallel.into());
+    while let Some(read) = reads.next().await {
+        let (path, Value { bytes: content, content_type }) = read?;
+        *(if writer.write(&path, &content)? { &mut summary.written } else { &mut summary.unchanged }) += 1;
+        let is_plain = content_type == Value::untyped(content.clone()).content_type;
+        types.set(&args.directory.join(&path), (!is_plain).then_some(content_type))?;
+        summary.files += 1;
+        summary.bytes += content.len() as u64;
+        progress.step(content.len() as u64);
+    }
+    writer.write_content_types(types)?;
+    make_durable(&args.directory)?;
+    progress.finish();
+    let fields = [
+        ("files", summary.files.to_string()),
+        ("directories", summary.directories.to_string()),
+        ("bytes", human_bytes(summary.bytes)),
+        ("written", summary.written.to_string()),
+        ("unchanged", summary.unchanged.to_string()),
+        ("unmappable", summary.unmappable.to_string()),
+        ("revision", summary.revision.to_string()),
+    ];
+    connection.output().item(&summary, &fields)?;
+    if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
+}
+
+/// Syncs the export to disk, so that a backup that was reported as complete survives a power failure. It syncs the
+/// whole file system once, because syncing each file takes a thousand times as long.
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+fn make_durable(directory: &Path) -> Result<(), Failure> {
+    #[cfg(target_os = "linux")]
+    fs::File::open(directory)
+        .and_then(|directory| Ok(rustix::fs::syncfs(directory)?))
+        .map_err(|error| path_error(directory, &error))?;
+    #[cfg(not(target_os = "linux"))]
+    rustix::fs::sync();
+    Ok(())
+}
+
+async fn read(kv: &Kv, key: &[u8], revision: u64) -> Result<Value, Failure> {
+    match kv.get(key).revision(revision).await {
+        Ok(Some(entry)) => Ok(entry.value.unwrap_or_else(|| "".into())),
+        Ok(None) => Err(Failure::Other(format!(
+            "the key was listed, but was not found when it was read key={}",
+            readable(key)
+        ))),
+        Err(error) if error.code() == Some(Code::Compacted) => Err(Failure::Other(format!(
+            "revision {revision} was compacted during the export; run the command again to continue"
+        ))),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes files below one directory, and never outside it.
+struct TreeWriter<'a> {
+    root: &'a Path,
+    /// The length of the root's absolute path. Temporary files are created by absolute path.
+    root_bytes: usize,
+    /// Paths, relative to the root, that are known to be directories and not symbolic links.
+    checked: HashSet<PathBuf>,
+}
+
+impl<'a> TreeWriter<'a> {
+    fn new(root: &'a Path) -> Result<Self, Failure> {
+        private_dir_builder().recursive(true).create(root).map_err(|error| path_error(root, &error))?;
+        let root_bytes = std::path::absolute(root)?.as_os_str().len();
+        Ok(Self { root, root_bytes, checked: HashSet::new() })
+    }
+
+    fn target(&self, name: &[u8]) -> Result<ExportTarget, Unmappable> {
+        if self.root_bytes + name.len() > PATH_BYTES {
+            Err(Unmappable::LongPath)
+        } else {
+            export_target(name)
+        }
+    }
+
+    /// Returns the keys that become files, with their paths. Creates the directories for keys that end with `/`, and
+    /// reports keys that cannot be files.
+    fn plan(
+        &mut self,
+        keys: &[Vec<u8>],
+        prefix: usize,
+        summary: &mut KvExportSummary,
+    ) -> Result<Vec<(Vec<u8>, PathBuf)>, Failure> {
+        let targets: Vec<_> = keys.iter().map(|key| self.target(&key[prefix..])).collect();
+        let folders: HashSet<&Path> = targets
+            .iter()
+            .flatten()
+            .flat_map(|target| match target {
+                ExportTarget::File(path) => path.parent().unwrap_or(path).ancestors(),
+                ExportTarget::Directory(path) => path.ancestors(),
+            })
+            .collect();
+        let mut files = Vec::new();
+        for (key, target) in keys.iter().zip(&targets) {
+            match target {
+                Ok(ExportTarget::File(path)) if !folders.contains(path.as_path()) => {
+                    files.push((key.clone(), path.clone()));
+                }
+                Ok(ExportTarget::Directory(path)) => {
+                    self.create_directory(path)?;
+                    summary.directories += 1;
+                }
+                Ok(ExportTarget::File(_)) => {
+                    summary.unmappable += 1;
+                    report!(
+                        "coracle: cannot export the key as a file: other keys need a directory with that name key={}",
+                        readable(key)
+                    );
+                }
+                Err(why) => {
+                    summary.unmappable += 1;
+                    report!("coracle: cannot export the key as a file: {why} key={}", readable(key));
+                }
+            }
+        }
+        Ok(files)
+    }
+
+    /// Writes the content types files, and removes those that have become empty.
+    fn write_content_types(&mut self, types: ContentTypes) -> Result<(), Failure> {
+        for (path, listed) in types.0 {
+            if !listed.is_empty() {
+                let json = serde_json::to_string_pretty(&listed)? + "\n";
+                self.write(path.strip_prefix(self.root).unwrap_or(&path), json.as_bytes())?;
+            } else if path.is_file() {
+                fs::remove_file(&path).map_err(|error| path_error(&path, &error))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Creates a directory and its parents. Fails if one of them is a symbolic link.
+    fn create_directory(&mut self, path: &Path) -> Result<(), Failure> {
+        let mut parents: Vec<&Path> = path.ancestors().filter(|p| !p.as_os_str().is_empty()).collect();
+        parents.reverse();
+        for parent in parents {
+            if self.checked.contains(parent) {
+                continue;
+            }
+            let full = self.root.join(parent);
+            match private_dir_builder().create(&full) {
+                Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
+                    return Err(path_error(&full, &error));
+                }
+                _ => {}
+            }
+            if !fs::symlink_metadata(&full).map_err(|error| path_error(&full, &error))?.is_dir() {
+                return Err(Failure::Other(format!("not a directory path={}", full.display())));
+            }
+            self.checked.insert(parent.to_owned());
+        }
+        Ok(())
+    }
+
+    /// Writes a file atomically. Returns `false` if it already had this content.
+    fn write(&mut self, path: &Path, content: &[u8]) -> Result<bool, Failure> {
+        if let Some(parent) = path.parent() {
+            self.create_directory(parent)?;
+        }
+        let full = self.root.join(path);
+        let failed = |error: &io::Error| path_error(&full, error);
+        let there = fs::symlink_metadata(&full);
+        match &there {
+            Ok(there) if there.is_dir() => {
+                return Err(Failure::Other(format!(
+                    "cannot write the file: a directory has that name path={}",
+                    full.display()
+                )));
+            }
+            Ok(there) if there.is_file() && there.len() == content.len() as u64 => {
+                let same = fs::read(&full).map_err(|error| failed(&error))? == content;
+                if same {
+                    return Ok(false);
+                }
+            }
+            _ => {}
+        }
+        let folder = full.parent().unwrap_or(self.root);
+        let mut file = tempfile::Builder::new()
+            .prefix(".coracle-")
+            .tempfile_in(folder)
+            .map_err(|error| failed(&error))?;
+        // A new file is readable only by its owner. A replaced file keeps its mode.
+        if let Some(there) = there.ok().filter(fs::Metadata::is_file) {
+            let mode = fs::Permissions::from_mode(there.permissions().mode() & 0o777);
+            // Some file systems have no modes.
+            let _ = file.as_file().set_permissions(mode);
+        }
+        file.write_all(content).map_err(|error| failed(&error))?;
+        file.persist(&full).map_err(|error| failed(&error.error))?;
+        Ok(true)
+    }
+}
+
+fn private_dir_builder() -> fs::DirBuilder {
+    let mut builder = fs::DirBuilder::new();
+    builder.mode(0o700);
+    builder
+}
+
+fn path_error(path: &Path, error: &io::Error) -> Failure {
+    Failure::Other(format!("{error} path={}", path.display()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_are_written_once_and_whole() {
+        let root = tempfile::tempdir().unwrap();
+        let mut writer = TreeWriter::new(root.path()).unwrap();
+        assert!(writer.write("a/b/c".as_ref(), b"1").unwrap());
+        assert!(!writer.write("a/b/c".as_ref(), b"1").unwrap());
+        assert!(writer.write("a/b/c".as_ref(), b"2").unwrap());
+        assert_eq!(fs::read(root.path().join("a/b/c")).unwrap(), b"2");
+        assert_eq!(fs::read_dir(root.path().join("a/b")).unwrap().count(), 1, "no leftovers");
+    }
+
+    #[test]
+    fn symlinks_cannot_escape_the_directory() {
+        let (root, outside) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        std::os::unix::fs::symlink(outside.path(), root.path().join("link")).unwrap();
+        std::os::unix::fs::symlink(outside.path().join("target"), root.path().join("file")).unwrap();
+        let mut writer = TreeWriter::new(root.path()).unwrap();
+        assert!(writer.write("link/x".as_ref(), b"1").is_err());
+        assert!(writer.write("file".as_ref(), b"1").unwrap());
+        assert_eq!(fs::read_dir(outside.path()).unwrap().count(), 0);
+        assert!(fs::symlink_metadata(root.path().join("file")).unwrap().is_file());
+    }
+
+    #[test]
+    fn keys_that_cannot_be_files_are_counted() {
+        let root = tempfile::tempdir().unwrap();
+        let mut writer = TreeWriter::new(root.path()).unwrap();
+        let mut summary = KvExportSummary::default();
+        let keys: Vec<Vec<u8>> =
+            ["p/a", "p/a/b", "p/../x", "p/d/", "p/e"].iter().map(|key| key.as_bytes().to_vec()).collect();
+        let files = writer.plan(&keys, 2, &mut summary).unwrap();
+        let paths: Vec<_> = files.iter().map(|(_, path)| path.to_str().unwrap()).collect();
+        assert_eq!(paths, ["a/b", "e"]);
+        assert_eq!((summary.unmappable, summary.directories), (2, 1));
+        assert!(root.path().join("d").is_dir());
+    }
+}

@@ -1,0 +1,200 @@
+//! The `kv import` command, which imports a directory tree as keys.
+
+use std::collections::HashSet;
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use coracle_client::Kv;
+use coracle_client::api::{LimitsV2, Value};
+use futures::{StreamExt, TryStreamExt};
+use serde::Serialize;
+
+use crate::commands::kv::content_types::ContentTypes;
+use crate::commands::kv::exclude::ImportFilter;
+use crate::commands::kv::file_tree::{DIRECTORY, ImportEntry, ScannedTree, walk};
+use crate::commands::kv::import_write::{self, FileChange};
+use crate::support::bytes_arg::{bytes, readable};
+use crate::support::connection::Connection;
+use crate::support::exit::{ERROR, Failure};
+use crate::support::progress::{ItemProgress, human_bytes};
+
+pub const EXAMPLES: &str = "Examples:
+  coracle kv import ./etc --prefix app/etc/
+  coracle kv import /usr/share/doc --prefix doc/ --skip-too-large
+  coracle kv import ./checkout --prefix app/ --exclude '*.md' --exclude secrets/ --dry-run
+
+The file DIR/a/b becomes the key PREFIXa/b, with the file's content as its value. Names may contain any bytes. \
+An empty directory becomes a key that ends with /. Symbolic links are followed within DIR. Other links, special \
+files and names that begin with .. are skipped and reported. Content types are taken from the files that \
+`kv export` saved, or else from the existing keys. Modes and timestamps are not preserved.
+
+Only keys that differ are written, so it is safe to repeat an interrupted import. Up to 128 changes that fit \
+into a 4 MiB request are applied atomically; larger imports are written key by key.
+
+Version control metadata (such as .git, .hg and .svn) is also skipped and reported. An --exclude pattern \
+without / matches a name at any depth, and one with / matches the path below DIR. A trailing / matches only \
+directories.";
+
+#[derive(Debug, clap::Args)]
+pub struct KvImportArgs {
+    /// Directory to import
+    #[arg(value_name = "DIR")]
+    directory: PathBuf,
+    /// Prefix to add to every key
+    #[arg(long, default_value = "", value_name = "PREFIX")]
+    prefix: OsString,
+    /// Number of concurrent requests
+    #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    parallel: u16,
+    /// Skip files that exceed the server's limits, instead of aborting the import
+    #[arg(long)]
+    skip_too_large: bool,
+    #[command(flatten)]
+    filter: ImportFilter,
+    /// List the keys that would be written, and write nothing
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct KvImportSummary {
+    files: u64,
+    empty_directories: u64,
+    bytes: u64,
+    written: u64,
+    unchanged: u64,
+    /// The number of revisions that the writes created.
+    steps: u64,
+    skipped: u64,
+    too_large: u64,
+    /// Highest revision of a write; 0 if nothing was written.
+    revision: u64,
+}
+
+/// A write that `--dry-run` reports instead of performing.
+#[derive(Debug, Serialize)]
+struct PlannedWrite {
+    key: String,
+    bytes: usize,
+}
+
+impl PlannedWrite {
+    fn of(change: &FileChange) -> Self {
+        Self { key: readable(&change.key), bytes: change.value.bytes.len() }
+    }
+}
+
+pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Failure> {
+    if args.dry_run && connection.curl {
+        return Err(Failure::Usage(
+            "--dry-run cannot be combined with --curl, which writes nothing either".into(),
+        ));
+    }
+    let client = connection.client()?;
+    let (kv, prefix) = (client.kv(), bytes(&args.prefix));
+    let ScannedTree { entries: mut found, skipped } = walk(&args.directory, prefix, &args.filter)?;
+    for (path, why) in &skipped {
+        report!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
+    }
+    if let Some(file) = found.first().filter(|_| prefix.last().is_some_and(u8::is_ascii_alphanumeric)) {
+        report!("coracle: the prefix does not end with /, so keys will look like {}", readable(&file.key));
+    }
+    let mut summary = KvImportSummary { skipped: skipped.len() as u64, ..KvImportSummary::default() };
+    let mut existing = HashSet::new();
+    if !connection.curl {
+        let limits = client.limits_v2().await?;
+        summary.too_large = found.extract_if(.., |file| exceeds_limits(file, &limits)).count() as u64;
+        if summary.too_large > 0 && !args.skip_too_large {
+            report!(
+                "coracle: nothing was imported; use --skip-too-large to skip the {} file(s) over the limits",
+                summary.too_large
+            );
+            return Err(Failure::Exit(ERROR));
+        }
+        let (entries, _) = kv.list(prefix).keys_only().limit(limits.list_items_max).entries().await?;
+        existing.extend(entries.into_iter().map(|entry| entry.key.into_bytes().to_vec()));
+    }
+    let mut types = ContentTypes::default();
+    let noted = found.iter().map(|file| types.lookup(&file.path)).collect::<Result<Vec<_>, _>>()?;
+
+    let mut progress = ItemProgress::new("importing", found.len() as u64);
+    let changes = futures::stream::iter(found.iter().zip(noted))
+        .map(|(file, noted)| {
+            progress.step(file.size.unwrap_or(0));
+            change_for(&kv, file, noted, existing.contains(&file.key))
+        })
+        .buffered(args.parallel.into())
+        .try_filter_map(futures::future::ok);
+    if args.dry_run {
+        let planned = changes.map_ok(|change| PlannedWrite::of(&change)).try_collect::<Vec<_>>().await?;
+        progress.finish();
+        report!(
+            "coracle: dry run, nothing was written would_write={} unchanged={}",
+            planned.len(),
+            found.len() - planned.len()
+        );
+        return connection
+            .output()
+            .list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), it.bytes.to_string()]);
+    }
+    let written = import_write::write(connection, &client, changes, args.parallel.into()).await?;
+    if connection.curl {
+        return Ok(());
+    }
+    progress.finish();
+    summary.files = found.iter().filter(|file| file.size.is_some()).count() as u64;
+    summary.empty_directories = found.len() as u64 - summary.files;
+    summary.bytes = found.iter().filter_map(|file| file.size).sum();
+    summary.unchanged = found.len() as u64 - written.keys;
+    (summary.written, summary.steps, summary.revision) = (written.keys, written.steps, written.revision);
+    let fields = [
+        ("files", summary.files.to_string()),
+        ("empty directories", summary.empty_directories.to_string()),
+        ("bytes", human_bytes(summary.bytes)),
+        ("written", summary.written.to_string()),
+        ("unchanged", summary.unchanged.to_string()),
+        ("steps", summary.steps.to_string()),
+        ("skipped", summary.skipped.to_string()),
+        ("too large", summary.too_large.to_string()),
+        ("revision", summary.revision.to_string()),
+    ];
+    connection.output().item(&summary, &fields)
+}
+
+/// Whether the file or its key exceeds the server's limits. If so, this also prints a message.
+fn exceeds_limits(file: &ImportEntry, limits: &LimitsV2) -> bool {
+    let (size, key) = (file.size.unwrap_or(0), file.key.len() as u64);
+    let is_over = size > limits.value_bytes_max || key > limits.key_bytes_max;
+    if is_over {
+        report!(
+            "coracle: over the limits: {size} bytes (at most {}), key of {key} bytes (at most {}) path={}",
+            limits.value_bytes_max,
+            limits.key_bytes_max,
+            readable(bytes(file.path.as_os_str()))
+        );
+    }
+    is_over
+}
+
+/// Returns the write for a file, or `None` if the key already has the same value and content type.
+async fn change_for(
+    kv: &Kv,
+    file: &ImportEntry,
+    noted: Option<String>,
+    exists: bool,
+) -> Result<Option<FileChange>, Failure> {
+    let mut value = match file.size {
+        None => Value::new(Vec::new(), DIRECTORY),
+        Some(_) => Value::from(tokio::fs::read(&file.path).await.map_err(|error| {
+            Failure::Other(format!("{error} path={}", readable(bytes(file.path.as_os_str()))))
+        })?),
+    };
+    let stored = if exists { kv.get(&file.key).await?.and_then(|entry| entry.value) } else { None };
+    // Keep a content type that was set explicitly. One that was inferred from the value is inferred again.
+    let chosen = stored.clone().filter(|stored| *stored != Value::untyped(stored.bytes.clone()));
+    if let Some(content_type) = noted.or(chosen.map(|stored| stored.content_type)) {
+        value.content_type = content_type;
+    }
+    let differs = stored.as_ref() != Some(&value);
+    Ok(differs.then(|| FileChange { key: file.key.clone(), value, file: file.path.clone() }))
+}

@@ -1,0 +1,84 @@
+//! Writes the changes of `kv import`: in one transaction if they fit, and otherwise with one put each.
+
+use std::path::PathBuf;
+
+use coracle_client::api::{Code, Operation, Value};
+use coracle_client::{Coracle, Error};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
+
+use crate::support::connection::Connection;
+use crate::support::exit::Failure;
+use crate::support::{curl, output};
+
+/// Transaction limits that every server accepts. They are not queried, because `--curl` must not contact a server.
+const MAX_TXN_OPERATIONS: usize = 128;
+const MAX_TXN_BYTES: usize = 4 * 1024 * 1024 - 1024;
+
+pub struct FileChange {
+    pub key: Vec<u8>,
+    pub value: Value,
+    pub file: PathBuf,
+}
+
+#[derive(Debug, Default)]
+pub struct KvImportTotals {
+    pub keys: u64,
+    pub steps: u64,
+    /// The highest revision of any write.
+    pub revision: u64,
+}
+
+/// Writes `changes`. At most one transaction's worth of them, plus `parallel` puts, is in memory at a time.
+pub async fn write(
+    connection: &Connection,
+    client: &Coracle,
+    changes: impl Stream<Item = Result<FileChange, Failure>>,
+    parallel: usize,
+) -> Result<KvImportTotals, Failure> {
+    let mut changes = std::pin::pin!(changes.fuse());
+    let (mut first, mut txn, mut bytes, mut fits) = (Vec::new(), client.txn(), 0, true);
+    while fits && let Some(change) = changes.try_next().await? {
+        let (key, value) = (change.key[..].into(), change.value.clone());
+        let put = Operation::Put { key, value, session: None, keep_session: false };
+        bytes += serde_json::to_vec(&put)?.len();
+        txn = txn.operation(put);
+        first.push(change);
+        fits = first.len() <= MAX_TXN_OPERATIONS && bytes <= MAX_TXN_BYTES;
+    }
+    if first.is_empty() {
+        return Ok(KvImportTotals::default());
+    }
+    if fits {
+        match txn.await {
+            // A proxy may have a lower size limit. Fall back to separate puts.
+            Err(error) if error.code() == Some(Code::TooLarge) => {}
+            done => {
+                return Ok(KvImportTotals { keys: first.len() as u64, steps: 1, revision: done?.revision });
+            }
+        }
+    }
+    report!(
+        "coracle: the import is too large for one transaction, so readers will see the keys appear one by one"
+    );
+    let puts = stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change));
+    let count = async |before: KvImportTotals, revision: u64| {
+        Ok(KvImportTotals {
+            keys: before.keys + 1,
+            steps: before.steps + 1,
+            revision: before.revision.max(revision),
+        })
+    };
+    puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await
+}
+
+async fn put(connection: &Connection, client: &Coracle, change: FileChange) -> Result<u64, Failure> {
+    match client.kv().put(change.key, change.value).await {
+        Err(Error::Shown(line)) => {
+            output::value(
+                (curl::add_connection_options(connection, line, Some(&change.file)) + "\n").as_bytes(),
+            )?;
+            Ok(0)
+        }
+        done => Ok(done?.revision),
+    }
+}

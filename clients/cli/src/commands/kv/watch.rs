@@ -1,0 +1,168 @@
+//! The `kv watch` command, and the printing of watch streams that `events` and `election observe` share.
+
+use std::ffi::OsString;
+use std::fmt::Write as _;
+use std::io::Write as _;
+
+use coracle_client::Update;
+use coracle_client::api::{Entry, Event, Frame};
+use futures::{Stream, StreamExt};
+use serde::Serialize;
+
+use crate::commands::kv::list::truncate_value;
+use crate::commands::kv::watch_exec;
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::exit::Failure;
+use crate::support::name_args::PrefixArg;
+use crate::support::output::{self, OutputFormat};
+
+pub const EXAMPLES: &str = "Examples:
+  coracle kv watch app/color                       print the value, then each change
+  coracle kv watch --prefix app/ --after 41 -o ndjson
+  coracle kv watch app/config -- ./reload.sh       run the script at startup and on each change
+
+The command gets the value on standard input, and the variables CORACLE_KV_KEY and CORACLE_KV_EXISTS (true or \
+false). With --prefix, it gets all entries as JSON, and CORACLE_KV_PREFIX. Only one command runs at a time, \
+always with the latest state, so intermediate changes may be skipped. The watch continues if the command fails, \
+unless the command cannot be started (exit code 126 or 127).";
+
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("word", |arg| arg.index(1).value_name("KEY").help("Key to watch")),
+    mut_arg("prefix", |arg| arg.help("Prefix of the keys to watch; without a value, KEY is the prefix"))
+)]
+pub struct KvWatchArgs {
+    #[command(flatten)]
+    keys: PrefixArg,
+    /// Revision after which to start; the current state is not shown first
+    #[arg(long, value_name = "REVISION", group = "begin")]
+    after: Option<u64>,
+    /// Show only new changes, without the current state
+    #[arg(long, group = "begin")]
+    from_now: bool,
+    /// Show the current state first (the default)
+    #[arg(long, group = "begin")]
+    snapshot: bool,
+    /// Command to run on each change
+    #[arg(index = 2, last = true, value_name = "CMD")]
+    pub command: Vec<OsString>,
+}
+
+pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), Failure> {
+    // In `kv watch -- -x`, the word after the dashes is the key.
+    if args.keys.word.is_none() && args.keys.bytes()?.is_empty() && args.command.len() == 1 {
+        args.keys.word = args.command.pop();
+        report!(
+            "coracle: treating the word after -- as the key; to run a command for all keys, use: kv watch '' --prefix -- CMD"
+        );
+    }
+    let kv = connection.client()?.kv();
+    let (key, is_prefix) = (args.keys.bytes()?, args.keys.prefix.is_some());
+    let watch = match (is_prefix, key.is_empty()) {
+        (true, _) => kv.watch_prefix(key),
+        (false, false) => kv.watch(key),
+        (false, true) => {
+            return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
+        }
+    };
+    let watch = match (args.after, args.from_now) {
+        (Some(revision), _) => watch.after(revision),
+        (None, true) => watch.from_now(),
+        (None, false) => watch.from_snapshot(),
+    };
+    if args.command.is_empty() {
+        print_updates(connection, watch, entry_lines).await
+    } else {
+        watch_exec::run_on_each_change(&kv, key, is_prefix, watch, &args.command).await
+    }
+}
+
+/// Prints updates until the stream ends or the process is interrupted.
+pub async fn print_updates<I: Serialize + Clone>(
+    connection: &Connection,
+    mut updates: impl Stream<Item = Result<Update<I>, coracle_client::Error>> + Unpin,
+    lines: impl Fn(&I) -> String,
+) -> Result<(), Failure> {
+    let json = matches!(connection.output().format(), OutputFormat::Json | OutputFormat::Ndjson);
+    while let Some(update) = updates.next().await {
+        let update = update?;
+        report_stream_status(&update);
+        let mut out = std::io::stdout().lock();
+        if json {
+            if let Some(frame) = as_frame(update) {
+                output::line(&mut out, &frame)?;
+            }
+            continue;
+        }
+        match update {
+            Update::Snapshot { items, .. } => {
+                for item in &items {
+                    writeln!(out, "{}", lines(item))?;
+                }
+            }
+            Update::Change { revision, events, .. } => {
+                for event in &events {
+                    writeln!(out, "{revision}  {}", event_line(event))?;
+                }
+            }
+            _ => {}
+        }
+        out.flush()?;
+    }
+    Ok(())
+}
+
+/// Reports gaps, lag and reconnections on standard error, since the data on standard output does not show them.
+pub fn report_stream_status<I>(update: &Update<I>) {
+    match update {
+        Update::Gap { from, to } => {
+            report!(
+                "coracle: changes after revision {from} up to {to} were compacted; continuing with the current state"
+            );
+        }
+        Update::Lagged { .. } => report!("coracle: this client is reading the stream too slowly; resuming"),
+        Update::Bye { .. } => report!("coracle: the node closed the stream; resuming on another node"),
+        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+        _ => {}
+    }
+}
+
+/// Converts an update back to its stream frame. Returns `None` for updates about the connection.
+fn as_frame<I>(update: Update<I>) -> Option<Frame<I>> {
+    Some(match update {
+        Update::Snapshot { revision, items, more, .. } => Frame::Snapshot { revision, items, more },
+        Update::Synced { revision } => Frame::Synced { revision },
+        Update::Change { revision, time, events } => Frame::Change { revision, time, events },
+        Update::Progress { revision } => Frame::Progress { revision },
+        Update::Gap { from, to } => Frame::Gap { from, to },
+        _ => return None,
+    })
+}
+
+fn entry_lines(entry: &Entry) -> String {
+    let value = entry.value.as_ref().map(|value| truncate_value(&value.bytes)).unwrap_or_default();
+    format!("{}  {} = {value}", entry.mod_revision, readable(entry.key.as_bytes()))
+}
+
+fn event_line(event: &Event) -> String {
+    let what = match (&event.key, &event.name) {
+        (Some(key), _) => readable(key.as_bytes()),
+        (None, Some(name)) => format!("{}/{}", event.family, readable(name.as_bytes())),
+        (None, None) => event.family.clone(),
+    };
+    let mut line = format!("{} {what}", event.op);
+    if let Some(value) = &event.value {
+        let _ = write!(line, " = {}", truncate_value(&value.bytes));
+    }
+    if let Some(session) = event.session {
+        let _ = write!(line, "  session={session}");
+    }
+    if let Some(token) = event.token {
+        let _ = write!(line, "  token={token}");
+    }
+    if let Some(cause) = &event.cause {
+        let _ = write!(line, "  cause={}", readable(cause.as_bytes()));
+    }
+    line
+}

@@ -1,0 +1,71 @@
+//! Runs the command of `kv watch -- CMD`. The watch only triggers a read, and the command gets the result of that read.
+
+use std::ffi::{OsStr, OsString};
+use std::os::unix::ffi::OsStrExt;
+
+use coracle_client::api::Entry;
+use coracle_client::{Error, Kv, Update, Watch};
+use futures::StreamExt;
+
+use crate::commands::kv::watch::report_stream_status;
+use crate::supervisor::SupervisedCommand;
+use crate::support::connection::retry_while_unavailable;
+use crate::support::exit::{Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
+use crate::support::output;
+
+pub async fn run_on_each_change(
+    kv: &Kv,
+    key: &[u8],
+    is_prefix: bool,
+    mut watch: Watch<Entry>,
+    argv: &[OsString],
+) -> Result<(), Failure> {
+    let (mut last_entries, mut read_at) = (None, 0);
+    while let Some(update) = watch.next().await {
+        match update.inspect(report_stream_status)? {
+            Update::Snapshot { more: false, .. } => {}
+            Update::Change { revision, .. } if revision > read_at => {}
+            _ => continue,
+        }
+        let (entries, revision) = retry_while_unavailable(|| read(kv, key, is_prefix)).await?;
+        read_at = revision;
+        if last_entries.as_ref() != Some(&entries) {
+            execute(OsStr::from_bytes(key), is_prefix, &entries, argv).await?;
+            last_entries = Some(entries);
+        }
+    }
+    Ok(())
+}
+
+/// Reads the current entries. Also returns a revision up to which they reflect all changes.
+async fn read(kv: &Kv, key: &[u8], is_prefix: bool) -> Result<(Vec<Entry>, u64), Error> {
+    if is_prefix {
+        let list = kv.list(key).limit(1000).all().await?;
+        return Ok((list.items, list.revision));
+    }
+    let entry = kv.get(key).await?;
+    let revision = entry.as_ref().map_or(0, |entry| entry.mod_revision);
+    Ok((entry.into_iter().collect(), revision))
+}
+
+/// Runs the command until it exits. A failed command is not retried before the next change.
+async fn execute(key: &OsStr, is_prefix: bool, entries: &[Entry], argv: &[OsString]) -> Result<(), Failure> {
+    let mut input = Vec::new();
+    if is_prefix {
+        output::line(&mut input, &entries)?;
+    } else if let [Entry { value: Some(value), .. }] = entries {
+        input.extend_from_slice(&value.bytes);
+    }
+    let end = SupervisedCommand::new(argv)
+        .env(if is_prefix { "CORACLE_KV_PREFIX" } else { "CORACLE_KV_KEY" }, key)
+        .env("CORACLE_KV_EXISTS", (!entries.is_empty()).to_string())
+        .input(input)
+        .run()
+        .await?;
+    match end.code() {
+        0 => {}
+        code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => return Err(Failure::Exit(code)),
+        code => report!("coracle: the command failed code={code}"),
+    }
+    Ok(())
+}

@@ -1,0 +1,229 @@
+//! Acquires and holds a claim (a lock, semaphore permits or leadership), optionally while a command runs.
+
+use std::convert::Infallible;
+use std::ffi::OsString;
+use std::time::Duration;
+
+use coracle_client::api::Span;
+use coracle_client::{Acquire, ClaimGuard, Error, Session};
+use serde::Serialize;
+
+use crate::supervisor::{CommandExit, RunLease, Signal, Signals, SupervisedCommand};
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::curl::CurlRequest;
+use crate::support::exit::{CLAIM_LOST, CONDITION_FAILED, Failure, INTERRUPTED, WAIT_TIMED_OUT};
+
+/// How long to try to release a claim after its command exits. This allows for a leader election. If the release
+/// does not succeed, the claim expires with its TTL.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The release timeout for a claim that is almost certainly lost. Releasing it only spares the next waiter some time.
+const RELEASE_LOST_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Debug, clap::Args)]
+pub struct ClaimArgs {
+    /// How long to wait in the wait queue; 0 tries once [default: no limit]
+    #[arg(long, value_name = "DURATION")]
+    pub wait: Option<Span>,
+    /// Session TTL: how long the claim lasts after this process dies
+    #[arg(long, value_name = "DURATION", default_value = "15s")]
+    pub ttl: Span,
+    /// Time between SIGTERM and SIGKILL when the claim is about to be lost; at most a third of the TTL
+    /// [default: 5s, or a third of the TTL if that is less]
+    #[arg(long, value_name = "DURATION")]
+    pub grace: Option<Span>,
+    /// Free-form name of this client, visible to clients that inspect the claim [default: host name and process ID]
+    #[arg(long, value_name = "TEXT")]
+    pub owner: Option<String>,
+    /// Command to run while the claim is held; without one, the claim is held until interrupted
+    #[arg(last = true, value_name = "CMD")]
+    pub command: Vec<OsString>,
+}
+
+/// The output for a claim that is held without a command.
+#[derive(Serialize)]
+struct HeldClaimOutput {
+    claim: String,
+    session: String,
+    token: u64,
+    valid_for: Span,
+}
+
+/// Acquires the claim, and holds it until the command exits or, without a command, until interrupted.
+pub async fn hold(connection: &Connection, acquire: Acquire, args: ClaimArgs) -> Result<(), Failure> {
+    let grace = grace_period(args.grace, args.ttl)?;
+    let signals = Signals::listen();
+    let wait = args.wait.map_or(Duration::MAX, Duration::from);
+    let acquire = acquire.ttl(args.ttl.into()).owner(args.owner.unwrap_or_else(default_owner)).wait(wait);
+    let Some(guard) = wait_for_grant(acquire, wait, &signals).await? else {
+        return Err(Failure::Exit(INTERRUPTED));
+    };
+    if args.command.is_empty() {
+        return hold_until_interrupted(connection, guard, signals).await;
+    }
+    let end = tokio::select! {
+        end = run(&guard, &args.command, grace, &signals) => end,
+        never = report_rejected_renewal(guard.session()) => match never {},
+    };
+    if end.as_ref().is_ok_and(|end| end.is_lost) {
+        if end.is_ok_and(|end| end.code() == 128 + Signal::SIGKILL as u8) {
+            report!("coracle: claim lost, killing the command");
+        } else {
+            report!("coracle: claim lost");
+        }
+        if let Err(Error::ClaimLost { reason, .. }) = guard.check() {
+            report!("coracle: reason: {reason}");
+        }
+        let _ = tokio::time::timeout(RELEASE_LOST_TIMEOUT, guard.release()).await;
+        return Err(Failure::Exit(CLAIM_LOST));
+    }
+    if let Err(lost) = release(guard).await {
+        end?.kill_leftovers();
+        return Err(lost);
+    }
+    match end?.code() {
+        0 => Ok(()),
+        code => Err(Failure::Exit(code)),
+    }
+}
+
+/// Reports a rejected renewal as soon as it happens, with the session's remaining validity. Never returns.
+pub async fn report_rejected_renewal(session: &Session) -> Infallible {
+    let why = session.refused().await;
+    report!("coracle: the session renewal was rejected: {why} valid_for={}", Span::from(session.valid_for()));
+    std::future::pending().await
+}
+
+/// Runs the command until it exits, or stops it when the claim is being lost.
+async fn run(
+    guard: &ClaimGuard,
+    argv: &[OsString],
+    grace: Duration,
+    signals: &Signals,
+) -> Result<CommandExit, Failure> {
+    // LOCK, SEMAPHORE or ELECTION: the resource type in the singular.
+    let family = guard.fence().claim();
+    let kind = family.split('/').next().unwrap_or_default().trim_end_matches('s').to_uppercase();
+    let valid_for = || guard.valid_for();
+    let mut running = SupervisedCommand::new(argv)
+        .env(format!("CORACLE_{kind}_NAME"), guard.name())
+        .env(format!("CORACLE_{kind}_TOKEN"), guard.token().to_string())
+        .env(format!("CORACLE_{kind}_SESSION"), guard.session().id().to_string())
+        .lease(RunLease { valid_for: &valid_for, ttl: guard.session().ttl(), warning: grace })
+        .grace(grace)
+        .start()
+        .await?;
+    Ok(running.wait_forwarding(signals).await)
+}
+
+/// Releases a claim that, by the local clock, was valid until the command exited. Fails only if the cluster reports
+/// that the claim had been lost.
+async fn release(guard: ClaimGuard) -> Result<(), Failure> {
+    // After the claim's validity ends, a response cannot distinguish a revoked claim from one that has since expired.
+    match tokio::time::timeout(RELEASE_TIMEOUT.min(guard.valid_for()), guard.release()).await {
+        Ok(Ok(())) => {}
+        Ok(Err(lost @ (Error::ClaimLost { .. } | Error::SessionLost(_)))) => return Err(lost.into()),
+        Ok(Err(error)) => report!("coracle: cannot release the claim; it will expire with its TTL: {error}"),
+        Err(_) => {
+            report!(
+                "coracle: cannot release the claim; it will expire with its TTL: no node responded in time"
+            )
+        }
+    }
+    Ok(())
+}
+
+/// Returns the grace period. It may be at most a third of the TTL, because a healthy renewal can be that late.
+fn grace_period(requested: Option<Span>, ttl: Span) -> Result<Duration, Failure> {
+    let most = ttl.as_duration() / 3;
+    match requested.map(Duration::from) {
+        None => Ok(most.min(Duration::from_secs(5))),
+        Some(grace) if grace <= most => Ok(grace),
+        Some(_) => {
+            let most = Span::from(most);
+            Err(Failure::Usage(format!("--grace must be at most a third of --ttl limit={most}")))
+        }
+    }
+}
+
+/// Waits until the claim is granted. Returns `None` if interrupted by a signal.
+async fn wait_for_grant(
+    acquire: Acquire,
+    wait: Duration,
+    signals: &Signals,
+) -> Result<Option<ClaimGuard>, Failure> {
+    let acquire = acquire.on_waiting(|waiting| {
+        if let Some(until) = waiting.closed_until {
+            report!("coracle: the lock cannot be acquired until {until}; `coracle lock break` makes it available now");
+        }
+        let blockers: Vec<String> =
+            waiting.blockers.iter().map(|b| readable(b.owner.as_deref().unwrap_or("?").as_bytes())).collect();
+        report!("coracle: waiting position={} behind={}", waiting.position, blockers.join(","));
+    });
+    tokio::select! {
+        acquired = acquire.acquire() => match acquired {
+            Ok(guard) => Ok(Some(guard)),
+            Err(error @ Error::NotAcquired { .. }) => {
+                report!("coracle: {error}");
+                Err(Failure::Exit(if wait.is_zero() { CONDITION_FAILED } else { WAIT_TIMED_OUT }))
+            }
+            Err(error) => Err(error.into()),
+        },
+        // Dropping the acquire closes its session, which leaves the wait queue. Give that request time to be sent.
+        () = signals.stop() => {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            Ok(None)
+        }
+    }
+}
+
+async fn hold_until_interrupted(
+    connection: &Connection,
+    guard: ClaimGuard,
+    signals: Signals,
+) -> Result<(), Failure> {
+    let held = HeldClaimOutput {
+        claim: guard.fence().claim(),
+        session: guard.session().id().to_string(),
+        token: guard.token(),
+        valid_for: guard.valid_for().into(),
+    };
+    let fields = [("token", held.token.to_string()), ("session", held.session.clone())];
+    connection.output().item(&held, &fields)?;
+    report!("coracle: held until interrupted claim={}", readable(held.claim.as_bytes()));
+    tokio::select! {
+        never = report_rejected_renewal(guard.session()) => match never {},
+        reason = guard.lost() => {
+            report!("coracle: claim lost: {reason}");
+            Err(Failure::Exit(CLAIM_LOST))
+        }
+        () = signals.stop() => signals.unless_stopped(guard.release()).await,
+    }
+}
+
+/// Prints the curl command that acquires the claim and holds it for as long as curl runs.
+pub fn print_curl(connection: &Connection, request: CurlRequest, args: ClaimArgs) -> Result<(), Failure> {
+    let owner = args.owner.unwrap_or_else(default_owner);
+    request.hold_while_connected(Some(args.ttl)).wait(args.wait).with("owner", Some(owner)).show(connection)
+}
+
+/// The default owner of a claim: `HOSTNAME/PID`.
+pub fn default_owner() -> String {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    format!("{host}/{}", std::process::id())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grace_is_at_most_a_third() {
+        let span = |text: &str| text.parse::<Span>().unwrap();
+        assert_eq!(grace_period(None, span("15s")).unwrap(), Duration::from_secs(5));
+        assert_eq!(grace_period(None, span("6s")).unwrap(), Duration::from_secs(2));
+        assert_eq!(grace_period(None, span("1h")).unwrap(), Duration::from_secs(5));
+        assert_eq!(grace_period(Some(span("20s")), span("1m")).unwrap(), Duration::from_secs(20));
+        assert_eq!(grace_period(Some(span("6s")), span("15s")).unwrap_err().code(), 2);
+    }
+}

@@ -1,0 +1,162 @@
+//! The `queue work` command, which runs a command for each message, up to `--parallel` at a time.
+
+mod job;
+
+use std::ffi::OsString;
+use std::time::Duration;
+
+use coracle_client::api::Span;
+use coracle_client::{Error, Job, Queue};
+use futures::StreamExt;
+use futures::future::OptionFuture;
+use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
+
+use crate::supervisor::signals::TERMINATING;
+use crate::supervisor::{Signal, Signals};
+use crate::support::connection::{Connection, retry_while_unavailable};
+use crate::support::exit::{Failure, INTERRUPTED};
+use crate::support::script;
+
+pub const EXAMPLES: &str = "Examples:
+  coracle queue work mail -- ./deliver.sh
+  coracle queue work mail --parallel 4 --visibility 1m -- ./deliver.sh
+  coracle queue work mail --once -- cat            process one message, then exit
+
+The command gets the message on standard input, and the variables CORACLE_QUEUE, CORACLE_MESSAGE_ID, \
+CORACLE_DELIVERIES and CORACLE_RECEIPT. The delivery is renewed while the command runs. If the delivery is lost \
+anyway, the command gets SIGKILL.
+
+The command's exit code determines what happens to the message:
+  0          acknowledged
+  126, 127   could not be started: requeued without counting a failure, and the worker exits with that code
+  75         retried after --retry-delay
+  others     retried according to the queue's `retry` setting, or else after 1 s, 2 s, 4 s, up to a minute
+The last two cases count towards the queue's max_deliveries.
+
+On Ctrl-C, the worker waits for running commands. SIGTERM is forwarded to them, followed by SIGKILL after \
+--grace. A second signal kills them immediately. If a stopped command does not exit with 0, its message is \
+requeued without counting a failure.";
+
+#[derive(Debug, clap::Args)]
+pub struct QueueWorkArgs {
+    /// Name of the queue
+    queue: String,
+    /// Number of messages to process concurrently
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    parallel: u32,
+    /// Visibility timeout of each delivery, renewed while the command runs [default: the queue's setting]
+    #[arg(long, value_name = "DURATION")]
+    visibility: Option<Span>,
+    /// Delay before a message is retried after exit code 75
+    #[arg(long, value_name = "DURATION", default_value = "10s")]
+    retry_delay: Span,
+    /// Time between SIGTERM and SIGKILL for the commands when the worker is stopped
+    #[arg(long, value_name = "DURATION", default_value = "7s")]
+    grace: Span,
+    /// Exit after one message, with the command's exit code
+    #[arg(long)]
+    once: bool,
+    /// Command to run for each message
+    #[arg(last = true, required = true, value_name = "CMD")]
+    command: Vec<OsString>,
+}
+
+/// The worker's shutdown stage. It only ever advances to a later variant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum WorkerStage {
+    Work,
+    /// Receive no more messages, and let running commands finish.
+    Finish,
+    /// Send SIGTERM to the commands, and SIGKILL after the grace period.
+    Stop,
+    Kill,
+}
+
+pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Failure> {
+    if connection.curl {
+        return print_curl(connection, &work);
+    }
+    let queue = connection.client()?.queue(&work.queue);
+    let signals = Signals::listen();
+    let stages = watch::Sender::new(WorkerStage::Work);
+    let mut stage = WorkerStage::Work;
+    let mut is_signalled = false;
+    let mut result = Ok(());
+    let mut jobs = FuturesUnordered::new();
+    // The pending receive is kept across iterations, because dropping it could lose a message that was just delivered.
+    let mut receiving = Some(Box::pin(receive(&queue, &work, true)));
+    while stage == WorkerStage::Work || !jobs.is_empty() {
+        tokio::select! {
+            biased;
+            Some(received) = OptionFuture::from(receiving.as_mut()) => {
+                receiving = None;
+                match received {
+                    Ok(received) => jobs.extend(
+                        received.into_iter().map(|job| job::process(&queue, job, &work, stages.subscribe())),
+                    ),
+                    Err(error) => result = Err(error.into()),
+                }
+            }
+            signal = signals.next() => {
+                // The worker was already shutting down, and this signal cuts that short.
+                if stage > WorkerStage::Work && TERMINATING.contains(&signal) {
+                    result = result.and(Err(Failure::Exit(INTERRUPTED)));
+                }
+                stage = match signal {
+                    _ if !TERMINATING.contains(&signal) => continue,
+                    Signal::SIGTERM | Signal::SIGHUP if !is_signalled => WorkerStage::Stop,
+                    _ if stage == WorkerStage::Work => WorkerStage::Finish,
+                    _ => WorkerStage::Kill,
+                };
+                is_signalled = true;
+            }
+            Some(ended) = jobs.next() => result = result.and(ended),
+        }
+        if result.is_err() || (work.once && !jobs.is_empty()) {
+            stage = stage.max(WorkerStage::Finish);
+        }
+        if stage > WorkerStage::Work {
+            receiving = None;
+            stages.send_replace(stage);
+        } else if receiving.is_none() && jobs.len() < work.parallel as usize {
+            receiving = Some(Box::pin(receive(&queue, &work, false)));
+        }
+    }
+    result
+}
+
+fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failure> {
+    if matches!(work.queue.as_str(), "." | "..") {
+        return Err(Failure::Usage(
+            "the names . and .. are not allowed, because URLs treat them as relative path segments".into(),
+        ));
+    }
+    report!("coracle: the printed command processes one message at a time, and does not renew its delivery");
+    let queue = coracle_client::curl::escape(&work.queue);
+    let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();
+    let (delay, once) = (work.retry_delay.to_string(), work.once.to_string());
+    let variables = [
+        ("name", work.queue.as_str()),
+        ("queue", queue.as_str()),
+        ("visibility", visibility.as_str()),
+        ("delay", delay.as_str()),
+        ("once", once.as_str()),
+    ];
+    let command: Result<Vec<String>, Failure> =
+        work.command.iter().map(|word| script::text(word).map(str::to_owned)).collect();
+    script::show(connection, script::WORK, &variables, &command?)
+}
+
+/// Receives a message. The first call fails if the cluster is unreachable; later calls wait out any outage.
+async fn receive(queue: &Queue, work: &QueueWorkArgs, is_first: bool) -> Result<Vec<Job>, Error> {
+    let mut receive = queue.receive();
+    if let Some(visibility) = work.visibility {
+        receive = receive.visibility(visibility.into());
+    }
+    if is_first {
+        receive.await
+    } else {
+        retry_while_unavailable(|| receive.clone().wait(Duration::MAX)).await
+    }
+}

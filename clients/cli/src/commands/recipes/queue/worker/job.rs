@@ -1,0 +1,195 @@
+//! Processes one message for `queue work`: runs the command, then acknowledges or requeues the message.
+
+use std::time::Duration;
+
+use coracle_client::api::Code;
+use coracle_client::{Job, LossReason, Nack, Queue};
+use tokio::sync::watch;
+
+use super::{QueueWorkArgs, WorkerStage};
+use crate::supervisor::{CommandExit, RunLease, Signal, SupervisedCommand};
+use crate::support::connection::retry_while_unavailable;
+use crate::support::exit::{CLAIM_LOST, Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
+
+const NOT_STARTED: &str = "the command could not be started";
+/// The exit code with which a command requests a later retry (`EX_TEMPFAIL` in sysexits).
+const EXIT_RETRY_LATER: u8 = 75;
+/// A signal that is sent to all processes may reach the command before the worker. So a failure counts only if the
+/// worker is not stopped within this time.
+const STOP_SIGNAL_WAIT: Duration = Duration::from_millis(100);
+/// Replaces [`STOP_SIGNAL_WAIT`] if the command is known to have received SIGTERM.
+const STOP_SIGNAL_WAIT_AFTER_SIGTERM: Duration = Duration::from_secs(1);
+/// How long to keep trying to acknowledge or requeue a message after the worker is stopped or the delivery is lost.
+const FINAL_SETTLE_TIMEOUT: Duration = Duration::from_millis(2500);
+/// The retry delay after a message's first failure. It doubles with each failure, up to [`MAX_RETRY_DELAY`].
+const FIRST_RETRY_DELAY: Duration = Duration::from_secs(1);
+const MAX_RETRY_DELAY: Duration = Duration::from_mins(1);
+/// The timeout for reading the queue's own `retry` setting.
+const CONFIG_READ_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A command that runs longer than this has its message watched. It is also the time that a command gets to exit after
+/// its message is deleted, because it may have deleted the message itself.
+const SHORT_JOB: Duration = Duration::from_secs(1);
+
+/// Processes one message. Fails only if the worker cannot usefully continue or, with `--once`, if the command fails.
+pub async fn process(
+    queue: &Queue,
+    job: Job,
+    work: &QueueWorkArgs,
+    mut stages: watch::Receiver<WorkerStage>,
+) -> Result<(), Failure> {
+    let end = match run(queue, &job, work, &mut stages).await {
+        Ok(Some(end)) => end,
+        Ok(None) => return report_lost(&job, work, "the message was deleted"),
+        Err(failure) => {
+            settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            return Err(failure);
+        }
+    };
+    let nack = match end.code() {
+        0 => None,
+        _ if end.is_lost => {
+            let reason = tokio::time::timeout(STOP_SIGNAL_WAIT, job.lost()).await;
+            return match reason.ok().or(job.refusal()).unwrap_or(LossReason::OutOfTime) {
+                LossReason::Expired => {
+                    report_lost(&job, work, "the message was deleted, acknowledged or requeued")
+                }
+                reason => report_lost(&job, work, &reason.to_string()),
+            };
+        }
+        // Shells and `env` use the same codes for a program that they cannot start.
+        code @ (NOT_EXECUTABLE | NO_SUCH_COMMAND) => {
+            settle(queue, &job, Some(&uncounted(NOT_STARTED)), &mut stages).await;
+            report!(
+                "coracle: {NOT_STARTED}; requeued the message without counting a failure, and stopping the worker code={code}"
+            );
+            return Err(Failure::Exit(code));
+        }
+        _ => Some(nack_for_failure(queue, &job, end, work, &mut stages).await),
+    };
+    if matches!(
+        settle(queue, &job, nack.as_ref(), &mut stages).await,
+        Some(Code::ReceiptStale | Code::EpochChanged)
+    ) {
+        end.kill_leftovers();
+    }
+    if work.once && end.code() != 0 { Err(Failure::Exit(end.code())) } else { Ok(()) }
+}
+
+fn report_lost(job: &Job, work: &QueueWorkArgs, reason: &str) -> Result<(), Failure> {
+    report!("coracle: delivery lost, killing the command: {reason} message={}", job.message().id);
+    if work.once { Err(Failure::Exit(CLAIM_LOST)) } else { Ok(()) }
+}
+
+/// Runs the command to its end. Returns `None` if it was killed because its message was deleted.
+async fn run(
+    queue: &Queue,
+    job: &Job,
+    work: &QueueWorkArgs,
+    stages: &mut watch::Receiver<WorkerStage>,
+) -> Result<Option<CommandExit>, Failure> {
+    let valid_for = || job.valid_for();
+    let mut running = SupervisedCommand::new(&work.command)
+        .env("CORACLE_QUEUE", queue.name())
+        .env("CORACLE_MESSAGE_ID", &job.message().id)
+        .env("CORACLE_DELIVERIES", job.message().deliveries.to_string())
+        .env("CORACLE_RECEIPT", job.receipt())
+        .input(job.bytes().to_vec())
+        .lease(RunLease { valid_for: &valid_for, ttl: valid_for(), warning: Duration::ZERO })
+        .grace(work.grace.into())
+        .start()
+        .await?;
+    let mut deleted = Box::pin(async {
+        tokio::time::sleep(SHORT_JOB).await;
+        job.deleted().await;
+        tokio::time::sleep(SHORT_JOB).await;
+    });
+    loop {
+        tokio::select! {
+            end = running.wait() => return Ok(Some(end)),
+            () = &mut deleted => {
+                running.forward(Signal::SIGKILL);
+                running.wait().await;
+                return Ok(None);
+            }
+            Ok(()) = stages.changed() => match *stages.borrow_and_update() {
+                WorkerStage::Work | WorkerStage::Finish => {}
+                WorkerStage::Stop => running.stop(),
+                WorkerStage::Kill => running.forward(Signal::SIGKILL),
+            },
+        }
+    }
+}
+
+/// Decides how to requeue a message whose command exited with a nonzero code.
+async fn nack_for_failure(
+    queue: &Queue,
+    job: &Job,
+    end: CommandExit,
+    work: &QueueWorkArgs,
+    stages: &mut watch::Receiver<WorkerStage>,
+) -> Nack {
+    let doubt = if end.got_sigterm { STOP_SIGNAL_WAIT_AFTER_SIGTERM } else { STOP_SIGNAL_WAIT };
+    if tokio::time::timeout(doubt, stopped(stages)).await.is_ok() {
+        return uncounted("the worker was stopped");
+    }
+    let (id, deliveries) = (&job.message().id, job.message().deliveries);
+    report!("coracle: the command failed code={} message={id} deliveries={deliveries}", end.code());
+    let delay = if end.code() == EXIT_RETRY_LATER {
+        Some(work.retry_delay.into())
+    } else {
+        backoff(queue, deliveries).await
+    };
+    Nack { delay, reason: Some(format!("exit code {}", end.code())), ..Nack::default() }
+}
+
+/// Returns the retry delay after this many failures, or `None` if the queue has its own `retry` setting.
+async fn backoff(queue: &Queue, failures: u32) -> Option<Duration> {
+    let shown = tokio::time::timeout(CONFIG_READ_TIMEOUT, queue.show()).await.ok().and_then(Result::ok);
+    let config = shown.map(|shown| shown.config).unwrap_or_default();
+    // With a short retention, leave enough time for the remaining attempts.
+    let most = config.retention.map_or(MAX_RETRY_DELAY, |span| MAX_RETRY_DELAY.min(span.as_duration() / 8));
+    let delay = FIRST_RETRY_DELAY * 2_u32.saturating_pow(failures.saturating_sub(1));
+    config.retry.is_none().then_some(delay.min(most))
+}
+
+fn uncounted(reason: &str) -> Nack {
+    Nack { uncounted: true, delay: Some(Duration::ZERO), reason: Some(reason.to_owned()), ..Nack::default() }
+}
+
+async fn stopped(stages: &mut watch::Receiver<WorkerStage>) {
+    let _ = stages.wait_for(|order| *order >= WorkerStage::Stop).await;
+}
+
+/// Requeues the message or, without `nack`, acknowledges it. Retries for as long as the delivery is valid and the
+/// worker is not stopped. Returns the error code if the server rejects the request.
+async fn settle(
+    queue: &Queue,
+    job: &Job,
+    nack: Option<&Nack>,
+    stages: &mut watch::Receiver<WorkerStage>,
+) -> Option<Code> {
+    let settled = retry_while_unavailable(|| async {
+        let receipts = vec![job.receipt().to_owned()];
+        match nack {
+            Some(nack) => queue.nack(receipts, nack).await,
+            None => queue.ack(receipts).await,
+        }
+    });
+    let given_up = async {
+        tokio::select! {
+            _ = job.lost() => {}
+            () = stopped(stages) => {}
+        }
+        tokio::time::sleep(FINAL_SETTLE_TIMEOUT).await;
+    };
+    let id = &job.message().id;
+    tokio::select! {
+        settled = settled => if let Err(error) = settled {
+            report!("coracle: {error} message={id}");
+            return error.code();
+        },
+        () = given_up => report!("coracle: cannot acknowledge or requeue the message: no node responded in time message={id}"),
+    }
+    None
+}

@@ -1,0 +1,398 @@
+//! The `service` command, which registers, lists, picks, watches and drains service instances.
+
+mod exec;
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+
+use clap::Subcommand;
+use coracle_client::api::{self, Instance, Ratio, Span};
+use coracle_client::{Coracle, Pick};
+
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::curl::CurlRequest;
+use crate::support::exit::Failure;
+use crate::support::name_args::PrefixArg;
+use crate::support::output::OutputFormat;
+
+#[derive(Debug, Subcommand)]
+pub enum ServiceCommand {
+    /// Register an instance while a command runs or until interrupted
+    #[command(after_help = REGISTER)]
+    Register(ServiceRegisterArgs),
+    /// Deregister an instance immediately
+    #[command(after_help = "Example:\n  coracle service deregister web web-1")]
+    Deregister {
+        /// Name of the service
+        name: String,
+        /// ID of the instance
+        id: String,
+    },
+    /// List services
+    #[command(after_help = "Example:\n  coracle service ls")]
+    Ls(PrefixArg),
+    /// Show the instances of a service
+    #[command(after_help = "Example:\n  coracle service show web")]
+    Show {
+        /// Name of the service
+        name: String,
+    },
+    /// Pick an instance to call, and print its host:port
+    #[command(after_help = PICK)]
+    Pick(PickArgs),
+    /// Watch a service's instances, and optionally run a command on each change
+    #[command(after_help = WATCH)]
+    Watch(ServiceWatchArgs),
+    /// Stop picking an instance, and deregister it after a deadline
+    #[command(after_help = "Example:\n  coracle service drain web web-1 --deadline 1m")]
+    Drain {
+        /// Name of the service
+        name: String,
+        /// ID of the instance
+        id: String,
+        /// Time after which the instance is deregistered
+        #[arg(long, value_name = "DURATION", default_value = "30s")]
+        deadline: Span,
+    },
+    /// Show or change a service's settings; settings that you do not specify are kept
+    #[command(after_help = "Example:\n  coracle service config web --protect 0.5 --deregister-after 5m")]
+    Config(ServiceConfigArgs),
+}
+
+const REGISTER: &str = "Examples:
+  coracle service register web --port 8080 -- ./serve --port 8080
+  coracle service register web --address 10.0.0.7 --port 8080 --id web-1 --tag blue --meta owner=ann
+  coracle service register db --address db.example --port 5432 --permanent
+
+The command runs in its own process group, and gets the variables CORACLE_SERVICE_NAME and CORACLE_SERVICE_ID. \
+When it exits, the instance is deregistered and its exit code is returned. On a stop signal, the instance is \
+deregistered before the command gets the signal. A registration that is lost is restored automatically. If no \
+node responds within 3 s, the command starts anyway, and is registered as soon as one does.";
+
+const PERMANENT: &str = "a permanent instance keeps its status until `coracle service deregister`, even if its process \
+    dies; `coracle service register NAME --port PORT -- CMD` registers one that ends with its process";
+
+const PICK: &str = "Examples:
+  curl http://$(coracle service pick web)/
+  coracle service pick web --strategy sticky --for ann
+  coracle service pick web --zone east -n 3 -o json";
+
+const WATCH: &str = "Examples:
+  coracle service watch web                        print one line of JSON on each change
+  coracle service watch web -- ./reload.sh         run the script at startup and on each change
+
+The command gets the instances as JSON on standard input, and the variables CORACLE_SERVICE_NAME and \
+CORACLE_SERVICE_ADDRESSES (host:port, separated by spaces). Only one command runs at a time, always with the \
+latest state, so intermediate changes may be skipped.";
+
+#[derive(Debug, clap::Args)]
+pub struct ServiceRegisterArgs {
+    /// Name of the service
+    pub name: String,
+    /// Host name or IP address at which callers reach the instance [default: this machine's host name]
+    #[arg(long, value_name = "HOST")]
+    pub address: Option<String>,
+    /// Port at which callers reach the instance
+    #[arg(long)]
+    pub port: Option<u16>,
+    /// Instance ID, unique within the service [default: address and port; without a port, address and process ID,
+    /// or only the address with --permanent]
+    #[arg(long)]
+    pub id: Option<String>,
+    /// How long the instance stays registered if this process dies without deregistering it
+    #[arg(long, value_name = "DURATION", default_value = "15s")]
+    pub ttl: Span,
+    /// Keep the instance registered after this process exits, until it is deregistered explicitly
+    #[arg(long, conflicts_with_all = ["ttl", "command"])]
+    pub permanent: bool,
+    /// URL scheme of the instance, such as http or https
+    #[arg(long)]
+    pub scheme: Option<String>,
+    /// Software version of the instance
+    #[arg(long, value_name = "VERSION")]
+    pub release: Option<String>,
+    /// Zone of the instance, which `service pick --zone` can prefer
+    #[arg(long)]
+    pub zone: Option<String>,
+    /// Relative share of the traffic, from 0 to 1000 [default: 100]
+    #[arg(long)]
+    pub weight: Option<u16>,
+    /// Tag to attach to the instance; can be repeated
+    #[arg(long = "tag", value_name = "TAG")]
+    pub tags: Vec<String>,
+    /// Metadata to attach to the instance; can be repeated
+    #[arg(long = "meta", value_name = "NAME=VALUE", value_parser = parse_pair)]
+    pub meta: Vec<(String, String)>,
+    /// Delay between deregistering and passing a stop signal to the command, so that callers can switch away
+    #[arg(long, value_name = "DURATION", default_value = "0s", requires = "command")]
+    pub linger: Span,
+    /// Command that runs the instance; without one, the instance stays registered until interrupted
+    #[arg(last = true, value_name = "CMD")]
+    pub command: Vec<OsString>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct PickArgs {
+    /// Name of the service
+    pub name: String,
+    /// Load balancing strategy [default: `round_robin`]
+    #[arg(long, value_enum)]
+    pub strategy: Option<PickStrategyArg>,
+    /// Key for --strategy sticky; the same key picks the same instance
+    #[arg(long = "for", value_name = "KEY")]
+    pub key: Option<String>,
+    /// Zone to prefer, if it has an instance
+    #[arg(long)]
+    pub zone: Option<String>,
+    /// Maximum number of distinct instances to pick
+    #[arg(short, value_name = "N", default_value_t = 1)]
+    pub n: u64,
+    /// Tag that the instances must have
+    #[arg(long)]
+    pub tag: Option<String>,
+    /// ID of an instance to exclude; can be repeated
+    #[arg(long, value_name = "ID")]
+    pub exclude: Vec<String>,
+    /// How long to wait for an instance to become available
+    #[arg(long, value_name = "DURATION")]
+    pub wait: Option<Span>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+#[value(rename_all = "snake_case")]
+pub enum PickStrategyArg {
+    /// Each instance in turn
+    RoundRobin,
+    /// An instance at random
+    Random,
+    /// In proportion to the weights
+    Weighted,
+    /// The less loaded of two instances
+    Least,
+    /// The same instance for the same --for KEY
+    Sticky,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ServiceWatchArgs {
+    /// Name of the service
+    pub name: String,
+    /// Include all instances, not only the healthy ones that callers should use
+    #[arg(long)]
+    pub all: bool,
+    /// Command to run on each change
+    #[arg(last = true, value_name = "CMD")]
+    pub command: Vec<OsString>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ServiceConfigArgs {
+    /// Name of the service
+    pub name: String,
+    /// Protection threshold from 0 to 1: if a smaller fraction of the instances is healthy, all are returned
+    #[arg(long, value_name = "FRACTION")]
+    pub protect: Option<Ratio>,
+    /// How long an expired instance is shown as critical before it is deregistered
+    #[arg(long, value_name = "DURATION")]
+    pub deregister_after: Option<Span>,
+    /// Time over which a new instance ramps up to its full share of the traffic
+    #[arg(long, value_name = "DURATION")]
+    pub slow_start: Option<Span>,
+    /// Number of consecutive reported errors that eject an instance; 0 disables ejection
+    #[arg(long, value_name = "N")]
+    pub eject_errors: Option<u16>,
+    /// How long an instance stays ejected
+    #[arg(long, value_name = "DURATION")]
+    pub eject_for: Option<Span>,
+    /// Reset the settings that you do not specify to their defaults
+    #[arg(long)]
+    reset: bool,
+}
+
+fn parse_pair(text: &str) -> Result<(String, String), String> {
+    let (name, value) = text.split_once('=').ok_or("expected NAME=VALUE, such as owner=ann")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
+
+pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(), Failure> {
+    match service {
+        ServiceCommand::Register(args) => register(connection, args).await,
+        ServiceCommand::Deregister { name, id } => {
+            let done = connection.client()?.service(name).deregister(&id).await?;
+            connection.output().item(&done, &[("deregistered", done.deleted.to_string())])
+        }
+        ServiceCommand::Ls(prefix) => list(connection, &prefix).await,
+        ServiceCommand::Show { name } => {
+            let shown = connection.client()?.service(name).show().await?;
+            if shown.degraded {
+                report!(
+                    "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
+                    shown.healthy
+                );
+            }
+            if shown.items.iter().any(|it| it.liveness == api::Liveness::Permanent) {
+                report!("coracle: {PERMANENT}");
+            }
+            connection.output().list(&shown.items, &HEADER, row)
+        }
+        ServiceCommand::Pick(args) => pick(connection, args).await,
+        ServiceCommand::Watch(args) => {
+            let service = connection.client()?.service(args.name.clone());
+            exec::watch(service, &args.name, args.all, &args.command).await
+        }
+        ServiceCommand::Drain { name, id, deadline } => {
+            let draining = connection.client()?.service(name).drain(&id, deadline.into()).await?;
+            let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
+            connection.output().item(&draining, &[("leaves", leaves)])
+        }
+        ServiceCommand::Config(args) => configure(connection, args).await,
+    }
+}
+
+async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<(), Failure> {
+    let client = connection.client()?;
+    let host = || rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let address = args.address.clone().unwrap_or_else(host);
+    let id = args.id.clone().unwrap_or_else(|| match args.port {
+        None if !args.permanent => format!("{address}/{}", std::process::id()),
+        port => api::authority(&address, port),
+    });
+    let registration = api::Registration {
+        address,
+        port: args.port,
+        ports: BTreeMap::new(),
+        scheme: args.scheme,
+        version: args.release,
+        zone: args.zone,
+        weight: args.weight,
+        tags: args.tags,
+        meta: args.meta.into_iter().collect(),
+        status: None,
+    };
+    if args.permanent {
+        let instance = client.service(args.name).put(&id, &registration, None).await?;
+        report!("coracle: {PERMANENT}");
+        return connection.output().item(&instance, &[("id", instance.id.clone())]);
+    }
+    if connection.curl {
+        let request = CurlRequest::new("PUT", &["services", &args.name, "instances", &id]);
+        return request.hold_while_connected(Some(args.ttl)).json(&registration)?.show(connection);
+    }
+    let instance =
+        coracle_client::Instance::from_registration(registration).id(id.clone()).ttl(args.ttl.into());
+    // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
+    let instance =
+        if args.command.is_empty() { instance.give_up_after(connection.rotation_grace()) } else { instance };
+    let service = client.service(args.name.clone());
+    exec::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
+}
+
+async fn list(connection: &Connection, prefix: &PrefixArg) -> Result<(), Failure> {
+    let services = connection.client()?.services().list_prefix(prefix.text()?).await?;
+    let header = ["SERVICE", "INSTANCES", "HEALTHY", "EJECTED", "PERMANENT"];
+    connection.output().list(&services, &header, |service| {
+        vec![
+            readable(service.name.as_bytes()),
+            service.instances.to_string(),
+            service.healthy.to_string(),
+            service.ejected.to_string(),
+            service.permanent.unwrap_or(0).to_string(),
+        ]
+    })
+}
+
+const HEADER: [&str; 8] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS"];
+
+fn row(instance: &Instance) -> Vec<String> {
+    let status = match instance.ejected_until {
+        Some(until) => format!("{} (ejected until {until})", instance.status.as_str()),
+        None => instance.status.as_str().to_owned(),
+    };
+    vec![
+        readable(instance.id.as_bytes()),
+        instance.authority(),
+        status,
+        instance.zone.as_deref().map(|zone| readable(zone.as_bytes())).unwrap_or_default(),
+        instance.weight.to_string(),
+        instance.load.map(|load| load.to_string()).unwrap_or_default(),
+        match (instance.liveness, instance.ttl) {
+            (api::Liveness::Ttl, Some(ttl)) => format!("ttl {ttl}"),
+            (api::Liveness::Permanent, _) => "permanent".to_owned(),
+            _ => "session".to_owned(),
+        },
+        instance.tags.join(","),
+    ]
+}
+
+async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
+    if (args.strategy == Some(PickStrategyArg::Sticky)) != args.key.is_some() {
+        return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
+    }
+    let picked = build_pick(&connection.client()?, &args).several(args.n).await?;
+    if picked.degraded {
+        report!("coracle: too few instances are healthy, so the pick may be an unhealthy one");
+    }
+    match connection.output().format_or(OutputFormat::Raw) {
+        OutputFormat::Raw => picked.items.iter().for_each(|instance| println!("{}", instance.authority())),
+        _ => return connection.output().list(&picked.items, &HEADER, row),
+    }
+    Ok(())
+}
+
+fn build_pick(client: &Coracle, args: &PickArgs) -> Pick {
+    let pick = client.service(args.name.clone()).pick();
+    let pick = match args.strategy {
+        None | Some(PickStrategyArg::RoundRobin) => pick,
+        Some(PickStrategyArg::Random) => pick.random(),
+        Some(PickStrategyArg::Weighted) => pick.weighted(),
+        Some(PickStrategyArg::Least) => pick.least(),
+        Some(PickStrategyArg::Sticky) => pick.sticky(args.key.as_deref().unwrap_or_default()),
+    };
+    let pick = args.zone.iter().fold(pick, |pick, zone| pick.zone(zone));
+    let pick = args.tag.iter().fold(pick, |pick, tag| pick.tag(tag));
+    let pick = args.exclude.iter().fold(pick, |pick, id| pick.exclude(id));
+    args.wait.iter().fold(pick, |pick, wait| pick.wait((*wait).into()))
+}
+
+async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(), Failure> {
+    let config = api::ServiceConfig {
+        protect: args.protect,
+        deregister_after: args.deregister_after,
+        slow_start: args.slow_start,
+        eject_errors: args.eject_errors,
+        eject_for: args.eject_for,
+    };
+    let service = connection.client()?.service(args.name);
+    let shown = match (config == api::ServiceConfig::default(), args.reset) {
+        (true, true) => return show_config(connection, &service.reset().await?, None),
+        (true, false) => {
+            let config = service.show().await?.config;
+            return show_config(connection, &config.clone().unwrap_or_default(), config.as_ref());
+        }
+        (false, true) => service.configure(&config).await?,
+        (false, false) => service.amend(&config).await?,
+    };
+    show_config(connection, &shown, shown.config.as_ref())
+}
+
+fn show_config(
+    connection: &Connection,
+    shown: &impl serde::Serialize,
+    config: Option<&api::ServiceConfig>,
+) -> Result<(), Failure> {
+    let Some(config) = config else {
+        return connection.output().item(shown, &[("settings", "default".to_owned())]);
+    };
+    let text = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();
+    connection.output().item(
+        shown,
+        &[
+            ("protect", config.protect.unwrap_or_default().to_string()),
+            ("deregister after", text(config.deregister_after)),
+            ("slow start", text(config.slow_start)),
+            ("eject errors", config.eject_errors.unwrap_or_default().to_string()),
+            ("eject for", text(config.eject_for)),
+        ],
+    )
+}

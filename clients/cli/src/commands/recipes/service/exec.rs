@@ -1,0 +1,254 @@
+//! Runs the child commands of `service register`, where the command is the instance, and of `service watch`, where it
+//! runs on each change.
+
+use std::ffi::OsString;
+use std::time::{Duration, Instant};
+
+use coracle_client::api::{Instance, ServiceInstances};
+use coracle_client::{
+    Error, LossReason, Registration, RegistrationEnd, RegistrationState, Seen, Service, Update,
+};
+use futures::StreamExt;
+
+use crate::supervisor::signals::TERMINATING;
+use crate::supervisor::{RunningCommand, Signal, Signals, SupervisedCommand};
+use crate::support::connection::retry_while_unavailable;
+use crate::support::exit::{CLAIM_LOST, Failure, NOT_ALLOWED};
+
+/// Keeps an instance registered while the command runs, or until interrupted. On a stop signal, the instance is
+/// deregistered first, and the command gets the signal `linger` later.
+pub async fn register(
+    service: &Service,
+    name: &str,
+    id: &str,
+    instance: coracle_client::Instance,
+    argv: &[OsString],
+    linger: Duration,
+) -> Result<(), Failure> {
+    let signals = Signals::listen();
+    let command =
+        SupervisedCommand::new(argv).env("CORACLE_SERVICE_NAME", name).env("CORACLE_SERVICE_ID", id);
+    let (registration, mut running) = if argv.is_empty() {
+        (signals.unless_stopped(service.register(instance)).await?, None)
+    } else {
+        let (registration, running) = register_and_start(
+            retry_while_unavailable(|| service.register(instance.clone())),
+            command,
+            &signals,
+        )
+        .await?;
+        (registration, Some(running))
+    };
+    report!("coracle: registered service={name} id={id}");
+    let mut states = Box::pin(registration.states().skip(1));
+    let mut is_registered = true;
+    let stop = loop {
+        tokio::select! {
+            code = exited(&mut running) => break RegisterStopReason::Exit(code),
+            signal = signals.next() => match &mut running {
+                _ if TERMINATING.contains(&signal) => break RegisterStopReason::Signal(signal, Instant::now()),
+                Some(running) => running.forward(signal),
+                None => {}
+            },
+            Some(state) = states.next() => {
+                report_state(state, registration.refusal());
+                if let RegistrationState::Ended(end) = state {
+                    is_registered = false;
+                    if running.is_none() {
+                        break RegisterStopReason::Exit(if matches!(end, RegistrationEnd::Replaced | RegistrationEnd::Refused(_)) { CLAIM_LOST } else { 0 });
+                    }
+                    if matches!(end, RegistrationEnd::Refused(_)) {
+                        break RegisterStopReason::Rejected;
+                    }
+                }
+            }
+        }
+    };
+    drop(states);
+    if is_registered {
+        match tokio::time::timeout(DEREGISTER_TIMEOUT, registration.deregister()).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => report!("coracle: {error}"),
+            Err(_) => report!("coracle: timed out deregistering the instance; it will expire with its TTL"),
+        }
+    }
+    let code = match (stop, running) {
+        (RegisterStopReason::Exit(code), _) => code,
+        (RegisterStopReason::Rejected, running) => {
+            if let Some(mut running) = running {
+                running.stop();
+                report!(
+                    "coracle: stopping the command, because these credentials cannot be reloaded. With --token-file or --password-file it would keep running"
+                );
+                running.wait_forwarding(&signals).await;
+            }
+            NOT_ALLOWED
+        }
+        (RegisterStopReason::Signal(..), None) => 0,
+        (RegisterStopReason::Signal(signal, received), Some(mut running)) => {
+            tokio::select! {
+                _ = running.wait() => {}
+                _ = signals.next() => {}
+                () = tokio::time::sleep(linger) => {}
+            }
+            running.forward_received_at(received, signal);
+            running.wait_forwarding(&signals).await.code()
+        }
+    };
+    if code == 0 { Ok(()) } else { Err(Failure::Exit(code)) }
+}
+
+/// Registers the instance and starts the command. The command starts after [`REGISTRATION_WAIT`] even if the cluster
+/// is unreachable. If it exits before a node responds, its exit code is returned as a failure.
+async fn register_and_start<'a>(
+    registering: impl Future<Output = Result<Registration, Error>>,
+    command: SupervisedCommand<'a>,
+    signals: &Signals,
+) -> Result<(Registration, RunningCommand<'a>), Failure> {
+    let mut registering = Box::pin(registering);
+    if let Ok(registered) =
+        tokio::time::timeout(REGISTRATION_WAIT, signals.unless_stopped(&mut registering)).await
+    {
+        return Ok((registered?, command.start().await?));
+    }
+    report!("coracle: no node has responded; starting the command, and registering it as soon as one does");
+    let mut running = command.start().await?;
+    let mut is_stopping = false;
+    loop {
+        tokio::select! {
+            registered = &mut registering, if !is_stopping => match registered {
+                Ok(registration) => return Ok((registration, running)),
+                Err(refusal) => {
+                    running.stop();
+                    running.wait().await;
+                    return Err(refusal.into());
+                }
+            },
+            end = running.wait() => return Err(Failure::Exit(end.code())),
+            signal = signals.next() => {
+                is_stopping |= TERMINATING.contains(&signal);
+                running.forward(signal);
+            }
+        }
+    }
+}
+
+/// How long to wait for the registration before starting the command anyway.
+const REGISTRATION_WAIT: Duration = Duration::from_secs(3);
+/// The timeout for deregistering. If no node responds, the instance expires with its TTL.
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(3);
+
+enum RegisterStopReason {
+    Exit(u8),
+    /// The credentials were permanently rejected, so the command would keep running without being registered again.
+    Rejected,
+    /// A stop signal, and the time at which it was received.
+    Signal(Signal, Instant),
+}
+
+async fn exited(running: &mut Option<RunningCommand<'_>>) -> u8 {
+    match running {
+        Some(running) => running.wait().await.code(),
+        None => std::future::pending().await,
+    }
+}
+
+fn report_state(state: RegistrationState, refusal: Option<LossReason>) {
+    let text = match state {
+        RegistrationState::Suspended if let Some(why) = refusal => {
+            &format!("cannot renew the registration; retrying: {why}")
+        }
+        RegistrationState::Registered => "registered",
+        RegistrationState::Draining => "this instance is being drained, and is no longer picked",
+        RegistrationState::Suspended => "cannot renew the registration; retrying",
+        RegistrationState::Ended(RegistrationEnd::Drained) => "drained",
+        RegistrationState::Ended(RegistrationEnd::Deregistered) => "deregistered by another client",
+        RegistrationState::Ended(RegistrationEnd::Replaced) => {
+            "another client has registered an instance with this ID"
+        }
+        RegistrationState::Ended(RegistrationEnd::Refused(why)) => {
+            &format!("the registration will expire with its TTL: {why}")
+        }
+    };
+    report!("coracle: {text}");
+}
+
+/// Prints the instances, or runs a command with them, at startup and on each change.
+pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -> Result<(), Failure> {
+    let mut watch = service.watch().from_snapshot();
+    let mut seen = Seen::default();
+    let mut last_instances: Option<Vec<Instance>> = None;
+    loop {
+        // Coalesce all updates that arrived while the command ran.
+        let mut has_changed = false;
+        let mut next = watch.next().await;
+        while let Some(update) = next {
+            let update = update?;
+            match &update {
+                Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+                Update::Gap { from, to } => {
+                    report!("coracle: changes {from}..={to} were compacted; reloading the current state");
+                }
+                _ => {}
+            }
+            // A change of settings can affect which instances are returned, even if no instance changed.
+            has_changed |=
+                seen.update(&update)? || matches!(update, Update::Change { .. } | Update::Synced { .. });
+            next = futures::FutureExt::now_or_never(watch.next()).flatten();
+        }
+        if !has_changed {
+            continue;
+        }
+        let items =
+            if all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
+        let comparable: Vec<Instance> = items.iter().map(without_volatile_fields).collect();
+        if last_instances.as_ref() != Some(&comparable) {
+            if argv.is_empty() {
+                crate::support::output::line(&mut std::io::stdout().lock(), &items)?;
+            } else {
+                execute(name, &items, argv).await?;
+            }
+            last_instances = Some(comparable);
+        }
+    }
+}
+
+/// Clears the fields that change constantly and do not matter to callers, so that instances can be compared.
+fn without_volatile_fields(instance: &Instance) -> Instance {
+    Instance {
+        generation: 0,
+        load: None,
+        session: None,
+        ttl: None,
+        valid_for: None,
+        up_since: None,
+        ..instance.clone()
+    }
+}
+
+/// Fetches the instances that callers should use; empty if the service does not exist. This is a request because the
+/// server applies the protection threshold.
+async fn healthy_instances(service: &Service) -> Result<Vec<Instance>, Failure> {
+    match retry_while_unavailable(|| service.healthy()).await {
+        Ok(ServiceInstances { items, .. }) => Ok(items),
+        Err(error) if error.code() == Some(coracle_client::api::Code::ServiceNotFound) => Ok(Vec::new()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Runs the command until it exits. A failed command is reported, and is not retried before the next change.
+async fn execute(name: &str, items: &[Instance], argv: &[OsString]) -> Result<(), Failure> {
+    let addresses: Vec<String> = items.iter().map(Instance::authority).collect();
+    let mut json = serde_json::to_vec(items)?;
+    json.push(b'\n');
+    let end = SupervisedCommand::new(argv)
+        .env("CORACLE_SERVICE_NAME", name)
+        .env("CORACLE_SERVICE_ADDRESSES", addresses.join(" "))
+        .input(json)
+        .run()
+        .await?;
+    if end.code() != 0 {
+        report!("coracle: the command failed code={}", end.code());
+    }
+    Ok(())
+}

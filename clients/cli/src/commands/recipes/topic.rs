@@ -1,0 +1,302 @@
+//! The `topic` command, which publishes and streams messages, and manages topics. Durable subscriptions are in the
+//! `subscription` submodule.
+
+mod subscription;
+
+use std::io::Write;
+
+use clap::Subcommand;
+use coracle_client::api::{ByteSize, Instant, Overflow, Span, Topic as TopicInfo, TopicConfig, TopicMessage};
+use coracle_client::{MessageUpdate, Messages, Subscribe};
+use futures::StreamExt;
+
+use crate::commands::kv::list::truncate_value;
+use crate::commands::recipes::topic::subscription::SubscriptionCommand;
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::exit::Failure;
+use crate::support::name_args::PrefixArg;
+use crate::support::output::{self, OutputFormat};
+use crate::support::value_arg::{ValueArg, parse_header};
+
+#[derive(Debug, Subcommand)]
+pub enum TopicCommand {
+    /// Publish a message
+    #[command(after_help = "Examples:\n  coracle topic pub orders.paid 4711\n  \
+                            coracle topic pub settings red --about color      publish with the message key color\n  \
+                            coracle topic pub orders.paid < order.json --content-type application/json")]
+    Pub(TopicPubArgs),
+    /// Stream the messages of a topic or pattern
+    #[command(
+        after_help = "Examples:\n  coracle topic sub orders.paid\n  coracle topic sub 'orders.*' --from first\n  \
+                            coracle topic sub orders.paid --after 41 -o ndjson\n  coracle topic sub orders.paid -o raw      print only the bodies"
+    )]
+    Sub(TopicSubArgs),
+    /// List topics, and patterns that have subscriptions
+    #[command(after_help = "Example:\n  coracle topic ls orders.")]
+    Ls(PrefixArg),
+    /// Show a topic's message counts and retention limits
+    #[command(after_help = "Example:\n  coracle topic show orders.paid")]
+    Show {
+        /// Name of the topic
+        topic: String,
+    },
+    /// Show or change a topic's retention limits; limits that you do not specify are kept
+    #[command(
+        after_help = "Examples:\n  coracle topic config orders.paid --max-age 1h --max-messages 10000\n  \
+                            coracle topic config settings --max-per-key 1      keep only the latest message for each key"
+    )]
+    Config(TopicConfigArgs),
+    /// Delete a topic, including its messages, limits and subscriptions
+    #[command(after_help = "Example:\n  coracle topic delete orders.paid")]
+    Delete {
+        /// Name of the topic
+        topic: String,
+    },
+    /// Manage and receive from durable subscriptions, which redeliver each message until it is acknowledged
+    #[command(subcommand)]
+    Subscription(SubscriptionCommand),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct TopicPubArgs {
+    /// Name of the topic
+    topic: String,
+    #[command(flatten)]
+    pub value: ValueArg,
+    /// Message key, used by --max-per-key retention and by subscription filters
+    #[arg(long, value_name = "KEY")]
+    about: Option<String>,
+    /// Time after which the message is deleted
+    #[arg(long, value_name = "DURATION")]
+    ttl: Option<Span>,
+    /// Expected last sequence number: publish only if it matches. 0 means that nothing has been published to the topic
+    #[arg(long, value_name = "SEQ")]
+    expect_last_seq: Option<u64>,
+    /// Header to attach to the message; can be repeated
+    #[arg(long = "header", value_name = "NAME=VALUE")]
+    headers: Vec<String>,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct TopicSubArgs {
+    /// Topic name, or a pattern in which `*` matches one dot-separated part and `>` matches the rest
+    topic: String,
+    /// Where to start: new, first, last, or a time
+    #[arg(long, value_name = "START", default_value = "new", conflicts_with = "after")]
+    from: TopicStartArg,
+    /// Position after which to start: a sequence number for a topic, or a revision for a pattern
+    #[arg(long, value_name = "POSITION")]
+    after: Option<u64>,
+}
+
+#[derive(Debug, Clone)]
+enum TopicStartArg {
+    New,
+    First,
+    Last,
+    Time(Instant),
+}
+
+impl std::str::FromStr for TopicStartArg {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        Ok(match text {
+            "new" => Self::New,
+            "first" => Self::First,
+            "last" => Self::Last,
+            _ => Self::Time(
+                text.parse()
+                    .map_err(|_| "expected new, first, last, or a time such as 2026-11-22T05:40:11Z")?,
+            ),
+        })
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct TopicConfigArgs {
+    /// Name of the topic
+    topic: String,
+    /// Maximum age of retained messages, 24h unless configured; 0 means no limit
+    #[arg(long, value_name = "DURATION")]
+    max_age: Option<Span>,
+    /// Maximum total size of bodies, keys and headers, plus 256 bytes per message, 64MiB unless configured; 0 means
+    /// no limit
+    #[arg(long, value_name = "SIZE")]
+    max_bytes: Option<ByteSize>,
+    /// Maximum number of retained messages; 0 means no limit
+    #[arg(long, value_name = "N")]
+    max_messages: Option<u64>,
+    /// Number of newest messages to retain for each key; 0 means no limit
+    #[arg(long, value_name = "N")]
+    max_per_key: Option<u64>,
+    /// Reject new messages when the topic is full
+    #[arg(long)]
+    reject: bool,
+    /// Drop the oldest messages when the topic is full (the default)
+    #[arg(long, conflicts_with = "reject")]
+    drop_oldest: bool,
+    /// Reset the settings that you do not specify to their defaults
+    #[arg(long)]
+    reset: bool,
+}
+
+pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Failure> {
+    let named = |name: &str| connection.client().map(|client| client.topic(name));
+    let output = connection.output();
+    match topic {
+        TopicCommand::Pub(args) => publish(connection, args).await,
+        TopicCommand::Sub(args) => {
+            let subscribe = named(&args.topic)?.subscribe();
+            print(connection, start_stream(subscribe, &args)).await
+        }
+        TopicCommand::Ls(prefix) => {
+            let topics = connection.client()?.topics().list(prefix.text()?).await?;
+            let header = ["TOPIC", "MESSAGES", "BYTES", "LAST SEQ", "SUBSCRIPTIONS"];
+            output.list(&topics, &header, |topic| {
+                vec![
+                    readable(topic.name.as_bytes()),
+                    topic.messages.to_string(),
+                    topic.bytes.to_string(),
+                    topic.last_seq.to_string(),
+                    topic.subscriptions.to_string(),
+                ]
+            })
+        }
+        TopicCommand::Show { topic } => print_topic(connection, &named(&topic)?.show().await?),
+        TopicCommand::Config(args) => configure(connection, args).await,
+        TopicCommand::Delete { topic } => {
+            let done = named(&topic)?.delete().await?;
+            output.item(&done, &[("messages", done.messages.to_string())])
+        }
+        TopicCommand::Subscription(subscription) => subscription::run(connection, subscription).await,
+    }
+}
+
+async fn configure(connection: &Connection, args: TopicConfigArgs) -> Result<(), Failure> {
+    let config = TopicConfig {
+        max_age: args.max_age,
+        max_bytes: args.max_bytes.map(|size| size.0),
+        max_messages: args.max_messages,
+        max_per_key: args.max_per_key,
+        overflow: args
+            .reject
+            .then_some(Overflow::Reject)
+            .or(args.drop_oldest.then_some(Overflow::DropOldest)),
+    };
+    let topic = connection.client()?.topic(args.topic);
+    let shown = if args.reset {
+        topic.configure(&config).await?
+    } else if config == TopicConfig::default() {
+        topic.show().await?
+    } else {
+        topic.amend(&config).await?
+    };
+    print_topic(connection, &shown)
+}
+
+async fn publish(connection: &Connection, args: TopicPubArgs) -> Result<(), Failure> {
+    let mut message = connection.client()?.topic(&args.topic).publish(args.value.read()?);
+    if let Some(key) = args.about {
+        message = message.key(key);
+    }
+    if let Some(ttl) = args.ttl {
+        message = message.ttl(ttl.into());
+    }
+    if let Some(seq) = args.expect_last_seq {
+        message = message.expect_last_seq(seq);
+    }
+    for text in &args.headers {
+        let (name, value) = parse_header(text)?;
+        message = message.header(name, value);
+    }
+    let done = message.await?;
+    connection.output().item(&done, &[("seq", done.seq.to_string()), ("revision", done.revision.to_string())])
+}
+
+fn start_stream(subscribe: Subscribe, args: &TopicSubArgs) -> Messages {
+    match (args.after, &args.from) {
+        (Some(position), _) => subscribe.after(position),
+        (None, TopicStartArg::New) => subscribe.from_now(),
+        (None, TopicStartArg::First) => subscribe.from_first(),
+        (None, TopicStartArg::Last) => subscribe.from_last(),
+        (None, TopicStartArg::Time(time)) => subscribe.at(*time),
+    }
+}
+
+/// Prints messages until the stream ends or the process is interrupted.
+async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Failure> {
+    let format = connection.output().format();
+    while let Some(update) = updates.next().await {
+        match update? {
+            MessageUpdate::Messages { messages, .. } => {
+                let mut out = std::io::stdout().lock();
+                for message in &messages {
+                    write(&mut out, format, message)?;
+                }
+                out.flush()?;
+            }
+            MessageUpdate::Gap { from, to } if from > to => {
+                report!(
+                    "coracle: the cluster was restored or recreated, and has no messages after {to} up to {from}"
+                );
+            }
+            MessageUpdate::Gap { from, to } => {
+                report!(
+                    "coracle: messages after {from} up to {to} are no longer retained; continuing with the oldest retained message"
+                );
+            }
+            MessageUpdate::Lagged => {
+                report!("coracle: this client is reading the stream too slowly; resuming")
+            }
+            MessageUpdate::Bye { .. } => {
+                report!("coracle: the node closed the stream; resuming on another node")
+            }
+            MessageUpdate::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Writes one message in `format`.
+pub fn write(out: &mut impl Write, format: OutputFormat, message: &TopicMessage) -> Result<(), Failure> {
+    match format {
+        OutputFormat::Json | OutputFormat::Ndjson => output::line(out, message)?,
+        OutputFormat::Raw => {
+            out.write_all(&message.value.bytes)?;
+            out.write_all(b"\n")?;
+        }
+        OutputFormat::Table => {
+            let TopicMessage { topic, seq, revision, value, .. } = message;
+            let key = message.key.as_deref().map(|key| format!("{} = ", readable(key.as_bytes())));
+            let (topic, value) = (readable(topic.as_bytes()), truncate_value(&value.bytes));
+            writeln!(out, "{revision}  {topic} {seq}  {}{value}", key.unwrap_or_default())?;
+        }
+    }
+    Ok(())
+}
+
+fn print_topic(connection: &Connection, topic: &TopicInfo) -> Result<(), Failure> {
+    let mut fields = vec![
+        ("topic", readable(topic.name.as_bytes())),
+        ("messages", topic.messages.to_string()),
+        ("bytes", topic.bytes.to_string()),
+        ("last seq", topic.last_seq.to_string()),
+    ];
+    fields.extend(topic.first_seq.map(|seq| ("first seq", seq.to_string())));
+    fields.extend(topic.first_time.map(|time| ("oldest", time.to_string())));
+    fields.push(("subscriptions", topic.subscriptions.to_string()));
+    if let Some(config) = &topic.config {
+        let or_none = |bound: Option<String>| bound.unwrap_or_else(|| "no bound".to_owned());
+        fields.push(("max age", or_none(config.max_age.map(|age| age.to_string()))));
+        fields.push(("max bytes", or_none(config.max_bytes.map(|bytes| bytes.to_string()))));
+        fields.extend(config.max_messages.map(|most| ("max messages", most.to_string())));
+        fields.extend(config.max_per_key.map(|most| ("max per key", most.to_string())));
+        if config.overflow == Some(Overflow::Reject) {
+            fields.push(("overflow", "reject".to_owned()));
+        }
+    }
+    connection.output().item(topic, &fields)
+}

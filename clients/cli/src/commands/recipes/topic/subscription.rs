@@ -1,0 +1,281 @@
+//! The `topic subscription` command, which manages durable subscriptions and receives their messages.
+
+use clap::Subcommand;
+use coracle_client::api::{
+    SessionId, Span, Subscription as SubscriptionInfo, SubscriptionConfig, SubscriptionMode,
+};
+
+use crate::commands::kv::list::truncate_value;
+use crate::commands::recipes::queue::{NackOptionArgs, print_settled};
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::curl::CurlRequest;
+use crate::support::exit::{Failure, WAIT_TIMED_OUT};
+use crate::support::output::{self, OutputFormat};
+
+#[derive(Debug, Subcommand)]
+pub enum SubscriptionCommand {
+    /// Create a subscription, or change the specified settings; an existing subscription keeps its position
+    #[command(after_help = "Examples:\n  coracle topic subscription set orders.paid mailer --from first\n  \
+                            coracle topic subscription set 'orders.*' ship --exclusive --visibility 1m")]
+    Set(SubscriptionSetArgs),
+    /// List the subscriptions of a topic or pattern
+    #[command(after_help = "Example:\n  coracle topic subscription ls orders.paid")]
+    Ls {
+        /// Name of the topic, or a pattern
+        topic: String,
+    },
+    /// Show a subscription's status and lag
+    #[command(after_help = "Example:\n  coracle topic subscription show orders.paid mailer")]
+    Show {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+    },
+    /// Delete a subscription
+    #[command(after_help = "Example:\n  coracle topic subscription delete orders.paid mailer")]
+    Delete {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+    },
+    /// Receive messages, each with a receipt for acknowledging it
+    #[command(
+        after_help = "Examples:\n  coracle topic subscription receive orders.paid mailer --wait 20s\n  \
+                            coracle topic subscription receive orders.paid mailer --ack -o raw      print only the bodies"
+    )]
+    Receive(SubscriptionReceiveArgs),
+    /// Acknowledge messages, so that they are not delivered again
+    #[command(after_help = "Example:\n  coracle topic subscription ack orders.paid mailer r1:goMYKQEBGCo")]
+    Ack {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+        /// Receipts of the deliveries, from `receive`
+        #[arg(required = true)]
+        receipts: Vec<String>,
+    },
+    /// Requeue messages that could not be processed
+    #[command(
+        after_help = "Example:\n  coracle topic subscription nack orders.paid mailer r1:goMYKQEBGCo --delay 1m"
+    )]
+    Nack(SubscriptionNackArgs),
+    /// Move a subscription to another position, discarding its outstanding deliveries
+    #[command(after_help = "Examples:\n  coracle topic subscription seek orders.paid mailer first\n  \
+                            coracle topic subscription seek orders.paid mailer 2026-11-22T05:40:11Z")]
+    Seek {
+        /// Name of the topic, or a pattern
+        topic: String,
+        /// Name of the subscription
+        name: String,
+        /// New position: new, first, last, a sequence number, or a time
+        to: String,
+    },
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SubscriptionSetArgs {
+    /// Name of the topic, or a pattern
+    topic: String,
+    /// Name of the subscription
+    name: String,
+    /// Starting position of a new subscription: new, first, last, a sequence number, or a time
+    #[arg(long, value_name = "POSITION")]
+    from: Option<String>,
+    /// Allow only one session at a time to receive
+    #[arg(long)]
+    exclusive: bool,
+    /// Allow any number of concurrent receivers (the default)
+    #[arg(long, conflicts_with = "exclusive")]
+    shared: bool,
+    /// Pattern that a message's key must match to be delivered
+    #[arg(long, value_name = "PATTERN")]
+    filter: Option<String>,
+    /// Visibility timeout: how long a delivery may remain unacknowledged [default: 30s]
+    #[arg(long, value_name = "DURATION")]
+    visibility: Option<Span>,
+    /// Number of deliveries after which a message becomes a dead letter [default: 5]
+    #[arg(long, value_name = "N")]
+    max_deliveries: Option<u64>,
+    /// Topic to which dead letters are published
+    #[arg(long, value_name = "TOPIC")]
+    dead_letter: Option<String>,
+    /// Reset the settings that you do not specify to their defaults
+    #[arg(long)]
+    reset: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SubscriptionReceiveArgs {
+    /// Name of the topic, or a pattern
+    topic: String,
+    /// Name of the subscription
+    name: String,
+    /// Maximum number of messages to receive
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100))]
+    max: u32,
+    /// How long to wait for the first message [default: do not wait]
+    #[arg(long, value_name = "DURATION")]
+    wait: Option<Span>,
+    /// Visibility timeout: how long the messages are hidden from other receivers [default: the subscription's setting]
+    #[arg(long, value_name = "DURATION")]
+    visibility: Option<Span>,
+    /// Session to attach the deliveries to; required for an exclusive subscription
+    #[arg(long, value_name = "ID")]
+    session: Option<SessionId>,
+    /// Acknowledge the messages after printing them
+    #[arg(long)]
+    ack: bool,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct SubscriptionNackArgs {
+    /// Name of the topic, or a pattern
+    topic: String,
+    /// Name of the subscription
+    name: String,
+    /// Receipts of the deliveries, from `receive`
+    #[arg(required = true)]
+    receipts: Vec<String>,
+    #[command(flatten)]
+    how: NackOptionArgs,
+}
+
+pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> Result<(), Failure> {
+    let named =
+        |topic: &str, name: &str| connection.client().map(|client| client.topic(topic).subscription(name));
+    match subscription {
+        SubscriptionCommand::Set(args) => {
+            let config = SubscriptionConfig {
+                from: args.from,
+                mode: args
+                    .exclusive
+                    .then_some(SubscriptionMode::Exclusive)
+                    .or(args.shared.then_some(SubscriptionMode::Shared)),
+                filter: args.filter,
+                visibility: args.visibility,
+                max_deliveries: args.max_deliveries,
+                dead_letter: args.dead_letter,
+            };
+            let it = named(&args.topic, &args.name)?;
+            let shown = if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
+            print_subscription(connection, &shown)
+        }
+        SubscriptionCommand::Ls { topic } => {
+            let subscriptions = connection.client()?.topic(topic).subscriptions().await?;
+            let header = ["NAME", "MODE", "LAG", "IN FLIGHT", "RETURNED", "DEAD"];
+            connection.output().list(&subscriptions, &header, |it| {
+                vec![
+                    readable(it.name.as_bytes()),
+                    mode(it.mode).to_owned(),
+                    lag(it),
+                    it.in_flight.to_string(),
+                    it.returned.to_string(),
+                    it.dead.to_string(),
+                ]
+            })
+        }
+        SubscriptionCommand::Show { topic, name } => {
+            print_subscription(connection, &named(&topic, &name)?.show().await?)
+        }
+        SubscriptionCommand::Delete { topic, name } => {
+            let done = named(&topic, &name)?.delete().await?;
+            connection.output().item(&done, &[("deleted", done.deleted.to_string())])
+        }
+        SubscriptionCommand::Receive(args) => receive(connection, args).await,
+        SubscriptionCommand::Ack { topic, name, receipts } => {
+            print_settled(connection, &named(&topic, &name)?.ack(receipts).await?)
+        }
+        SubscriptionCommand::Nack(args) => {
+            let SubscriptionNackArgs { topic, name, receipts, how } = args;
+            print_settled(connection, &named(&topic, &name)?.nack(receipts, &how.into()).await?)
+        }
+        SubscriptionCommand::Seek { topic, name, to } => {
+            print_subscription(connection, &named(&topic, &name)?.seek(to).await?)
+        }
+    }
+}
+
+async fn receive(connection: &Connection, args: SubscriptionReceiveArgs) -> Result<(), Failure> {
+    if connection.curl {
+        return CurlRequest::new("POST", &["topics", &args.topic, "subscriptions", &args.name, "receive"])
+            .with("session", args.session)
+            .with("max", Some(args.max))
+            .with("visibility", args.visibility.filter(|_| !args.ack))
+            .with("ack", args.ack.then_some(true))
+            .wait(args.wait)
+            .show(connection);
+    }
+    let subscription = connection.client()?.topic(&args.topic).subscription(&args.name);
+    let mut receive = subscription.receive().max(args.max).wait(args.wait.unwrap_or_default().into());
+    if let Some(visibility) = args.visibility {
+        receive = receive.visibility(visibility.into());
+    }
+    if let Some(session) = args.session {
+        receive = receive.session(session);
+    }
+    let received = receive.await?;
+    if let Some(gap) = received.gap {
+        report!("coracle: messages after {} up to {} are no longer retained", gap.from, gap.to);
+    }
+    if received.items.is_empty() {
+        report!("coracle: no message is available");
+        return Err(Failure::Exit(WAIT_TIMED_OUT));
+    }
+    let output = connection.output();
+    if output.format() == OutputFormat::Raw {
+        // Print only the bodies, as they were published. The other formats include the receipts.
+        output::messages(received.items.iter().map(|it| &*it.message.value.bytes), args.max)?;
+    } else {
+        output.list(&received.items, &["RECEIPT", "TOPIC", "SEQ", "TRIES", "VALUE"], |delivery| {
+            vec![
+                delivery.receipt.clone(),
+                readable(delivery.message.topic.as_bytes()),
+                delivery.message.seq.to_string(),
+                delivery.deliveries.to_string(),
+                truncate_value(&delivery.message.value.bytes),
+            ]
+        })?;
+    }
+    if args.ack {
+        subscription.ack(received.items.into_iter().map(|delivery| delivery.receipt).collect()).await?;
+    }
+    Ok(())
+}
+
+fn print_subscription(connection: &Connection, it: &SubscriptionInfo) -> Result<(), Failure> {
+    let mut fields = vec![
+        ("subscription", readable(it.name.as_bytes())),
+        ("topic", readable(it.topic.as_bytes())),
+        ("mode", mode(it.mode).to_owned()),
+        ("lag", lag(it)),
+    ];
+    fields.extend(it.oldest.map(|time| ("oldest", time.to_string())));
+    fields.extend([
+        ("in flight", it.in_flight.to_string()),
+        ("returned", it.returned.to_string()),
+        ("delivered", it.delivered.to_string()),
+        ("acknowledged", it.acked.to_string()),
+        ("dead", format!("{} to {}", it.dead, readable(it.dead_letter.as_bytes()))),
+        ("gaps", it.gaps.to_string()),
+        ("visibility", it.visibility.to_string()),
+    ]);
+    fields.extend(it.filter.as_ref().map(|filter| ("filter", readable(filter.as_bytes()))));
+    fields.extend(it.consumer.map(|session| ("consumer", session.to_string())));
+    fields.extend(it.last_read.map(|time| ("last read", time.to_string())));
+    connection.output().item(it, &fields)
+}
+
+fn lag(it: &SubscriptionInfo) -> String {
+    if it.lag_is_more { format!("{} or more", it.lag) } else { it.lag.to_string() }
+}
+
+fn mode(mode: SubscriptionMode) -> &'static str {
+    match mode {
+        SubscriptionMode::Shared => "shared",
+        SubscriptionMode::Exclusive => "exclusive",
+    }
+}

@@ -1,0 +1,287 @@
+//! The `snapshot restore` and `recover` commands, which bootstrap a new cluster from a backup or from one member's
+//! data directory.
+
+use std::path::{Path, PathBuf};
+
+use clap::builder::{PathBufValueParser, TypedValueParser};
+use coracle_client::api::{Instant, Span};
+use coracle_client::quote;
+use coracle_server::backup::family_word;
+use coracle_server::{Config, Replacement, RestoreParameters, RestoreReport, RestoreSummary, config};
+use serde_json::json;
+
+use crate::support::connection::Connection;
+use crate::support::exit::{ERROR, Failure};
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "This creates the data directory of a new cluster, without contacting any node. As with `serve`, settings come \
+from flags, environment variables and the configuration file. The old cluster's sessions, locks and receipts \
+end, and messages that were in flight are requeued.
+
+Disable the old members first: if a majority of them restarts, it can serve as a second cluster. An old member \
+stops permanently when it connects to the new cluster, unless the old cluster is still serving (see --replace).
+
+Examples:
+  coracle snapshot restore today.snap --data /var/lib/coracle      one node; others can then --join it
+  coracle snapshot restore today.snap --data /var/lib/coracle --name n1 --epoch 1798200000 \\
+      --initial-cluster n1=10.0.0.1:7071,n2=10.0.0.2:7071,n3=10.0.0.3:7071      on each node, with its name"
+)]
+pub struct RestoreArgs {
+    /// Backup file from `snapshot save`
+    #[arg(value_parser = PathBufValueParser::new().try_map(config::path))]
+    file: PathBuf,
+    /// Data directory to create for the node; it must be empty
+    #[arg(long, value_name = "DIR")]
+    data: Option<String>,
+    /// Name of the node
+    #[arg(long)]
+    name: Option<String>,
+    /// Names and peer addresses of all initial members, if there are several
+    #[arg(long, value_name = "NAME=HOST:PORT,…")]
+    initial_cluster: Option<String>,
+    /// Cluster token, the same as you will pass to `serve`
+    #[arg(long, value_name = "TEXT")]
+    cluster_token: Option<String>,
+    #[arg(long, value_name = "FILE", help = "The node's TOML configuration file [env: CORACLE_CONFIG=]")]
+    config: Option<PathBuf>,
+    /// Restore even though the settings include `join`; only this node is restored, and the others start empty
+    #[arg(long, conflicts_with = "initial_cluster")]
+    alone: bool,
+    /// Stop old members that connect to the new cluster, even if their cluster is still serving
+    #[arg(long, conflicts_with = "trial")]
+    replace: bool,
+    #[command(flatten)]
+    begin: NewClusterArgs,
+}
+
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Use this when a majority of the members is permanently lost, or their data directories are inconsistent with \
+each other. Choose the member whose last log entry has the highest term, and then the highest index; the command \
+prints both. The --from directory is not modified. Writes that only other members acknowledged are lost. The \
+new cluster has one member; start the others with empty directories and --join.
+
+Disable the lost members first: if they restart, they can form a majority and serve as a second cluster. Run the \
+new cluster at the old member's peer address. Old members that connect to it there stop permanently, even if \
+their cluster is serving. To examine a copy of a live cluster's data, pass --trial.
+
+Example:
+  coracle recover --from /var/lib/coracle --data /var/lib/coracle-new
+  coracle serve --data /var/lib/coracle-new --listen 10.0.0.1:7070 --peer-listen 10.0.0.1:7071"
+)]
+pub struct RecoverArgs {
+    /// Data directory of a member that is not running
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
+    from: PathBuf,
+    /// Data directory to create for the new single-node cluster; it must be empty
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
+    data: PathBuf,
+    #[command(flatten)]
+    begin: NewClusterArgs,
+}
+
+#[derive(Debug, clap::Args)]
+struct NewClusterArgs {
+    /// Time of the restore, as `date +%s` prints it; must be the same on all initial members [default: now]
+    #[arg(long, value_name = "SECONDS")]
+    epoch: Option<u64>,
+    /// Counter to advance, and by how much; use more than the old cluster can have issued since. Can be repeated
+    #[arg(long, value_name = "NAME=COUNT", value_parser = parse_counter_advance)]
+    advance_counter: Vec<(String, i64)>,
+    /// Make a copy that never stops a member of the old cluster
+    #[arg(long)]
+    trial: bool,
+}
+
+impl NewClusterArgs {
+    fn into_options(self, is_declared: bool) -> RestoreParameters {
+        let replacement = match (self.trial, is_declared) {
+            (true, _) => Replacement::Trial,
+            (false, true) => Replacement::Declared,
+            (false, false) => Replacement::UnlessServing,
+        };
+        RestoreParameters { epoch: self.epoch, advance: self.advance_counter, replacement }
+    }
+}
+
+fn parse_counter_advance(text: &str) -> Result<(String, i64), &'static str> {
+    let parsed =
+        text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.trim().parse().ok()?)));
+    parsed
+        .filter(|(name, count)| !name.is_empty() && *count > 0)
+        .ok_or("expected a counter name and a positive whole number, such as order-ids=1000000")
+}
+
+pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<(), Failure> {
+    let RestoreArgs { file, data, name, initial_cluster, cluster_token, config, alone, replace, begin } =
+        restore;
+    if file == Path::new("-") {
+        return Err(Failure::Usage(
+            "cannot restore from standard input, because the snapshot is read twice: specify a file".into(),
+        ));
+    }
+    let flags = [
+        ("data", data),
+        ("name", name),
+        ("initial_cluster", initial_cluster),
+        ("cluster_token", cluster_token),
+    ];
+    let flags = flags.into_iter().filter_map(|(setting, value)| Some((setting.to_owned(), value?)));
+    let config = Config::load(flags, std::env::vars_os(), config.as_deref());
+    let config = config.map_err(|error| Failure::Usage(error.to_string()))?;
+    if !alone && !config.join.is_empty() && config.initial_cluster.0.len() < 2 {
+        let reason = "the settings include `join`, but each restored node would form a separate cluster: restore only one node, with --alone, and start the others with empty directories";
+        return Err(abort("restored", reason));
+    }
+    let beginning = begin.into_options(replace);
+    let replacement = beginning.replacement;
+    let restored = coracle_server::restore(&file, &config, beginning).await;
+    let restored = restored.map_err(|reason| abort("restored", &reason))?;
+    let others: Vec<_> =
+        config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
+    print_summary(connection, &restored, &config.data, others.len() + 1)?;
+    report!(
+        "coracle: the restored data does not include writes after {}",
+        last_write_time(&restored.cluster)
+    );
+    if !others.is_empty() {
+        report!(
+            "coracle: restore the same file with the same --epoch for {} before you start any of them",
+            others.join(" and ")
+        );
+    }
+    if restored.cluster.old_members.len() > 1 {
+        warn_of_old_members("the old members", replacement);
+    }
+    print_warnings(&restored);
+    Ok(())
+}
+
+pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<(), Failure> {
+    let beginning = recover.begin.into_options(true);
+    let replacement = beginning.replacement;
+    let restored = coracle_server::recover(&recover.from, &recover.data, beginning).await;
+    let restored = restored.map_err(|reason| abort("recovered", &reason))?;
+    print_summary(connection, &restored, &recover.data, 1)?;
+    let RestoreReport { name, old_members: former, revision, .. } = &restored.cluster;
+    let others: Vec<_> = former.iter().filter(|other| *other != name).map(String::as_str).collect();
+    if !others.is_empty() {
+        report!(
+            "coracle: warning: writes acknowledged only by {} may be lost. The recovered data is from {name} and ends at revision {revision}, written at {}. Its last writes may never have been acknowledged",
+            others.join(" and "),
+            last_write_time(&restored.cluster)
+        );
+        warn_of_old_members(&others.join(" and "), replacement);
+        if replacement != Replacement::Trial {
+            report!(
+                "coracle: never start {} again: it counts towards a majority of the old cluster",
+                quote(&recover.from.display().to_string())
+            );
+        }
+    }
+    print_warnings(&restored);
+    Ok(())
+}
+
+fn warn_of_old_members(members: &str, replacement: Replacement) {
+    let exception = match replacement {
+        Replacement::Trial => {
+            report!(
+                "coracle: this is a trial copy, which never stops the old cluster. Keep clients of the old cluster away from it"
+            );
+            return;
+        }
+        Replacement::UnlessServing => {
+            ", unless the old cluster is serving at that moment (--replace stops it even then)"
+        }
+        Replacement::Declared => ", even if the old cluster is serving (--trial prevents that)",
+    };
+    report!(
+        "coracle: disable {members} before you start the new cluster: if they restart, they can form a majority and serve as a second cluster"
+    );
+    report!(
+        "coracle: an old member stops permanently if it reaches the new cluster at an old member's peer address, with the same peer secret or CA{exception}"
+    );
+}
+
+fn abort(done: &str, reason: &str) -> Failure {
+    report!("coracle: nothing was {done}: {reason}");
+    Failure::Exit(ERROR)
+}
+
+fn last_write_time(cluster: &RestoreReport) -> String {
+    Instant::from_unix_ms(cluster.time.0).to_string()
+}
+
+fn print_summary(
+    connection: &Connection,
+    restored: &RestoreSummary,
+    data: &Path,
+    founders: usize,
+) -> Result<(), Failure> {
+    let RestoreReport { name, revision, term, index, epoch, ended, .. } = &restored.cluster;
+    let (data, written) = (data.display().to_string(), last_write_time(&restored.cluster));
+    let advanced: serde_json::Map<_, _> =
+        restored.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
+    let shown = json!({
+        "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
+        "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced,
+    });
+    let start = format!("coracle serve --name {} --data {}", quote(name), quote(&data));
+    let what =
+        if founders == 1 { "a cluster of one in".into() } else { format!("one of {founders} founders in") };
+    let mut fields = vec![
+        (&*what, data),
+        ("revision", revision.to_string()),
+        ("last log entry", format!("term {term}, index {index}")),
+        ("last written", written),
+        ("new epoch", format!("{epoch} or later: the second in which it first serves")),
+        ("sessions ended", ended.sessions.to_string()),
+        ("keys gone with them", ended.keys.to_string()),
+    ];
+    fields.extend(
+        restored
+            .advanced
+            .iter()
+            .map(|(name, before, now)| ("counter", format!("{name:?} from {before} to {now}"))),
+    );
+    fields.push(("start it with", if founders == 1 { start } else { format!("{start} and its addresses") }));
+    connection.output().item(&shown, &fields)
+}
+
+/// Prints the consequences of the restore that the operator has to act on.
+fn print_warnings(restored: &RestoreSummary) {
+    if let Some(warning) = &restored.warning {
+        report!("coracle: {warning}");
+    }
+    if restored.is_auth_enabled {
+        report!(
+            "coracle: authentication is enabled, with the tokens and passwords in the restored data: repeat any later revocations. The peer secret is not restored: give all members the old one, or a new one from `coracle cert secret`"
+        );
+    }
+    let ended = &restored.cluster.ended;
+    if ended.keys > 0 {
+        report!(
+            "coracle: {} key(s) were deleted with their sessions or leases: their owners must write them again",
+            ended.keys
+        );
+    }
+    let ttls = ended.longest_ttl.iter();
+    let ttls: Vec<_> = ttls
+        .map(|(of, ttl)| format!("{} {}", family_word(*of), Span::from_millis_saturating(ttl.0)))
+        .collect();
+    if !ttls.is_empty() {
+        report!(
+            "coracle: everything that sessions held is released immediately. A holder finds out at its next renewal; one that cannot reach a node assumes that it still holds its claim until its TTL expires. Longest TTLs: {}",
+            ttls.join(", ")
+        );
+    }
+    if !restored.rolled_back.is_empty() {
+        report!(
+            "coracle: {} counter(s) have their values from the restored data, such as {:?}. If a counter issues IDs, advance it with --advance-counter before clients connect",
+            restored.rolled_back.len(),
+            &restored.rolled_back[..restored.rolled_back.len().min(5)]
+        );
+    }
+}

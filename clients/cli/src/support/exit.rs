@@ -1,0 +1,151 @@
+//! Defines the exit codes, and the error type that all commands return.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use coracle_client::Error;
+use coracle_client::api::Code;
+
+pub const ERROR: u8 = 1;
+pub const USAGE: u8 = 2;
+pub const NOT_FOUND: u8 = 3;
+/// A condition failed, or a claim was not granted.
+pub const CONDITION_FAILED: u8 = 4;
+/// No node responded, or none can serve the request.
+pub const UNAVAILABLE: u8 = 5;
+/// Authentication failed, or no role permits the request.
+pub const NOT_ALLOWED: u8 = 6;
+pub const WAIT_TIMED_OUT: u8 = 124;
+pub const CLAIM_LOST: u8 = 125;
+/// This code and the next two have the same meaning as in a shell.
+pub const NOT_EXECUTABLE: u8 = 126;
+pub const NO_SUCH_COMMAND: u8 = 127;
+pub const INTERRUPTED: u8 = 130;
+
+/// Why a command ends early, which determines its message and exit code.
+#[derive(Debug)]
+pub enum Failure {
+    /// A request failed.
+    Client(Error),
+    /// The arguments are invalid. Exits with [`USAGE`].
+    Usage(String),
+    /// Any other error, with its message. Exits with [`ERROR`].
+    Other(String),
+    /// A message with a specific exit code.
+    Coded(u8, String),
+    /// Only an exit code; any message has already been printed.
+    Exit(u8),
+}
+
+impl Failure {
+    pub fn code(&self) -> u8 {
+        match self {
+            Failure::Client(error) => exit_code(error),
+            Failure::Usage(_) => USAGE,
+            Failure::Other(_) => ERROR,
+            Failure::Coded(code, _) | Failure::Exit(code) => *code,
+        }
+    }
+
+    /// Prints the message, if any, and returns the exit code.
+    pub fn report(self) -> ExitCode {
+        match &self {
+            // Ignore write errors: a reader that closed the pipe does not want the output.
+            Failure::Client(Error::Shown(line)) => drop(writeln!(std::io::stdout(), "{line}")),
+            Failure::Client(error) => report!("coracle: {error}"),
+            Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => {
+                report!("coracle: {text}")
+            }
+            Failure::Exit(_) => {}
+        }
+        ExitCode::from(self.code())
+    }
+}
+
+/// Maps a client error to its exit code.
+pub fn exit_code(error: &Error) -> u8 {
+    match error {
+        Error::Problem(problem) => match problem.status {
+            401 | 403 if matches!(problem.code, Code::Unauthenticated | Code::PermissionDenied) => {
+                NOT_ALLOWED
+            }
+            404 => NOT_FOUND,
+            409 | 412 => CONDITION_FAILED,
+            429 | 502 | 503 | 504 => UNAVAILABLE,
+            _ => ERROR,
+        },
+        Error::Unreachable { .. } => UNAVAILABLE,
+        Error::Invalid(_) => USAGE,
+        Error::NotAcquired { .. } => WAIT_TIMED_OUT,
+        Error::SessionLost(_) | Error::ClaimLost { .. } => CLAIM_LOST,
+        Error::Shown(_) => 0,
+        _ => ERROR,
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Failure::Client(error)
+    }
+}
+
+impl From<std::io::Error> for Failure {
+    fn from(error: std::io::Error) -> Self {
+        // The reader closed the pipe, as `head` does. That is not an error.
+        if error.kind() == std::io::ErrorKind::BrokenPipe {
+            return Failure::Exit(0);
+        }
+        Failure::Other(error.to_string())
+    }
+}
+
+impl From<serde_json::Error> for Failure {
+    fn from(error: serde_json::Error) -> Self {
+        if error.io_error_kind() == Some(std::io::ErrorKind::BrokenPipe) {
+            return Failure::Exit(0);
+        }
+        Failure::Other(error.to_string())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_client::LossReason;
+    use coracle_client::api::{Effect, Problem};
+
+    use super::*;
+
+    #[test]
+    fn every_kind_of_error_has_its_code() {
+        for (code, exit) in [
+            (Code::KeyNotFound, 3),
+            (Code::SessionNotFound, 3),
+            (Code::LockHeld, 4),
+            (Code::RevisionMismatch, 4),
+            (Code::FenceStale, 4),
+            (Code::NoLeader, 5),
+            (Code::CommitTimeout, 5),
+            (Code::RateLimited, 5),
+            (Code::Unauthenticated, 6),
+            (Code::PermissionDenied, 6),
+            (Code::InvalidArgument, 1),
+            (Code::TooLarge, 1),
+            (Code::Compacted, 1),
+            (Code::Internal, 1),
+            (Code::QuotaExceeded, 1),
+            (Code::DiskFull, 1),
+        ] {
+            assert_eq!(exit_code(&Error::from(Problem::new(code, ""))), exit, "{code}");
+        }
+        let unreachable = Error::Unreachable { detail: String::new(), effect: Effect::None };
+        assert_eq!(exit_code(&unreachable), 5);
+        assert_eq!(exit_code(&Error::Invalid(String::new())), 2);
+        assert_eq!(exit_code(&Error::Tls(String::new())), 1);
+        assert_eq!(exit_code(&Error::NotAcquired { name: String::new(), position: 1 }), 124);
+        assert_eq!(exit_code(&Error::SessionLost(LossReason::Expired)), 125);
+        assert_eq!(exit_code(&Error::ClaimLost { name: String::new(), reason: LossReason::Expired }), 125);
+        assert_eq!(Failure::Usage(String::new()).code(), 2);
+        assert_eq!(Failure::Exit(77).code(), 77);
+        assert_eq!(Failure::from(std::io::Error::from(std::io::ErrorKind::BrokenPipe)).code(), 0);
+    }
+}

@@ -1,0 +1,52 @@
+//! Defines the arguments that supply a value: literally, from a file, or from standard input.
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use coracle_client::api::Value;
+
+use crate::support::bytes_arg::into_bytes;
+use crate::support::exit::Failure;
+use crate::support::input;
+
+#[derive(Debug, clap::Args)]
+pub struct ValueArg {
+    /// Value to send; reads standard input if omitted or `-`. After `--`, any text is taken literally
+    #[arg(id = "content", value_name = "VALUE")]
+    value: Option<OsString>,
+    /// File to read the value from
+    #[arg(long, short, value_name = "FILE", conflicts_with = "content")]
+    pub file: Option<PathBuf>,
+    /// Content type of the value [default: text if the value is UTF-8, otherwise binary]
+    #[arg(long, value_name = "TYPE")]
+    content_type: Option<String>,
+}
+
+impl ValueArg {
+    /// Reads the whole value into memory.
+    pub fn read(self) -> Result<Value, Failure> {
+        let bytes = match (self.value, self.file) {
+            (Some(value), _) => into_bytes(value),
+            (None, Some(file)) => input::read(file)?,
+            (None, None) => {
+                let bytes = input::read(input::STDIO_NAME)?;
+                if bytes.is_empty() {
+                    report!(
+                        "coracle: warning: no value was given and standard input is empty, so the value is empty. Pass '' for an empty value, and put -- before a value that looks like an option"
+                    );
+                }
+                bytes
+            }
+        };
+        Ok(match self.content_type {
+            Some(content_type) => Value::new(bytes, content_type),
+            None => Value::from(bytes),
+        })
+    }
+}
+
+/// Splits a `--header NAME=VALUE` argument.
+pub fn parse_header(text: &str) -> Result<(&str, &str), Failure> {
+    text.split_once('=')
+        .ok_or_else(|| Failure::Usage(format!("--header must have the form NAME=VALUE actual={text:?}")))
+}

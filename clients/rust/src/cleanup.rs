@@ -1,0 +1,137 @@
+//! Cleanup tasks: calls that release something in the cluster, and are made even if the caller has gone.
+//!
+//! Code that may leave state in the cluster owns a [`CleanupTask`] from before its first request. Dropping the task, on
+//! any thread, sends the call. Other `Drop` implementations and cancelled futures therefore never need to find a
+//! runtime or retry.
+
+mod cancelled_call;
+mod pending;
+mod shutdown;
+
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+
+use crate::backoff::Backoff;
+use crate::call::ApiCall;
+use crate::clock::BootInstant;
+use crate::keepalive::SessionLiveness;
+use crate::{Coracle, Error};
+
+pub(crate) use cancelled_call::{LINGER, send_or_undo};
+pub(crate) use pending::{PendingCleanups, wait_for_pending_cleanups};
+pub(crate) use shutdown::ShutdownCleanup;
+
+/// The deadline of one round of background attempts, regardless of the caller's deadline.
+const ROUND_DEADLINE: Duration = Duration::from_secs(30);
+
+/// How long a cleanup is retried if the client does not know when the object would expire on its own.
+pub(crate) const DEFAULT_CLEANUP_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// A call that is sent in the background on drop, unless it was already run or cancelled.
+#[derive(Debug)]
+pub(crate) struct CleanupTask(Option<Box<CleanupRequest>>);
+
+/// How long a cleanup task is retried while no node responds.
+#[derive(Debug, Clone)]
+pub(crate) enum RetryLimit {
+    For(Duration),
+    /// For as long as this session is alive.
+    WhileAlive(SessionLiveness),
+}
+
+#[derive(Debug)]
+struct CleanupRequest {
+    client: Coracle,
+    call: ApiCall,
+    retry_limit: RetryLimit,
+    runtime: Option<Handle>,
+}
+
+impl CleanupTask {
+    pub fn new(client: &Coracle, call: ApiCall, retry_limit: RetryLimit) -> Self {
+        let runtime = match &retry_limit {
+            // Run the cleanup on the runtime that renews the session.
+            RetryLimit::WhileAlive(life) => Some(life.runtime.clone()),
+            RetryLimit::For(_) => Handle::try_current().ok(),
+        };
+        Self(Some(Box::new(CleanupRequest { client: client.clone(), call, retry_limit, runtime })))
+    }
+
+    /// Runs the task on `runtime`.
+    pub fn on_runtime(mut self, runtime: &Handle) -> Self {
+        if let Some(order) = &mut self.0 {
+            order.runtime = Some(runtime.clone());
+        }
+        self
+    }
+
+    /// Modifies the call, for example once a token or generation is known.
+    pub fn update_call(&mut self, change: impl FnOnce(ApiCall) -> ApiCall) {
+        if let Some(mut order) = self.0.take() {
+            order.call = change(order.call);
+            self.0 = Some(order);
+        }
+    }
+
+    /// Discards the task without sending the call.
+    pub fn cancel(mut self) {
+        self.0 = None;
+    }
+
+    /// Sends the call now. If no node gives a definite result in time, or the future is dropped, it continues in the
+    /// background.
+    pub async fn run(self) -> Result<(), Error> {
+        let Some(order) = &self.0 else { return Ok(()) };
+        let result = order.client.send(order.call.clone()).await.map(drop);
+        if !result.as_ref().is_err_and(Error::is_inconclusive) {
+            self.cancel();
+        }
+        result
+    }
+}
+
+impl Drop for CleanupTask {
+    fn drop(&mut self) {
+        let Some(order) = self.0.take() else { return };
+        let (runtime, mark) = (order.runtime.clone(), order.client.pending_cleanups.register(&order.call));
+        let mut running = RunningCleanup { order, is_done: false };
+        if let Some(runtime) = runtime {
+            runtime.spawn(async move {
+                running.retry_until_done().await;
+                drop(mark);
+            });
+        }
+    }
+}
+
+/// A cleanup task running in the background. It is dropped unfinished only if its runtime shuts down or it has none.
+struct RunningCleanup {
+    order: Box<CleanupRequest>,
+    is_done: bool,
+}
+
+impl RunningCleanup {
+    async fn retry_until_done(&mut self) {
+        let CleanupRequest { client, call, retry_limit, .. } = &*self.order;
+        let (client, start) = (client.with_deadline(ROUND_DEADLINE), BootInstant::now());
+        let matters = || match retry_limit {
+            RetryLimit::For(time) => !(start + *time).has_passed(),
+            RetryLimit::WhileAlive(life) => life.is_alive(),
+        };
+        let mut backoff = Backoff::default();
+        while client.send(call.clone()).await.is_err_and(|error| error.is_inconclusive()) && matters() {
+            tokio::time::sleep(backoff.next()).await;
+        }
+        self.is_done = true;
+    }
+}
+
+impl Drop for RunningCleanup {
+    fn drop(&mut self) {
+        if !self.is_done {
+            let CleanupRequest { client, call, .. } = &*self.order;
+            client.shutdown_cleanup.send_blocking(client, call);
+        }
+    }
+}

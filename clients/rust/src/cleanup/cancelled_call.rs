@@ -1,0 +1,63 @@
+//! Undoes cancelled calls whose cleanup needs data from the response, such as a session ID, generation or receipts.
+
+use std::pin::Pin;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tokio::time::Instant;
+
+use super::CleanupTask;
+use crate::call::ApiCall;
+use crate::transport::ApiResponse;
+use crate::{Coracle, Error};
+
+/// How long after its start a cancelled call may continue. It is short because the call might only take effect that
+/// late, when it is no longer wanted.
+pub(crate) const LINGER: Duration = Duration::from_secs(2);
+
+/// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
+/// then, it is passed to `undo`, and the cleanup task that `undo` returns is run.
+pub(crate) async fn send_or_undo(
+    client: &Coracle,
+    call: ApiCall,
+    linger: Duration,
+    undo: impl FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync + 'static,
+) -> Result<ApiResponse, Error> {
+    let end = Instant::now() + linger.min(client.transport.attempt_timeout);
+    let mut unanswered = UndoOnCancel { client, call: &call, end, runtime: Handle::current(), pending: None };
+    let (client, call) = (client.clone(), call.clone());
+    let (response, _) =
+        unanswered.pending.insert((Box::pin(async move { client.send(call).await }), Box::new(undo)));
+    let result = response.await;
+    unanswered.pending = None;
+    result
+}
+
+// Both are `Sync`, so that the futures of public functions are.
+type InFlightCall = Pin<Box<dyn Future<Output = Result<ApiResponse, Error>> + Send + Sync>>;
+type Undo = Box<dyn FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync>;
+
+struct UndoOnCancel<'a> {
+    client: &'a Coracle,
+    call: &'a ApiCall,
+    end: Instant,
+    runtime: Handle,
+    pending: Option<(InFlightCall, Undo)>,
+}
+
+impl Drop for UndoOnCancel<'_> {
+    fn drop(&mut self) {
+        let Some((response, undo)) = self.pending.take() else { return };
+        let (end, mark) = (self.end, self.client.pending_cleanups.register(self.call));
+        self.runtime.spawn(async move {
+            // Even after `end`, this returns a response that has already arrived.
+            let response = tokio::time::timeout_at(end, response).await;
+            if let Ok(Ok(response)) = response
+                && let Some(cleanup) = undo(&response)
+            {
+                let _ = cleanup.run().await;
+            }
+            drop(mark);
+        });
+    }
+}

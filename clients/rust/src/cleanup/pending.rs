@@ -1,0 +1,70 @@
+//! Tracks a client's pending cleanup tasks, so that dropping a claim and acquiring it again happen in that order.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::watch;
+
+use crate::Coracle;
+use crate::call::ApiCall;
+
+/// The pending tasks by request path and sequence number. A task's channel closes when it finishes.
+type PendingByPath = HashMap<String, BTreeMap<u64, watch::Sender<()>>>;
+
+#[derive(Debug, Default)]
+pub(crate) struct PendingCleanups {
+    marks: Mutex<PendingByPath>,
+    next: AtomicU64,
+}
+
+/// Marks a cleanup task as pending until it is dropped.
+pub(super) struct PendingCleanupGuard {
+    all: Arc<PendingCleanups>,
+    path: String,
+    number: u64,
+}
+
+impl PendingCleanups {
+    pub(super) fn register(self: &Arc<Self>, call: &ApiCall) -> PendingCleanupGuard {
+        let (path, number) =
+            (call.path_without_query().to_owned(), self.next.fetch_add(1, Ordering::Relaxed));
+        self.marks().entry(path.clone()).or_default().insert(number, watch::Sender::new(()));
+        PendingCleanupGuard { all: Arc::clone(self), path, number }
+    }
+
+    fn subscribe_to_path(&self, call: &ApiCall) -> Vec<watch::Receiver<()>> {
+        self.marks()
+            .get(call.path_without_query())
+            .into_iter()
+            .flat_map(BTreeMap::values)
+            .map(watch::Sender::subscribe)
+            .collect()
+    }
+
+    fn marks(&self) -> MutexGuard<'_, PendingByPath> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for PendingCleanupGuard {
+    fn drop(&mut self) {
+        let mut marks = self.all.marks();
+        let Some(of_path) = marks.get_mut(&self.path) else { return };
+        of_path.remove(&self.number);
+        if of_path.is_empty() {
+            marks.remove(&self.path);
+        }
+    }
+}
+
+/// Waits for the cleanup tasks currently pending on the path of `call`, for at most the timeout of one attempt.
+pub(crate) async fn wait_for_pending_cleanups(client: &Coracle, call: &ApiCall) {
+    let earlier = client.pending_cleanups.subscribe_to_path(call);
+    let all_over = async {
+        for mut cleanup in earlier {
+            let _ = cleanup.changed().await;
+        }
+    };
+    let _ = tokio::time::timeout(client.transport.attempt_timeout.min(client.deadline()), all_over).await;
+}

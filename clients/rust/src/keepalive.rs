@@ -1,0 +1,300 @@
+//! Keeps a session alive in the background, and tracks by the local clock how long it can be relied on.
+//!
+//! Validity is counted from when the last successful renewal was *sent*, so it ends on the client before it ends on the
+//! server. A lost session is never revived; the caller must open a new one.
+
+mod loss_poll;
+mod renewal;
+mod status;
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use coracle_api::{Code, Lost, Progress, SessionId};
+use futures::Stream;
+use reqwest::Method;
+use tokio::runtime::Handle;
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::AbortHandle;
+
+use crate::call::ApiCall;
+use crate::cleanup::{CleanupTask, RetryLimit};
+use crate::clock::{self, BootInstant};
+use crate::recipes::lock::ClaimTarget;
+use crate::{Coracle, Error, LossReason};
+
+use loss_poll::LossListener;
+pub(crate) use status::GrantToken;
+use status::LocalSessionStatus;
+
+/// The state of a session according to the local clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SessionState {
+    /// Renewals are succeeding.
+    Active,
+    /// The last renewal failed or was [rejected](Session::refused). The session remains valid for
+    /// [`Session::valid_for`].
+    Suspended,
+    /// The session has ended permanently.
+    Lost(LossReason),
+}
+
+/// An open session that is renewed in the background. Clones share the session. Dropping the last clone closes it on a
+/// best-effort basis. Use [`Session::close`] to wait for confirmation.
+#[derive(Debug, Clone)]
+#[doc(alias = "lease")]
+pub struct Session {
+    inner: Arc<SessionInner>,
+}
+
+#[derive(Debug)]
+struct SessionInner {
+    shared: Arc<KeepAliveState>,
+    task: AbortHandle,
+    /// The runtime of the keep-alive task.
+    runtime: Handle,
+}
+
+#[derive(Debug)]
+struct KeepAliveState {
+    client: Coracle,
+    id: SessionId,
+    ttl: Duration,
+    status: watch::Sender<LocalSessionStatus>,
+    progress: Mutex<Option<Progress>>,
+    renew_now: Notify,
+    /// The number of callers that are waiting for a loss.
+    listeners: watch::Sender<usize>,
+}
+
+/// Observes whether a session is alive, without keeping it open.
+#[derive(Debug, Clone)]
+pub(crate) struct SessionLiveness {
+    status: watch::Receiver<LocalSessionStatus>,
+    /// The runtime that renews the session.
+    pub runtime: Handle,
+}
+
+impl SessionLiveness {
+    pub fn is_alive(&self) -> bool {
+        self.status.borrow().loss(None).is_none()
+    }
+}
+
+impl Session {
+    /// Starts renewing a session that is valid for `valid_for`, counted from `sent`.
+    pub(crate) fn start_keepalive(
+        client: Coracle,
+        id: SessionId,
+        ttl: Duration,
+        valid_for: Duration,
+        sent: BootInstant,
+    ) -> Self {
+        let shared = Arc::new(KeepAliveState {
+            client,
+            id,
+            ttl,
+            status: watch::Sender::new(LocalSessionStatus::new(sent + valid_for)),
+            progress: Mutex::new(None),
+            renew_now: Notify::new(),
+            listeners: watch::Sender::new(0),
+        });
+        // If the open request was retried, less than the full TTL remains.
+        let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
+        let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
+        let keeper = runtime.spawn(async move {
+            let reason = tokio::select! {
+                reason = renewal::renew_loop(&kept, due) => reason,
+                () = loss_poll::poll_for_changes(&kept) => return,
+            };
+            if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
+                // The last renewal still holds, so the application has that time to stop cleanly.
+                kept.status.send_modify(|status| {
+                    status.rejection = Some(reason);
+                    status.set_state(SessionState::Suspended);
+                });
+                let valid_until = kept.status.borrow().valid_until;
+                clock::sleep_until(valid_until).await;
+            }
+            kept.set_state(SessionState::Lost(reason));
+        });
+        Self { inner: Arc::new(SessionInner { shared, task: keeper.abort_handle(), runtime }) }
+    }
+
+    #[must_use]
+    pub fn id(&self) -> SessionId {
+        self.inner.shared.id
+    }
+
+    #[must_use]
+    pub fn ttl(&self) -> Duration {
+        self.inner.shared.ttl
+    }
+
+    #[must_use]
+    pub fn state(&self) -> SessionState {
+        let status = self.inner.shared.status.borrow();
+        // Check the clock, in case the keep-alive task has not had a chance to run.
+        status.loss(None).map_or(status.state, SessionState::Lost)
+    }
+
+    /// Returns how long the session remains valid without another renewal, or zero if it is lost.
+    #[must_use]
+    pub fn valid_for(&self) -> Duration {
+        match self.state() {
+            SessionState::Lost(_) => Duration::ZERO,
+            _ => self.inner.shared.status.borrow().valid_until.remaining(),
+        }
+    }
+
+    /// Returns a stream of the current state and later changes. It ends after [`SessionState::Lost`].
+    pub fn states(&self) -> impl Stream<Item = SessionState> + Send + use<> {
+        let mut receiver = self.inner.shared.status.subscribe();
+        receiver.mark_changed();
+        futures::stream::unfold((receiver, None), |(mut receiver, last)| async move {
+            if matches!(last, Some(SessionState::Lost(_))) {
+                return None;
+            }
+            loop {
+                receiver.changed().await.ok()?;
+                let state = receiver.borrow_and_update().state;
+                if last != Some(state) {
+                    return Some((state, (receiver, Some(state))));
+                }
+            }
+        })
+    }
+
+    /// Returns whether, as of the last renewal, the progress had not changed for [`crate::OpenSession::stall_after`].
+    #[must_use]
+    pub fn stalled(&self) -> bool {
+        self.inner.shared.status.borrow().stalled
+    }
+
+    /// Returns a stream of what the live session loses, such as locks that an operator breaks or keys and registrations
+    /// that another client removes. It starts with the last 1024 earlier losses, misses no later one, and ends with the
+    /// session.
+    pub fn losses(&self) -> impl Stream<Item = Lost> + Send + use<> {
+        let start = (self.subscribe_losses(), self.inner.shared.listeners.clone());
+        futures::stream::unfold(start, |(mut losses, listeners)| async move {
+            let _listener = LossListener::new(&listeners);
+            Some((losses.recv().await?, (losses, listeners)))
+        })
+    }
+
+    /// Waits until the session is lost. If another client closes it, that is detected within about a second.
+    pub async fn lost(&self) -> LossReason {
+        let _listener = self.listen_for_loss();
+        self.wait_for_loss(None).await
+    }
+
+    /// Waits until a renewal is rejected with 401 or 403. The session and all that it holds remain valid for
+    /// [`Session::valid_for`], and are then lost for this reason. Never resolves for a session that ends otherwise.
+    ///
+    /// If the credentials come from a file, renewals continue after a 401. The session becomes [`SessionState::Active`]
+    /// again if the file gets valid credentials of the same principal in that time.
+    #[doc(alias = "rejected")]
+    pub async fn refused(&self) -> LossReason {
+        let mut receiver = self.inner.shared.status.subscribe();
+        loop {
+            if let Some(reason) = receiver.borrow_and_update().rejection {
+                return reason;
+            }
+            // `self` owns the sender, so the channel cannot close.
+            let _ = receiver.changed().await;
+        }
+    }
+
+    /// Detects losses within about a second, rather than at the next renewal, until the guard is dropped.
+    pub(crate) fn listen_for_loss(&self) -> LossListener {
+        LossListener::new(&self.inner.shared.listeners)
+    }
+
+    /// Subscribes to the losses that renewals report.
+    pub(crate) fn subscribe_losses(&self) -> mpsc::UnboundedReceiver<Lost> {
+        let (reader, losses) = mpsc::unbounded_channel();
+        self.inner.shared.status.send_modify(|status| status.add_subscriber(reader));
+        losses
+    }
+
+    /// Waits until a renewal or the clock shows that `claim` is lost, or with `None` that the session is.
+    pub(crate) async fn wait_for_loss(&self, claim: Option<(&ClaimTarget, GrantToken)>) -> LossReason {
+        let mut receiver = self.inner.shared.status.subscribe();
+        loop {
+            if let Some(reason) = receiver.borrow_and_update().loss(claim) {
+                return reason;
+            }
+            let valid_until = receiver.borrow().valid_until;
+            // `self` owns the sender, so the channel cannot close.
+            let _ = clock::timeout_at(valid_until, receiver.changed()).await;
+        }
+    }
+
+    pub(crate) fn liveness(&self) -> SessionLiveness {
+        SessionLiveness { status: self.inner.shared.status.subscribe(), runtime: self.inner.runtime.clone() }
+    }
+
+    /// Returns why a claim of this session was lost, or `None` if it is still held.
+    pub(crate) fn claim_loss(&self, claim: &ClaimTarget, grant: GrantToken) -> Option<LossReason> {
+        self.inner.shared.status.borrow().loss(Some((claim, grant)))
+    }
+
+    /// Reports the progress of the session's work, 0 to 100. It triggers an immediate renewal.
+    pub fn report(&self, percent: u8, note: Option<String>) {
+        let progress = Progress { percent: percent.min(100), note };
+        *self.inner.shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
+        self.inner.shared.renew_now.notify_one();
+    }
+
+    /// Closes the session, which releases everything that it holds and cancels its waits.
+    ///
+    /// # Errors
+    /// See [`Error`]. Closing a session that has already ended is not an error.
+    pub async fn close(self) -> Result<(), Error> {
+        match self.inner.end().run().await {
+            Err(error) if is_gone(&error) => Ok(()),
+            closed => closed,
+        }
+    }
+
+    /// Closes a claim's dedicated session after the claim's last call. If that call had no definite result, the session
+    /// is closed in the background, so that the caller does not wait a second time.
+    pub(crate) async fn close_after(&self, error: Option<&Error>) {
+        let closing = self.inner.end();
+        if !error.is_some_and(Error::is_inconclusive) {
+            let _ = closing.run().await;
+        }
+    }
+}
+
+impl KeepAliveState {
+    fn set_state(&self, state: SessionState) {
+        self.status.send_if_modified(|status| status.set_state(state));
+    }
+}
+
+impl SessionInner {
+    /// Ends the session locally, and returns the task that closes it in the cluster.
+    fn end(&self) -> CleanupTask {
+        let KeepAliveState { client, id, ttl, .. } = &*self.shared;
+        self.task.abort();
+        self.shared.set_state(SessionState::Lost(LossReason::Closed));
+        CleanupTask::new(client, close_call(*id), RetryLimit::For(*ttl)).on_runtime(&self.runtime)
+    }
+}
+
+impl Drop for SessionInner {
+    fn drop(&mut self) {
+        if !self.shared.status.borrow().is_lost() {
+            drop(self.end());
+        }
+    }
+}
+
+pub(crate) fn close_call(id: SessionId) -> ApiCall {
+    ApiCall::write(Method::DELETE, format!("/v1/sessions/{id}"))
+}
+
+fn is_gone(error: &Error) -> bool {
+    matches!(error.code(), Some(Code::SessionNotFound | Code::SessionExpired | Code::EpochChanged))
+}

@@ -1,0 +1,129 @@
+//! The client's view of a session: how long it is valid, what it holds and what it has lost.
+
+use std::collections::VecDeque;
+
+use coracle_api::{Hold, Lost, SessionRenewed};
+use tokio::sync::mpsc::UnboundedSender;
+
+use crate::clock::BootInstant;
+use crate::recipes::lock::ClaimTarget;
+use crate::{LossReason, SessionState};
+
+/// How many losses are kept for later subscribers. An older loss of a claim is still detected by its absence from the
+/// holds.
+const MAX_RECENT_LOSSES: usize = 1024;
+
+#[derive(Debug)]
+pub(super) struct LocalSessionStatus {
+    pub state: SessionState,
+    pub valid_until: BootInstant,
+    /// Why renewals are rejected. Unless a later one is accepted, the session ends with its validity.
+    pub rejection: Option<LossReason>,
+    /// The most recent losses, in the order in which renewals reported them.
+    revoked: VecDeque<Lost>,
+    /// The subscribers to losses.
+    subscribers: Vec<UnboundedSender<Lost>>,
+    /// The revision up to which losses have been reported. `None` before the first renewal.
+    pub losses_revision: Option<u64>,
+    /// Whether the last renewal reported the session as stalled.
+    pub stalled: bool,
+    /// The revision at which the responding node read the session's holds, and those holds.
+    held: Option<(u64, Vec<Hold>)>,
+}
+
+/// A claim's fencing token, and a revision at which the claim was held.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct GrantToken {
+    pub token: u64,
+    pub revision: u64,
+}
+
+impl LocalSessionStatus {
+    pub fn new(valid_until: BootInstant) -> Self {
+        Self {
+            state: SessionState::Active,
+            valid_until,
+            rejection: None,
+            revoked: VecDeque::new(),
+            subscribers: Vec::new(),
+            losses_revision: None,
+            stalled: false,
+            held: None,
+        }
+    }
+
+    pub fn is_lost(&self) -> bool {
+        matches!(self.state, SessionState::Lost(_))
+    }
+
+    /// Sets the state unless the session is already lost. Returns whether it changed.
+    pub fn set_state(&mut self, state: SessionState) -> bool {
+        if self.is_lost() || self.state == state {
+            return false;
+        }
+        self.state = state;
+        if self.is_lost() {
+            self.subscribers.clear();
+        }
+        true
+    }
+
+    pub fn add_subscriber(&mut self, reader: UnboundedSender<Lost>) {
+        for lost in &self.revoked {
+            let _ = reader.send(lost.clone());
+        }
+        self.subscribers.retain(|reader| !reader.is_closed());
+        if !self.is_lost() {
+            self.subscribers.push(reader);
+        }
+    }
+
+    /// Applies the response to a renewal that was sent at `sent`.
+    pub fn apply_renewal(&mut self, sent: BootInstant, revision: Option<u64>, renewed: SessionRenewed) {
+        // The loss may already have been reported, so it must not be undone.
+        if self.loss(None).is_some() {
+            return;
+        }
+        (self.state, self.rejection) = (SessionState::Active, None);
+        // A renewal never shortens the validity.
+        self.valid_until = self.valid_until.max(sent + renewed.valid_for.as_duration());
+        self.stalled = renewed.stalled;
+        // A lagging node must not move the position backwards.
+        self.losses_revision = self.losses_revision.max(Some(renewed.revision));
+        for lost in renewed.lost {
+            self.subscribers.retain(|reader| reader.send(lost.clone()).is_ok());
+            if self.revoked.len() == MAX_RECENT_LOSSES {
+                self.revoked.pop_front();
+            }
+            self.revoked.push_back(lost);
+        }
+        // Ignore the holds from a node that is behind an earlier response.
+        let seen = self.held.as_ref().map_or(0, |(revision, _)| *revision);
+        if let Some(revision) = revision.filter(|revision| *revision >= seen) {
+            self.held = Some((revision, renewed.holds));
+        }
+    }
+
+    /// Returns why `claim`, or with `None` the session, was lost. Returns `None` if it is still valid.
+    pub fn loss(&self, claim: Option<(&ClaimTarget, GrantToken)>) -> Option<LossReason> {
+        if let SessionState::Lost(reason) = self.state {
+            return Some(reason);
+        }
+        if self.valid_until.has_passed() {
+            return Some(self.rejection.unwrap_or(LossReason::OutOfTime));
+        }
+        let (claim, GrantToken { token, revision: granted }) = claim?;
+        // A lock and a semaphore with the same name can have the same token, so compare the resource type too.
+        let is = |family: &str, name: &str| {
+            family == claim.routes.name && coracle_api::name::answers(&claim.name, name)
+        };
+        let reported =
+            self.revoked.iter().any(|lost| is(&lost.family, &lost.name) && lost.token == Some(token));
+        // A missing hold counts only if the node read the session at or after the grant's revision.
+        let missing = self.held.as_ref().is_some_and(|(revision, holds)| {
+            *revision >= granted
+                && !holds.iter().any(|hold| is(&hold.family, &hold.name) && hold.token == token)
+        });
+        (reported || missing).then_some(LossReason::Revoked)
+    }
+}

@@ -1,0 +1,185 @@
+//! The guard of a granted lock, semaphore or election claim, and its fencing token.
+
+use std::fmt;
+use std::future::Future;
+use std::time::Duration;
+
+use coracle_api::{Code, Mode};
+
+use crate::escape::escape;
+use crate::keepalive::GrantToken;
+use crate::recipes::claim_handle::ClaimHandle;
+use crate::recipes::lock::ClaimTarget;
+use crate::{Error, LossReason, Session};
+
+/// A claim's name and fencing token. Attach it to the writes that the claim protects. They fail with 412 `fence_stale`
+/// once the claim is no longer held.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(alias = "fencing token")]
+pub struct Fence {
+    claim: String,
+    token: u64,
+}
+
+impl Fence {
+    /// Creates a fence from a claim, such as `locks/deploy`, and the fencing token of its grant.
+    #[must_use]
+    pub fn new(claim: impl Into<String>, token: u64) -> Self {
+        Self { claim: claim.into(), token }
+    }
+
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// Returns the claim, such as `locks/deploy`.
+    #[must_use]
+    pub fn claim(&self) -> String {
+        self.claim.clone()
+    }
+}
+
+impl fmt::Display for Fence {
+    /// Formats the value of the `If-Held` header, with the name percent-encoded.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (family, name) = self.claim.split_once('/').unwrap_or(("", &self.claim));
+        write!(f, "{family}/{}; token={}", escape(name.as_bytes()), self.token)
+    }
+}
+
+/// A held lock, semaphore permits or leadership. Dropping the guard releases the claim in the background.
+/// [`ClaimGuard::release`] waits for the release, and reports whether the claim was held until then.
+///
+/// The claim lasts only as long as its session, and a process that was paused may wrongly believe that it still holds
+/// it. Attach the [`Fence`] to every write that depends on the claim.
+#[derive(Debug)]
+#[doc(alias = "LockGuard")]
+pub struct ClaimGuard {
+    handle: ClaimHandle,
+    claim: ClaimTarget,
+    grant: GrantToken,
+    mode: Mode,
+    session: Session,
+    /// Whether the session was opened for this claim and is closed with it.
+    own_session: bool,
+}
+
+impl ClaimGuard {
+    pub(crate) fn new(
+        handle: ClaimHandle,
+        claim: ClaimTarget,
+        grant: GrantToken,
+        mode: Mode,
+        session: Session,
+        own_session: bool,
+    ) -> Self {
+        Self { handle, claim, grant, mode, session, own_session }
+    }
+
+    /// Returns the fencing token, which is greater than that of every earlier holder.
+    #[must_use]
+    pub fn token(&self) -> u64 {
+        self.grant.token
+    }
+
+    /// Returns the lock mode. It is always exclusive for semaphores and elections.
+    #[must_use]
+    pub fn mode(&self) -> Mode {
+        self.mode
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.claim.name
+    }
+
+    #[must_use]
+    pub fn fence(&self) -> Fence {
+        Fence::new(self.claim.to_string(), self.grant.token)
+    }
+
+    #[must_use]
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Returns how long the claim remains valid without another renewal, or zero if it is lost.
+    #[must_use]
+    pub fn valid_for(&self) -> Duration {
+        if self.check().is_err() { Duration::ZERO } else { self.session.valid_for() }
+    }
+
+    /// Checks that the claim is still held according to the local clock, without contacting the cluster.
+    ///
+    /// # Errors
+    /// [`Error::ClaimLost`].
+    pub fn check(&self) -> Result<(), Error> {
+        match self.session.claim_loss(&self.claim, self.grant) {
+            None => Ok(()),
+            Some(reason) => Err(self.loss_error(reason)),
+        }
+    }
+
+    /// Waits until the claim is lost. A break or transfer is detected within about a second, regardless of the TTL.
+    pub async fn lost(&self) -> LossReason {
+        let _listener = self.session.listen_for_loss();
+        self.session.wait_for_loss(Some((&self.claim, self.grant))).await
+    }
+
+    /// Runs `block` while the claim is held. If the claim is lost, the block is cancelled at its current await point.
+    ///
+    /// # Errors
+    /// [`Error::ClaimLost`], even if the loss is detected only after the block has finished. Otherwise the block's
+    /// error.
+    pub async fn run<T, E, F>(&self, block: impl FnOnce(Fence) -> F) -> Result<T, E>
+    where
+        F: Future<Output = Result<T, E>>,
+        E: From<Error>,
+    {
+        self.check()?;
+        let done = tokio::select! {
+            biased;
+            reason = self.lost() => return Err(self.loss_error(reason).into()),
+            done = block(self.fence()) => done,
+        };
+        self.check()?;
+        done
+    }
+
+    /// Releases the claim and waits for confirmation.
+    ///
+    /// # Errors
+    /// [`Error::ClaimLost`] if the claim was no longer held. See [`Error`] for other failures.
+    #[doc(alias = "unlock")]
+    pub async fn release(self) -> Result<(), Error> {
+        let held = self.check();
+        // Closing a dedicated session would also release the claim, but would not report whether the token was current.
+        let released = self.handle.end().await;
+        if self.own_session {
+            self.session.close_after(released.as_ref().err()).await;
+        }
+        held?;
+        let reason = match released.as_ref().err().and_then(Error::code) {
+            Some(Code::NotHolder | Code::NotLeader | Code::ClaimEnded) => LossReason::Revoked,
+            Some(Code::SessionExpired | Code::SessionNotFound | Code::EpochChanged) => LossReason::Expired,
+            _ => return released,
+        };
+        Err(Error::ClaimLost { name: self.claim.name, reason })
+    }
+
+    fn loss_error(&self, reason: LossReason) -> Error {
+        Error::ClaimLost { name: self.claim.name.clone(), reason }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fence_as_a_header() {
+        assert_eq!(Fence::new("locks/deploy", 811).to_string(), "locks/deploy; token=811");
+        assert_eq!(Fence::new("locks/a/b; \u{e4}", 8).to_string(), "locks/a%2Fb%3B%20%C3%A4; token=8");
+    }
+}

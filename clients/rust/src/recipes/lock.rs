@@ -1,0 +1,379 @@
+//! Acquires locks, semaphore permits and leadership through their wait queues, and manages locks.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use coracle_api::{
+    AcquireMany, AcquiredMany, Broken, Code, Lock, LockConfig, Mode, Released, Renewed, SessionId, Value,
+    Waiting,
+};
+use reqwest::{Method, StatusCode};
+
+use crate::call::ApiCall;
+use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};
+use crate::escape::escape;
+use crate::keepalive::GrantToken;
+use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
+use crate::session::all_pages;
+use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
+
+/// The longest single long poll. It bounds the time lost to a node that fails silently. The waiter keeps its position.
+pub(crate) const MAX_LONG_POLL: Duration = Duration::from_secs(10);
+
+/// A resource type that can be claimed, with the path segments of its routes.
+#[derive(Debug)]
+pub(crate) struct ClaimRoutes {
+    pub name: &'static str,
+    pub acquire_verb: &'static str,
+    pub release_verb: &'static str,
+}
+
+pub(crate) static LOCKS: ClaimRoutes =
+    ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
+
+/// The object of a claim, such as one lock.
+#[derive(Debug, Clone)]
+pub(crate) struct ClaimTarget {
+    pub routes: &'static ClaimRoutes,
+    pub name: String,
+}
+
+impl ClaimTarget {
+    pub fn new(family: &'static ClaimRoutes, name: impl Into<String>) -> Self {
+        Self { routes: family, name: name.into() }
+    }
+
+    /// Returns the path of the operation `verb`, or of the object itself if `verb` is empty.
+    pub fn path(&self, verb: &str) -> String {
+        let slash = if verb.is_empty() { "" } else { "/" };
+        format!("/v1/{}/{}{slash}{verb}", self.routes.name, escape(self.name.as_bytes()))
+    }
+
+    /// Returns the call that releases the claim of `session`.
+    pub fn release(&self, session: SessionId) -> ApiCall {
+        ApiCall::write(Method::POST, self.path(self.routes.release_verb))
+            .query("session", session.to_string())
+    }
+}
+
+impl std::fmt::Display for ClaimTarget {
+    /// Formats the object as `type/name`, such as `locks/deploy`.
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}/{}", self.routes.name, self.name)
+    }
+}
+
+/// The fields that all grant responses have in common.
+#[derive(serde::Deserialize)]
+struct GrantResponse {
+    token: u64,
+    #[serde(default)]
+    mode: Mode,
+    /// The revision of the response.
+    #[serde(skip)]
+    revision: Option<u64>,
+}
+
+type OnWaiting = Arc<dyn Fn(&Waiting) + Send + Sync>;
+
+/// A builder for acquiring a lock, permits or leadership. If no session is given, it opens a dedicated one, which is
+/// closed on release.
+#[derive(Clone)]
+#[must_use = "nothing is claimed before acquire()"]
+pub struct Acquire {
+    client: Coracle,
+    claim: ClaimTarget,
+    session: Option<Session>,
+    ttl: Option<Duration>,
+    /// Additional query parameters, such as the mode, permits or priority.
+    parameters: Vec<(&'static str, String)>,
+    value: Option<Value>,
+    owner: Option<String>,
+    wait: Duration,
+    on_waiting: Option<OnWaiting>,
+}
+
+impl Acquire {
+    pub(crate) fn new(client: Coracle, claim: ClaimTarget) -> Self {
+        Self {
+            client,
+            claim,
+            session: None,
+            ttl: None,
+            parameters: Vec::new(),
+            value: None,
+            owner: None,
+            wait: Duration::ZERO,
+            on_waiting: None,
+        }
+    }
+
+    /// Attaches the claim to `session`. A session holds a lock only once: acquiring it again returns the same hold,
+    /// which ends when its last guard is released.
+    pub fn session(mut self, session: &Session) -> Self {
+        self.session = Some(session.clone());
+        self
+    }
+
+    /// Sets the TTL of the dedicated session that is opened if none is given. The server's default is 15 s.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = Some(ttl);
+        self
+    }
+
+    /// Acquires a lock in shared mode, together with other readers.
+    pub fn shared(self) -> Self {
+        self.with_parameter("mode", Mode::Shared.as_str().to_owned())
+    }
+
+    /// Sets the number of semaphore permits, which are granted all at once. The default is 1.
+    pub fn permits(self, permits: u64) -> Self {
+        self.with_parameter("permits", permits.to_string())
+    }
+
+    /// Sets the semaphore's limit. The semaphore is created with it if it does not exist.
+    pub fn limit(self, limit: u64) -> Self {
+        self.with_parameter("limit", limit.to_string())
+    }
+
+    /// Sets the priority in an election. Candidates with a higher priority are elected first.
+    pub fn priority(self, priority: u8) -> Self {
+        self.with_parameter("priority", priority.to_string())
+    }
+
+    /// Sets a free-form description of a lock or semaphore claim, visible to clients that inspect the object.
+    pub fn note(self, note: impl Into<String>) -> Self {
+        self.with_parameter("note", note.into())
+    }
+
+    pub(crate) fn with_value(mut self, value: Value) -> Self {
+        self.value = Some(value);
+        self
+    }
+
+    fn with_parameter(mut self, name: &'static str, what: String) -> Self {
+        self.parameters.retain(|(known, _)| *known != name);
+        self.parameters.push((name, what));
+        self
+    }
+
+    /// Sets a human-readable name for this client, shown among the holders, waiters and blockers.
+    pub fn owner(mut self, owner: impl Into<String>) -> Self {
+        self.owner = Some(owner.into());
+        self
+    }
+
+    /// Sets how long to wait in the wait queue. Zero, the default, tries once. [`Duration::MAX`] waits indefinitely.
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.wait = wait;
+        self
+    }
+
+    /// Sets a callback that periodically receives the position in the wait queue.
+    pub fn on_waiting(mut self, callback: impl Fn(&Waiting) + Send + Sync + 'static) -> Self {
+        self.on_waiting = Some(Arc::new(callback));
+        self
+    }
+
+    /// Acquires the claim. Dropping the future withdraws the claim, even if it has just been granted.
+    ///
+    /// # Errors
+    /// If the object is unavailable, an error such as `lock_held` without a wait, and [`Error::NotAcquired`] after one.
+    /// [`Error::SessionLost`] if the session ends first. See [`Error`] for other failures.
+    pub async fn acquire(self) -> Result<ClaimGuard, Error> {
+        let (rotation, mut waiting_since) = (&self.client.transport.rotation, None);
+        loop {
+            let generation = rotation.generation();
+            match self.attempt(&mut waiting_since).await {
+                // A credential rotation has cost the waiter its session or its position. It owned nothing, so it starts
+                // over.
+                Err(error)
+                    if self.session.is_none()
+                        && ends_wait(&error)
+                        && (rotation.generation() != generation || rotation.is_rejected()) => {}
+                result => return result,
+            }
+        }
+    }
+
+    async fn attempt(&self, waiting_since: &mut Option<Instant>) -> Result<ClaimGuard, Error> {
+        let (session, own) = match &self.session {
+            Some(session) => (session.clone(), false),
+            None => (self.open_session().await?, true),
+        };
+        let (name, release) = (ClaimName::generate(&self.client), self.claim.release(session.id()));
+        let mut handle =
+            ClaimHandle::new(&self.client, name, vec![release], RetryLimit::WhileAlive(session.liveness()))
+                .await;
+        let end = waiting_since.get_or_insert_with(Instant::now).checked_add(self.wait);
+        let result = tokio::select! {
+            biased;
+            reason = session.wait_for_loss(None) => Err(Error::SessionLost(reason)),
+            result = self.wait_for_grant(&mut handle, session.id(), end) => result,
+        };
+        match result {
+            Ok(GrantResponse { token, mode, revision }) => {
+                handle.set_release_call(&self.claim.release(session.id()).query("token", token.to_string()));
+                let grant = GrantToken { token, revision: revision.unwrap_or(token) };
+                Ok(ClaimGuard::new(handle, self.claim.clone(), grant, mode, session, own))
+            }
+            Err(error) if own => {
+                handle.cancel_cleanup();
+                session.close_after(Some(&error)).await;
+                Err(error)
+            }
+            Err(error) => {
+                handle.withdraw(&error).await;
+                Err(error)
+            }
+        }
+    }
+
+    async fn open_session(&self) -> Result<Session, Error> {
+        let mut open = self.client.session();
+        if let Some(ttl) = self.ttl {
+            open = open.ttl(ttl);
+        }
+        let name = self.owner.clone().unwrap_or_else(|| self.claim.to_string());
+        open.name(name).open().await
+    }
+
+    /// Long-polls until the claim is granted or the wait ends. The position belongs to the session, so each poll may go
+    /// to a different node, and a repeated poll returns the hold that was already granted.
+    async fn wait_for_grant(
+        &self,
+        handle: &mut ClaimHandle,
+        session: SessionId,
+        end: Option<Instant>,
+    ) -> Result<GrantResponse, Error> {
+        loop {
+            let left = end.map_or(MAX_LONG_POLL, |end| end.saturating_duration_since(Instant::now()));
+            let mut call = ApiCall::write(Method::POST, self.claim.path(self.claim.routes.acquire_verb))
+                .query("session", session.to_string())
+                .waiting(left.min(MAX_LONG_POLL))
+                .flag("keep", !self.wait.is_zero())
+                .query_some("owner", self.owner.as_deref());
+            for (name, what) in &self.parameters {
+                call = call.query(name, what);
+            }
+            if let Some(value) = &self.value {
+                call = call.body(value.bytes.clone(), &value.content_type);
+            }
+            let response = handle.send(call).await?;
+            if response.status != StatusCode::ACCEPTED {
+                let revision = response.number_header("coracle-revision");
+                return response.json().map(|granted| GrantResponse { revision, ..granted });
+            }
+            let waiting: Waiting = response.json()?;
+            if let Some(callback) = &self.on_waiting {
+                callback(&waiting);
+            }
+            if end.is_some_and(|end| Instant::now() >= end) {
+                return Err(Error::NotAcquired { name: self.claim.name.clone(), position: waiting.position });
+            }
+        }
+    }
+}
+
+/// Whether the waiter's session or its position in the wait queue is gone.
+fn ends_wait(error: &Error) -> bool {
+    matches!(error, Error::SessionLost(_))
+        || matches!(error.code(), Some(Code::SessionExpired | Code::SessionNotFound | Code::ClaimEnded))
+}
+
+impl std::fmt::Debug for Acquire {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Acquire({:?})", self.claim)
+    }
+}
+
+/// The API to inspect and manage any client's locks. All requests can fail with an [`Error`].
+#[derive(Debug, Clone)]
+pub struct Locks {
+    client: Coracle,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
+impl Locks {
+    pub(crate) fn new(client: Coracle) -> Self {
+        Self { client }
+    }
+
+    /// Lists all locks that are held, waited for or configured.
+    pub async fn list(&self) -> Result<Vec<Lock>, Error> {
+        self.list_prefix("").await
+    }
+
+    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Lock>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &ApiCall::get("/v1/locks").query_some("prefix", prefix)).await
+    }
+
+    /// Returns a lock's holders, and its waiters in the order in which they will be granted.
+    pub async fn show(&self, name: &str) -> Result<Lock, Error> {
+        self.client.request_json(ApiCall::get(lock_path(name))).await
+    }
+
+    /// Forcibly ends all holds, and grants the lock to the next waiters. The old fencing tokens become invalid
+    /// immediately.
+    pub async fn break_holds(&self, name: &str, reason: &str) -> Result<Broken, Error> {
+        self.client
+            .request_json(ApiCall::write(Method::DELETE, lock_path(name)).query("reason", reason))
+            .await
+    }
+
+    /// Transfers a hold from one session to another, bypassing the wait queue.
+    pub async fn transfer(&self, name: &str, from: SessionId, to: SessionId) -> Result<Renewed, Error> {
+        let call = ApiCall::write(Method::POST, lock_path(name) + "/transfer")
+            .query("session", from.to_string())
+            .query("to", to.to_string());
+        self.client.request_json(call).await
+    }
+
+    /// Releases a session's hold, or removes it from the wait queue.
+    pub async fn release(&self, name: &str, session: SessionId) -> Result<Released, Error> {
+        self.client.request_json(ClaimTarget::new(&LOCKS, name).release(session)).await
+    }
+
+    pub async fn configure(&self, name: &str, config: &LockConfig) -> Result<Lock, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, lock_path(name)).json(config)?).await
+    }
+
+    /// Acquires several locks atomically: all or none. The caller must keep `session` alive. Dropping the future
+    /// withdraws the claims.
+    pub async fn acquire_all(
+        &self,
+        session: SessionId,
+        locks: &AcquireMany,
+        wait: Duration,
+    ) -> Result<AcquiredMany, Error> {
+        let call =
+            ApiCall::write(Method::POST, "/v1/locks").query("session", session.to_string()).waiting(wait);
+        let call = call.json(locks)?;
+        let releases =
+            locks.items.iter().map(|lock| ClaimTarget::new(&LOCKS, &*lock.name).release(session)).collect();
+        let mut handle = ClaimHandle::new(
+            &self.client,
+            ClaimName::generate(&self.client),
+            releases,
+            RetryLimit::For(DEFAULT_CLEANUP_TIMEOUT),
+        )
+        .await;
+        let result = handle.send(call).await.and_then(|response| response.json());
+        match &result {
+            Ok(_) => handle.cancel_cleanup(),
+            Err(error) => handle.withdraw(error).await,
+        }
+        result
+    }
+
+    /// Watches one lock.
+    pub fn watch(&self, name: &str) -> WatchBuilder<Lock> {
+        WatchBuilder::new(self.client.clone(), ApiCall::get(lock_path(name)))
+    }
+}
+
+pub(crate) fn lock_path(name: &str) -> String {
+    format!("/v1/locks/{}", escape(name.as_bytes()))
+}

@@ -1,0 +1,334 @@
+//! Queues: sending, receiving and acknowledging messages, and queue administration.
+
+mod job;
+
+use std::future::IntoFuture;
+use std::time::Duration;
+
+use coracle_api::queue::{
+    Controlled, Count, Message, MessageState, OnBreak, Queue as QueueView, QueueConfig, Received, Send,
+    SendMany, Sent, SentMany,
+};
+use coracle_api::{Deleted, SessionId, SettledMany, Value};
+use reqwest::Method;
+
+use crate::call::ApiCall;
+use crate::escape::escape;
+use crate::kv::RequestFuture;
+use crate::recipes::receive::{DeliverySource, Nack, Receive};
+use crate::session::all_pages;
+use crate::{Coracle, Error, Fence, WatchBuilder};
+
+pub use job::Job;
+
+/// A handle to one queue. The first send creates the queue. All requests can fail with an [`Error`].
+#[derive(Debug, Clone)]
+pub struct Queue {
+    client: Coracle,
+    name: String,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
+impl Queue {
+    pub(crate) fn new(client: Coracle, name: String) -> Self {
+        Self { client, name }
+    }
+
+    #[must_use]
+    pub fn name(&self) -> &str {
+        &self.name
+    }
+
+    /// Prepares to send a message. Await the result to send it. A successful response means that it is committed.
+    pub fn send(&self, value: impl Into<Value>) -> SendMessage {
+        SendMessage {
+            queue: self.clone(),
+            send: value.into().into(),
+            session: None,
+            wait: None,
+            fences: Vec::new(),
+        }
+    }
+
+    /// Sends several messages atomically and consecutively.
+    pub async fn send_all(&self, items: Vec<Send>) -> Result<SentMany, Error> {
+        let call = self.write_call("/messages").flag("batch", true).json(&SendMany { items })?;
+        self.client.request_json(call).await
+    }
+
+    /// Prepares to receive messages. Each resulting [`Job`] renews its visibility timeout until it is finished or
+    /// dropped.
+    pub fn receive(&self) -> Receive<Self> {
+        Receive::new(self.clone())
+    }
+
+    /// Acknowledges deliveries by their receipts. The response shows for each receipt whether it was still valid.
+    pub async fn ack(&self, receipts: Vec<String>) -> Result<SettledMany, Error> {
+        self.delivery_source().ack(receipts).await
+    }
+
+    /// Returns deliveries to the queue for redelivery.
+    pub async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
+        self.delivery_source().nack(receipts, nack).await
+    }
+
+    /// Restarts the visibility timeout of deliveries.
+    pub async fn renew(
+        &self,
+        receipts: Vec<String>,
+        visibility: Option<Duration>,
+    ) -> Result<SettledMany, Error> {
+        self.delivery_source().renew(receipts, visibility).await
+    }
+
+    /// Returns the queue's configuration and status.
+    pub async fn show(&self) -> Result<QueueView, Error> {
+        self.client.request_json(ApiCall::get(self.path(""))).await
+    }
+
+    pub async fn configure(&self, config: &QueueConfig) -> Result<QueueView, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    }
+
+    /// Deletes the queue's configuration and all its messages.
+    pub async fn delete(&self) -> Result<Deleted, Error> {
+        self.client.request_json(ApiCall::write(Method::DELETE, self.path(""))).await
+    }
+
+    /// Lists the messages in delivery order, optionally only those in `state`, without receiving them.
+    pub async fn messages(&self, state: Option<MessageState>) -> Result<Vec<Message>, Error> {
+        all_pages(
+            &self.client,
+            &ApiCall::get(self.path("/messages")).query_some("state", state.map(state_name)),
+        )
+        .await
+    }
+
+    /// Like [`Self::messages`], but returns at most the first `limit` messages.
+    pub async fn peek(&self, state: Option<MessageState>, limit: u64) -> Result<Vec<Message>, Error> {
+        let call = ApiCall::get(self.path("/messages")).query_some("state", state.map(state_name));
+        let (mut messages, mut cursor) = (Vec::new(), None);
+        // A page of large messages can end before `limit` is reached.
+        loop {
+            let missing = limit.saturating_sub(messages.len() as u64);
+            let call = call.clone().query("limit", missing.to_string()).query_some("cursor", cursor);
+            let page: coracle_api::Page<Message> = self.client.request_json(call).await?;
+            messages.extend(page.items);
+            cursor = page.next_cursor;
+            if cursor.is_none() || messages.len() as u64 >= limit {
+                return Ok(messages);
+            }
+        }
+    }
+
+    pub async fn message(&self, id: &str) -> Result<Message, Error> {
+        self.client.request_json(ApiCall::get(self.message_path(id))).await
+    }
+
+    /// Deletes one message, in any state.
+    pub async fn remove(&self, id: &str) -> Result<Deleted, Error> {
+        self.client.request_json(ApiCall::write(Method::DELETE, self.message_path(id))).await
+    }
+
+    /// Deletes all messages that are not in flight.
+    pub async fn purge(&self) -> Result<Count, Error> {
+        self.client.request_json(self.write_call("/purge")).await
+    }
+
+    /// Moves dead letters back to their original queues, or to the queue `to`.
+    pub async fn redrive(&self, to: Option<&str>) -> Result<Count, Error> {
+        self.client.request_json(self.write_call("/redrive").query_some("to", to)).await
+    }
+
+    /// Pauses delivery until [`Queue::open`] is called.
+    #[doc(alias = "pause")]
+    pub async fn close(&self) -> Result<Controlled, Error> {
+        self.client.request_json(self.write_call("/close")).await
+    }
+
+    /// Resumes delivery after [`Queue::close`]. For a barrier queue, releases the generation that is collecting items.
+    #[doc(alias = "resume")]
+    pub async fn open(&self) -> Result<Controlled, Error> {
+        self.open_with(None).await
+    }
+
+    /// Like [`Self::open`], with the fence of the claim that a barrier queue's `guard` requires.
+    pub async fn open_with(&self, fence: Option<&Fence>) -> Result<Controlled, Error> {
+        let fences = fence.cloned().into_iter().collect::<Vec<_>>();
+        self.client.request_json(self.write_call("/open").fences(&fences)).await
+    }
+
+    /// Sends the named signal to a barrier queue.
+    pub async fn signal(&self, signal: &str, fence: Option<&Fence>) -> Result<Controlled, Error> {
+        let fences = fence.cloned().into_iter().collect::<Vec<_>>();
+        self.client.request_json(self.write_call("/open").query("signal", signal).fences(&fences)).await
+    }
+
+    /// Breaks the generation that a barrier queue is collecting. `items` overrides the configured `on_break`.
+    pub async fn break_generation(&self, reason: &str, items: Option<OnBreak>) -> Result<Controlled, Error> {
+        let items = items.map(|items| match items {
+            OnBreak::CarryOver => "carry_over",
+            OnBreak::DeadLetter => "dead_letter",
+            OnBreak::Drop => "drop",
+        });
+        self.client
+            .request_json(self.write_call("/break").query("reason", reason).query_some("items", items))
+            .await
+    }
+
+    /// Watches the messages. With `state`, reports those that enter or leave that state.
+    pub fn watch_messages(&self, state: Option<MessageState>) -> WatchBuilder<Message> {
+        let call = ApiCall::get(self.path("/messages")).query_some("state", state.map(state_name));
+        WatchBuilder::new(self.client.clone(), call)
+    }
+
+    /// Watches the queue.
+    pub fn watch(&self) -> WatchBuilder<QueueView> {
+        WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
+    }
+
+    fn delivery_source(&self) -> DeliverySource {
+        DeliverySource { client: self.client.clone(), path: self.path("") }
+    }
+
+    fn path(&self, tail: &str) -> String {
+        format!("/v1/queues/{}{tail}", escape(self.name.as_bytes()))
+    }
+
+    fn message_path(&self, id: &str) -> String {
+        self.path(&format!("/messages/{}", escape(id.as_bytes())))
+    }
+
+    fn write_call(&self, tail: &str) -> ApiCall {
+        ApiCall::write(Method::POST, self.path(tail))
+    }
+}
+
+fn state_name(state: MessageState) -> &'static str {
+    match state {
+        MessageState::Ready => "ready",
+        MessageState::Blocked => "blocked",
+        MessageState::Delayed => "delayed",
+        MessageState::InFlight => "in_flight",
+        MessageState::Held => "held",
+    }
+}
+
+impl IntoFuture for Receive<Queue> {
+    type Output = Result<Vec<Job>, Error>;
+    type IntoFuture = RequestFuture<Vec<Job>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let Self { source: queue, options } = self;
+            let (received, since) =
+                queue.delivery_source().receive(&options, Vec::new(), |_: &Received| {}).await?;
+            let job = |item| Job::new(queue.clone(), item, received.revision, options.visibility, since);
+            Ok(received.items.into_iter().map(job).collect())
+        })
+    }
+}
+
+/// A request to send a message. It is sent when awaited.
+#[derive(Debug)]
+#[must_use = "a message is sent when it is awaited"]
+pub struct SendMessage {
+    queue: Queue,
+    send: Send,
+    session: Option<SessionId>,
+    wait: Option<Duration>,
+    fences: Vec<Fence>,
+}
+
+impl SendMessage {
+    /// Sets the message group. At most one message of a group is in flight at a time.
+    pub fn group(mut self, group: impl Into<String>) -> Self {
+        self.send.group = Some(group.into());
+        self
+    }
+
+    /// Sets the priority in a queue of kind `priority`: 0 to 9, highest first.
+    pub fn priority(mut self, priority: u8) -> Self {
+        self.send.priority = Some(priority);
+        self
+    }
+
+    /// Delays the first delivery.
+    pub fn delay(mut self, delay: Duration) -> Self {
+        self.send.delay = Some(delay.into());
+        self
+    }
+
+    /// Sets the time after which the message expires and is no longer delivered.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.send.ttl = Some(ttl.into());
+        self
+    }
+
+    /// Sets a deduplication ID. Within the queue's `dedup_window`, sends with the same ID count as one message.
+    pub fn dedup_id(mut self, id: impl Into<String>) -> Self {
+        self.send.dedup_id = Some(id.into());
+        self
+    }
+
+    /// Sets the ID of a barrier queue item. Each ID counts once per generation.
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.send.id = Some(id.into());
+        self
+    }
+
+    /// Attaches a barrier queue item to `session`. The item is withdrawn if the session ends before the release.
+    pub fn session(mut self, session: SessionId) -> Self {
+        self.session = Some(session);
+        self
+    }
+
+    /// Waits up to `wait` for the item's generation to be released. The response then has the item's ordinal.
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.wait = Some(wait);
+        self
+    }
+
+    /// Adds an application-defined message header.
+    pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.send.headers.insert(name.into(), value.into());
+        self
+    }
+
+    /// Sends the message only if the claim is still held.
+    pub fn fence(mut self, fence: Fence) -> Self {
+        self.fences.push(fence);
+        self
+    }
+
+    fn call(&self) -> ApiCall {
+        let Send { value, group, priority, delay, ttl, dedup_id, id, headers } = &self.send;
+        let mut call = self
+            .queue
+            .write_call("/messages")
+            .query_some("group", group.as_deref())
+            .query_some("priority", *priority)
+            .query_some("delay", *delay)
+            .query_some("ttl", *ttl)
+            .query_some("dedup_id", dedup_id.as_deref())
+            .query_some("id", id.as_deref())
+            .query_some("session", self.session)
+            .fences(&self.fences);
+        if let Some(wait) = self.wait {
+            call = call.waiting(wait);
+        }
+        for (name, value) in headers {
+            call = call.message_header(name, value);
+        }
+        call.body(value.bytes.clone(), &value.content_type)
+    }
+}
+
+impl IntoFuture for SendMessage {
+    type Output = Result<Sent, Error>;
+    type IntoFuture = RequestFuture<Sent>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move { self.queue.client.request_json(self.call()).await })
+    }
+}

@@ -1,0 +1,247 @@
+//! A received queue message, whose delivery is renewed while the application works on it.
+
+use std::time::Duration;
+
+use coracle_api::Span;
+use coracle_api::queue::{Message, MessageState, Received};
+use futures::StreamExt;
+use tokio::sync::watch;
+use tokio::task::AbortHandle;
+
+use super::Queue;
+use crate::backoff::Backoff;
+use crate::call::ApiCall;
+use crate::clock::{self, BootInstant};
+use crate::recipes::receive::DeliveryBatch;
+use crate::transport::ROTATION_POLL;
+use crate::{Error, LossReason, Nack, Update, WatchBuilder};
+
+/// The visibility timeout to assume if neither the request nor the message has one.
+const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
+
+/// A received message. Its visibility timeout is renewed in the background until the job is acknowledged, rejected or
+/// dropped. If it is only dropped, the message is redelivered when the timeout expires.
+#[derive(Debug)]
+pub struct Job {
+    queue: Queue,
+    message: Message,
+    /// The revision of the response that delivered it.
+    revision: u64,
+    lost: watch::Receiver<Option<LossReason>>,
+    /// When the visibility timeout ends, as of the last renewal.
+    until: watch::Receiver<BootInstant>,
+    refusal: watch::Receiver<Option<LossReason>>,
+    renewal_task: Option<AbortHandle>,
+}
+
+impl Job {
+    pub(super) fn new(
+        queue: Queue,
+        message: Message,
+        revision: u64,
+        requested: Option<Duration>,
+        since: BootInstant,
+    ) -> Self {
+        let (callback, lost) = watch::channel(None);
+        let (renewed, until) = watch::channel(since + visibility(&message, requested).unwrap_or_default());
+        let (refused, refusal) = watch::channel(None);
+        // A delivery that is attached to a session lasts as long as that session, and needs no renewal here.
+        let keeper = match (&message.receipt, visibility(&message, requested)) {
+            (Some(receipt), Some(visibility)) => {
+                let keeping = renew_loop(
+                    queue.clone(),
+                    receipt.clone(),
+                    requested,
+                    visibility,
+                    since,
+                    renewed,
+                    refused,
+                );
+                let task = tokio::spawn(async move { callback.send_replace(Some(keeping.await)) });
+                Some(task.abort_handle())
+            }
+            _ => None,
+        };
+        Self { queue, message, revision, lost, until, refusal, renewal_task: keeper }
+    }
+
+    #[must_use]
+    pub fn message(&self) -> &Message {
+        &self.message
+    }
+
+    /// Returns the message's payload.
+    #[must_use]
+    pub fn bytes(&self) -> &[u8] {
+        &self.message.value.bytes
+    }
+
+    #[must_use]
+    pub fn receipt(&self) -> &str {
+        self.message.receipt.as_deref().unwrap_or_default()
+    }
+
+    /// Returns how long the delivery remains valid without another renewal, or zero if it is lost. Returns
+    /// [`Duration::MAX`] if it is attached to a session instead of a visibility timeout.
+    #[must_use]
+    pub fn valid_for(&self) -> Duration {
+        match self.renewal_task {
+            None => Duration::MAX,
+            Some(_) if self.lost.borrow().is_some() => Duration::ZERO,
+            Some(_) => self.until.borrow().remaining(),
+        }
+    }
+
+    /// Returns the reason if the last renewal was rejected with 401 or 403. The delivery remains valid for
+    /// [`Job::valid_for`].
+    #[must_use]
+    #[doc(alias = "rejection")]
+    pub fn refusal(&self) -> Option<LossReason> {
+        *self.refusal.borrow()
+    }
+
+    /// Resolves when the delivery is lost. Another receiver may have the message by then.
+    pub async fn lost(&self) -> LossReason {
+        let mut lost = self.lost.clone();
+        loop {
+            if let Some(reason) = *lost.borrow_and_update() {
+                return reason;
+            }
+            if lost.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+
+    /// Resolves when the message is deleted during this delivery. [`Job::lost`] notices that only at the next renewal.
+    /// This keeps a watch open. It never resolves if the message is acknowledged, or if the watch is denied.
+    pub async fn deleted(&self) {
+        if self.is_deleted().await != Some(true) {
+            std::future::pending::<()>().await;
+        }
+    }
+
+    /// Waits until the message leaves the queue. `None` if a watch ends first.
+    async fn is_deleted(&self) -> Option<bool> {
+        let call = ApiCall::get(self.queue.message_path(&self.message.id));
+        let mut message = WatchBuilder::<Message>::new(self.queue.client.clone(), call).after(self.revision);
+        let removed_at = loop {
+            if let Update::Change { revision, events, .. } = message.next().await?.ok()?
+                && events.iter().any(|event| event.op == "removed")
+            {
+                break revision;
+            }
+        };
+        drop(message);
+        // An acknowledgement is also `removed`. Only the watch of messages in flight reports why the delivery ended.
+        let mut in_flight = self.queue.watch_messages(Some(MessageState::InFlight)).after(removed_at - 1);
+        loop {
+            match in_flight.next().await?.ok()? {
+                Update::Change { events, .. } => {
+                    return Some(events.iter().any(|event| {
+                        event.item.as_ref() == Some(&self.message.id)
+                            && event.cause.as_deref() == Some("broken")
+                    }));
+                }
+                Update::Synced { revision } | Update::Progress { revision } if revision >= removed_at => {
+                    return None;
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Acknowledges the message, so that it is never delivered again.
+    ///
+    /// # Errors
+    /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
+    pub async fn ack(self) -> Result<(), Error> {
+        self.queue.ack(vec![self.receipt().to_owned()]).await.map(drop)
+    }
+
+    /// Returns the message to the queue.
+    ///
+    /// # Errors
+    /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
+    pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
+        self.queue.nack(vec![self.receipt().to_owned()], nack).await.map(drop)
+    }
+}
+
+impl Drop for Job {
+    fn drop(&mut self) {
+        if let Some(keeper) = &self.renewal_task {
+            keeper.abort();
+        }
+    }
+}
+
+impl DeliveryBatch for Received {
+    fn ends_wait(&self) -> bool {
+        !self.items.is_empty()
+    }
+
+    fn receipts(&self) -> Vec<String> {
+        self.items.iter().filter_map(|message| message.receipt.clone()).collect()
+    }
+
+    fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+        self.items.retain(|message| message.receipt.as_deref().is_none_or(&keep));
+    }
+
+    fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
+        visibility(self.items.first()?, requested)
+    }
+}
+
+/// Returns the delivery's visibility timeout, or `None` if it ends only with its session.
+fn visibility(message: &Message, requested: Option<Duration>) -> Option<Duration> {
+    let until = message.until?.unix_ms();
+    let reported = message.since.map(|since| until.saturating_sub(since.unix_ms())).filter(|ms| *ms > 0);
+    Some(requested.or(reported.map(Duration::from_millis)).unwrap_or(DEFAULT_VISIBILITY))
+}
+
+/// Renews the delivery every third of its visibility timeout until it is lost, and returns the reason.
+async fn renew_loop(
+    queue: Queue,
+    receipt: String,
+    requested: Option<Duration>,
+    mut visibility: Duration,
+    since: BootInstant,
+    renewed: watch::Sender<BootInstant>,
+    refusal: watch::Sender<Option<LossReason>>,
+) -> LossReason {
+    let (mut due, mut until) = (since + visibility / 3, since + visibility);
+    let (inbox, mut backoff) = (queue.delivery_source(), Backoff::default());
+    let transport = &queue.client.transport;
+    loop {
+        clock::sleep_until(due.min(until)).await;
+        let (requested_at, generation) = (BootInstant::now(), transport.rotation.generation());
+        match clock::timeout_at(until, inbox.renew_hedged(&receipt, requested, visibility)).await {
+            Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
+                visibility = settled.visibility.map_or(visibility, Span::as_duration);
+                (due, until) = (requested_at + visibility / 3, requested_at + visibility);
+                renewed.send_replace(until);
+                refusal.send_replace(None);
+                backoff.reset();
+            }
+            Some(Ok(_)) => return LossReason::Expired,
+            Some(Err(error)) if error.is_stale_receipt() => return LossReason::Expired,
+            Some(Err(error)) => {
+                if let Some(reason) = error.auth_rejection() {
+                    refusal.send_replace(Some(reason));
+                    let may_be_replaced =
+                        reason == LossReason::Unauthenticated && transport.has_replaceable_identity();
+                    if may_be_replaced || transport.rotation.generation() != generation {
+                        due = BootInstant::now() + (visibility / 12).min(ROTATION_POLL);
+                        continue;
+                    }
+                    clock::sleep_until(until).await;
+                    return reason;
+                }
+                due = BootInstant::now() + error.retry_delay(backoff.next().min(visibility / 12));
+            }
+            None => return refusal.borrow().unwrap_or(LossReason::OutOfTime),
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! The description of an instance that is to be registered.
+
+use std::time::Duration;
+
+use coracle_api::{Registration as RegistrationBody, Status};
+
+/// The default TTL of an instance.
+const DEFAULT_TTL: Duration = Duration::from_secs(15);
+
+/// A service instance to register: its address and its metadata for callers.
+#[derive(Debug, Clone)]
+#[must_use = "an instance is registered by Service::register"]
+pub struct Instance {
+    pub(super) id: Option<String>,
+    pub(super) ttl: Duration,
+    pub(super) body: RegistrationBody,
+    pub(super) give_up_after: Duration,
+}
+
+impl Instance {
+    pub fn new(address: impl Into<String>, port: u16) -> Self {
+        let body =
+            RegistrationBody { address: address.into(), port: Some(port), ..RegistrationBody::default() };
+        Self::from_registration(body)
+    }
+
+    /// Creates an instance from an API request body.
+    pub fn from_registration(body: RegistrationBody) -> Self {
+        Self { id: None, ttl: DEFAULT_TTL, body, give_up_after: Duration::MAX }
+    }
+
+    /// Sets the instance's ID, which must be unique in the service. The default is random.
+    pub fn id(mut self, id: impl Into<String>) -> Self {
+        self.id = Some(id.into());
+        self
+    }
+
+    /// Sets how long the instance stays registered after its last renewal. The default is 15 s.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        self.ttl = ttl;
+        self
+    }
+
+    /// Sets how long to keep trying while credentials from a file are rejected. By default there is no limit. The
+    /// registration then ends as [`Refused`](crate::RegistrationEnd::Refused). With other credentials, it ends at the
+    /// first rejection.
+    pub fn give_up_after(mut self, limit: Duration) -> Self {
+        self.give_up_after = limit;
+        self
+    }
+
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.body.zone = Some(zone.into());
+        self
+    }
+
+    pub fn version(mut self, version: impl Into<String>) -> Self {
+        self.body.version = Some(version.into());
+        self
+    }
+
+    /// Sets the relative share of traffic: 0 to 1000, default 100.
+    pub fn weight(mut self, weight: u16) -> Self {
+        self.body.weight = Some(weight);
+        self
+    }
+
+    pub fn tag(mut self, tag: impl Into<String>) -> Self {
+        self.body.tags.push(tag.into());
+        self
+    }
+
+    pub fn meta(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
+        self.body.meta.insert(name.into(), value.into());
+        self
+    }
+
+    /// Adds a named port.
+    pub fn port(mut self, name: impl Into<String>, port: u16) -> Self {
+        self.body.ports.insert(name.into(), port);
+        self
+    }
+
+    /// Sets the initial health status. The default is `passing`.
+    pub fn status(mut self, status: Status) -> Self {
+        self.body.status = Some(status);
+        self
+    }
+}

@@ -1,0 +1,303 @@
+//! Service discovery: registering, listing, picking and watching instances.
+
+use std::collections::BTreeMap;
+use std::future::IntoFuture;
+use std::time::Duration;
+
+use coracle_api::{
+    Deleted, Instance, Picked, Registration as RegistrationBody, Service as ServiceView, ServiceConfig,
+    ServiceInstances, Span,
+};
+use reqwest::Method;
+
+use crate::call::ApiCall;
+use crate::escape::escape;
+use crate::kv::RequestFuture;
+use crate::recipes::registration::{RegisterRequest, Registration};
+use crate::session::all_pages;
+use crate::{Coracle, Error, Update, WatchBuilder};
+
+/// A handle to one service. All requests can fail with an [`Error`].
+#[derive(Debug, Clone)]
+pub struct Service {
+    client: Coracle,
+    name: String,
+}
+
+#[allow(clippy::missing_errors_doc, reason = "documented on the type")]
+impl Service {
+    pub(crate) fn new(client: Coracle, name: String) -> Self {
+        Self { client, name }
+    }
+
+    /// Registers an instance, described with [`crate::Instance::new`]. It is renewed in the background, and registered
+    /// again after a loss.
+    pub async fn register(&self, instance: crate::Instance) -> Result<Registration, Error> {
+        RegisterRequest::new(self.client.clone(), self.name.clone(), instance).send().await
+    }
+
+    /// Registers an instance once, without renewing it. Without a `ttl`, it stays until it is deregistered.
+    pub async fn put(
+        &self,
+        id: &str,
+        body: &RegistrationBody,
+        ttl: Option<Duration>,
+    ) -> Result<Instance, Error> {
+        let call = ApiCall::write(Method::PUT, instance_path(&self.name, id)).json(body)?;
+        let call = match ttl {
+            Some(ttl) => call.query("ttl", Span::from(ttl).to_string()),
+            None => call.flag("permanent", true),
+        };
+        self.client.request_json(call).await
+    }
+
+    /// Picks an instance to call: `c.service("web").pick().await?`.
+    pub fn pick(&self) -> Pick {
+        Pick { client: self.client.clone(), call: ApiCall::get(service_path(&self.name) + "/pick") }
+    }
+
+    /// Reports whether a call to an instance succeeded. Consecutive errors eject the instance for all callers.
+    pub async fn report(&self, id: &str, succeeded: bool) -> Result<Instance, Error> {
+        let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/report");
+        self.client.request_json(call.query("result", if succeeded { "ok" } else { "error" })).await
+    }
+
+    /// Returns all instances, regardless of their status.
+    pub async fn show(&self) -> Result<ServiceInstances, Error> {
+        self.client.request_json(ApiCall::get(service_path(&self.name))).await
+    }
+
+    /// Returns the healthy instances, or all instances if the response is `degraded`.
+    pub async fn healthy(&self) -> Result<ServiceInstances, Error> {
+        self.client.request_json(ApiCall::get(service_path(&self.name)).flag("healthy", true)).await
+    }
+
+    /// Waits until at least `min` instances are healthy. Returns false on timeout.
+    pub async fn wait_healthy(&self, min: u64, wait: Duration) -> Result<bool, Error> {
+        let call = ApiCall::get(service_path(&self.name)).query("min", min.to_string()).waiting(wait);
+        Ok(self.client.send(call).await?.status == reqwest::StatusCode::OK)
+    }
+
+    pub async fn instance(&self, id: &str) -> Result<Instance, Error> {
+        self.client.request_json(ApiCall::get(instance_path(&self.name, id))).await
+    }
+
+    /// Stops picking an instance, and removes it after `deadline`.
+    pub async fn drain(&self, id: &str, deadline: Duration) -> Result<Instance, Error> {
+        let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/drain");
+        self.client.request_json(call.query("deadline", Span::from(deadline).to_string())).await
+    }
+
+    pub async fn deregister(&self, id: &str) -> Result<Deleted, Error> {
+        self.client.request_json(ApiCall::write(Method::DELETE, instance_path(&self.name, id))).await
+    }
+
+    /// Replaces the service's configuration.
+    pub async fn configure(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, service_path(&self.name)).json(config)?).await
+    }
+
+    /// Like [`Self::configure`], but settings that are `None` stay as they are.
+    pub async fn amend(&self, config: &ServiceConfig) -> Result<ServiceView, Error> {
+        self.client
+            .request_json(
+                ApiCall::write(Method::PUT, service_path(&self.name)).flag("merge", true).json(config)?,
+            )
+            .await
+    }
+
+    /// Resets the configuration to the defaults.
+    pub async fn reset(&self) -> Result<Deleted, Error> {
+        self.client.request_json(ApiCall::write(Method::DELETE, service_path(&self.name))).await
+    }
+
+    /// Watches the instances. Use [`Seen`] to maintain the current set from the updates.
+    pub fn watch(&self) -> WatchBuilder<Instance> {
+        WatchBuilder::new(self.client.clone(), ApiCall::get(service_path(&self.name)))
+    }
+}
+
+/// The API to list services.
+#[derive(Debug, Clone)]
+pub struct Services {
+    client: Coracle,
+}
+
+impl Services {
+    pub(crate) fn new(client: Coracle) -> Self {
+        Self { client }
+    }
+
+    /// Lists all services with their instance counts.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list(&self) -> Result<Vec<ServiceView>, Error> {
+        self.list_prefix("").await
+    }
+
+    /// Like [`Self::list`], for names that start with `prefix`. It requires permission only on those names.
+    ///
+    /// # Errors
+    /// See [`Error`].
+    pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<ServiceView>, Error> {
+        let prefix = Some(prefix).filter(|it| !it.is_empty());
+        all_pages(&self.client, &ApiCall::get("/v1/services").query_some("prefix", prefix)).await
+    }
+}
+
+/// A request to select instances. Await it for one instance, or call [`Pick::several`] for more.
+#[derive(Debug, Clone)]
+#[must_use = "await the pick, or call several()"]
+pub struct Pick {
+    client: Coracle,
+    call: ApiCall,
+}
+
+impl Pick {
+    fn with(mut self, name: &str, value: impl AsRef<[u8]>) -> Self {
+        self.call = self.call.query(name, value);
+        self
+    }
+
+    /// Picks at random.
+    pub fn random(self) -> Self {
+        self.with("strategy", "random")
+    }
+
+    /// Picks in proportion to the instances' weights.
+    pub fn weighted(self) -> Self {
+        self.with("strategy", "weighted")
+    }
+
+    /// Picks the less loaded of two instances.
+    pub fn least(self) -> Self {
+        self.with("strategy", "least")
+    }
+
+    /// Picks the same instance for the same `key`.
+    pub fn sticky(self, key: &str) -> Self {
+        self.with("strategy", "sticky").with("key", key)
+    }
+
+    /// Prefers instances in `zone`.
+    pub fn zone(self, zone: &str) -> Self {
+        self.with("zone", zone)
+    }
+
+    /// Considers only instances with this tag.
+    pub fn tag(self, tag: &str) -> Self {
+        self.with("tag", tag)
+    }
+
+    /// Excludes an instance, such as one that has just failed.
+    pub fn exclude(self, id: &str) -> Self {
+        self.with("exclude", id)
+    }
+
+    /// Picks from the responding node's state without contacting the leader.
+    pub fn stale(self) -> Self {
+        self.with("consistency", "stale")
+    }
+
+    /// Waits up to `wait` for an instance to become available.
+    pub fn wait(mut self, wait: Duration) -> Self {
+        self.call = self.call.waiting(wait);
+        self
+    }
+
+    /// Picks up to `count` distinct instances.
+    ///
+    /// # Errors
+    /// `no_healthy_instance` if there is none. See [`Error`] for other failures.
+    pub async fn several(self, count: u64) -> Result<Picked, Error> {
+        self.client.request_json(self.call.query("n", count.to_string())).await
+    }
+}
+
+impl IntoFuture for Pick {
+    type Output = Result<Instance, Error>;
+    type IntoFuture = RequestFuture<Instance>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let picked: Picked = self.client.request_json(self.call).await?;
+            picked
+                .items
+                .into_iter()
+                .next()
+                .ok_or_else(|| Error::Protocol("the pick has no instance".to_owned()))
+        })
+    }
+}
+
+/// The current instances of a service, maintained from the updates of a watch.
+#[derive(Debug, Clone, Default, PartialEq)]
+#[doc(alias = "instance cache")]
+pub struct Seen {
+    instances: BTreeMap<String, Instance>,
+    /// The instances of a snapshot whose last chunk has not arrived.
+    arriving: Option<BTreeMap<String, Instance>>,
+}
+
+impl Seen {
+    /// Returns the instances, sorted by ID.
+    pub fn instances(&self) -> impl Iterator<Item = &Instance> + use<'_> {
+        self.instances.values()
+    }
+
+    /// Applies an update from the watch. Returns true if the instances changed.
+    ///
+    /// # Errors
+    /// [`Error::Protocol`] if an event's value is not an instance.
+    pub fn update(&mut self, update: &Update<Instance>) -> Result<bool, Error> {
+        match update {
+            Update::Snapshot { items, first, more, .. } => {
+                let mut all = self.arriving.take().filter(|_| !first).unwrap_or_default();
+                all.extend(items.iter().map(|instance| (instance.id.clone(), instance.clone())));
+                if *more {
+                    self.arriving = Some(all);
+                    return Ok(false);
+                }
+                let changed = all != self.instances;
+                self.instances = all;
+                Ok(changed)
+            }
+            Update::Change { events, .. } => {
+                let mut changed = false;
+                for event in events {
+                    let Some(id) = &event.item else { continue };
+                    let now = match &event.value {
+                        Some(value) => {
+                            let instance: Instance = serde_json::from_slice(&value.bytes)
+                                .map_err(|error| Error::Protocol(format!("{error} instance={id}")))?;
+                            Some(instance)
+                        }
+                        None => None,
+                    };
+                    changed |= match now {
+                        Some(instance) => {
+                            self.instances.insert(id.clone(), instance.clone()) != Some(instance)
+                        }
+                        None => self.instances.remove(id).is_some(),
+                    };
+                }
+                Ok(changed)
+            }
+            Update::Synced { .. }
+            | Update::Progress { .. }
+            | Update::Gap { .. }
+            | Update::Lagged { .. }
+            | Update::Bye { .. }
+            | Update::Reconnecting { .. } => Ok(false),
+        }
+    }
+}
+
+pub(crate) fn service_path(name: &str) -> String {
+    format!("/v1/services/{}", escape(name.as_bytes()))
+}
+
+pub(crate) fn instance_path(name: &str, id: &str) -> String {
+    format!("{}/instances/{}", service_path(name), escape(id.as_bytes()))
+}

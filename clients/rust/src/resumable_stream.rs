@@ -1,0 +1,267 @@
+//! Reads an NDJSON stream, and resumes it from its last position on any node when the connection fails.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use bytes::{Buf, BytesMut};
+use coracle_api::{Code, Problem, Retry, Span};
+use futures::stream::{BoxStream, StreamExt};
+use serde::de::DeserializeOwned;
+
+use crate::backoff::Backoff;
+use crate::call::{ApiCall, MAX_WAIT};
+use crate::transport::{AttemptError, ConnectFailures, ROTATION_POLL, Route};
+use crate::{Coracle, Error};
+
+/// Interprets the frames of one kind of stream and tracks the position to resume from.
+pub(crate) trait FrameHandler: Send + 'static {
+    type Frame: DeserializeOwned;
+    type Update: Send + 'static;
+
+    /// Adds the resume position to the call that opens the stream.
+    fn resume(&self, call: ApiCall) -> ApiCall;
+
+    /// Called when a new connection has been established.
+    fn on_connect(&mut self) {}
+
+    /// Called when the resume position predates a cluster restore. Returns true if [`Self::resume`] can now recover.
+    fn recover_from_restore(&mut self) -> bool {
+        false
+    }
+
+    /// Converts a frame into an update, if it yields one.
+    ///
+    /// # Errors
+    /// An error ends the stream permanently.
+    fn handle_frame(&mut self, frame: Self::Frame) -> Result<FrameOutcome<Self::Update>, Error>;
+
+    /// Returns the update that reports a failed connection. The stream reconnects automatically.
+    fn reconnecting(detail: String) -> Self::Update;
+}
+
+/// The result of handling one frame.
+pub(crate) enum FrameOutcome<U> {
+    /// There is nothing to report.
+    Nothing,
+    Update(U),
+    /// This was the connection's last frame. If `leave` is set, the stream resumes on another node.
+    Last {
+        update: U,
+        leave: bool,
+    },
+}
+
+impl<U> FrameOutcome<U> {
+    /// Converts a transient error into an update and a failover. Any other error ends the stream.
+    pub(crate) fn problem(problem: Problem, update: impl FnOnce(String) -> U) -> Result<Self, Error> {
+        if matches!(problem.retry, Retry::SameRequest | Retry::OtherNode) {
+            return Ok(Self::Last { update: update(problem.to_string()), leave: true });
+        }
+        Err(problem.into())
+    }
+}
+
+/// Opens `call` as a stream of updates that reconnects automatically. It ends only after yielding an error.
+pub(crate) fn open_resumable<F: FrameHandler>(
+    client: Coracle,
+    call: ApiCall,
+    heartbeat: Duration,
+    frames: F,
+) -> BoxStream<'static, Result<F::Update, Error>> {
+    let heartbeat = heartbeat.min(MAX_WAIT);
+    let call = call.flag("watch", true).query("heartbeat", Span::from(heartbeat).to_string());
+    let reader = ResumableReader {
+        connect_deadline: Some(Instant::now() + client.deadline()),
+        client,
+        call: call.header("accept", "application/x-ndjson"),
+        idle_timeout: heartbeat.mul_f64(2.5).max(Duration::from_secs(1)),
+        frames,
+        backoff: Backoff::default(),
+        connect_failures: ConnectFailures::default(),
+        open: None,
+        route: Route::default(),
+        generation: 0,
+        buffer: BytesMut::new(),
+        scanned: 0,
+        ready: VecDeque::new(),
+        ended: false,
+    };
+    let updates = futures::stream::unfold(reader, |mut reader| async move {
+        reader.next().await.map(|update| (update, reader))
+    });
+    updates.boxed()
+}
+
+type Chunks = BoxStream<'static, reqwest::Result<bytes::Bytes>>;
+
+struct ResumableReader<F: FrameHandler> {
+    client: Coracle,
+    call: ApiCall,
+    /// The connection is considered dead after this long without data.
+    idle_timeout: Duration,
+    frames: F,
+    backoff: Backoff,
+    /// The deadline for the first connection. `None` once one has been established.
+    connect_deadline: Option<Instant>,
+    connect_failures: ConnectFailures,
+    open: Option<Chunks>,
+    /// The route on which the stream was opened. Other calls may have failed over since.
+    route: Route,
+    /// The generation of the credentials with which the stream was opened.
+    generation: u64,
+    /// The bytes of an incomplete line. The first `scanned` of them contain no newline.
+    buffer: BytesMut,
+    scanned: usize,
+    ready: VecDeque<F::Update>,
+    ended: bool,
+}
+
+impl<F: FrameHandler> ResumableReader<F> {
+    async fn next(&mut self) -> Option<Result<F::Update, Error>> {
+        loop {
+            if self.ended {
+                return None;
+            }
+            if let Some(update) = self.ready.pop_front() {
+                return Some(Ok(update));
+            }
+            let step = match self.open.take() {
+                None => self.reconnect().await,
+                Some(chunks) => self.read(chunks).await,
+            };
+            match step {
+                Ok(Some(update)) => return Some(Ok(update)),
+                Ok(None) => {}
+                Err(error) => {
+                    self.ended = true;
+                    return Some(Err(error));
+                }
+            }
+        }
+    }
+
+    /// Opens the stream at the resume position. A transient failure is reported as an update and then retried.
+    async fn reconnect(&mut self) -> Result<Option<F::Update>, Error> {
+        let call = self.client.traced(self.frames.resume(self.call.clone()));
+        let transport = &self.client.transport;
+        let generation = transport.rotation.generation();
+        match transport.open(&call, transport.attempt_timeout).await? {
+            Ok((route, response)) => {
+                (self.route, self.generation) = (route, generation);
+                self.connect_deadline = None;
+                self.buffer.clear();
+                self.scanned = 0;
+                self.frames.on_connect();
+                self.open = Some(response.bytes_stream().boxed());
+                Ok(None)
+            }
+            Err(AttemptError::Problem { problem, .. })
+                if problem.code == Code::EpochChanged && self.frames.recover_from_restore() =>
+            {
+                Ok(None)
+            }
+            Err(failure) if transport.should_retry_auth(&failure, generation, self.client.deadline()) => {
+                tokio::time::sleep(self.backoff.next().min(ROTATION_POLL)).await;
+                Ok(None)
+            }
+            Err(failure) => {
+                let effect = coracle_api::Effect::None;
+                let (passing, pause) = match &failure {
+                    AttemptError::Problem { problem, retry_after } => (
+                        // The node may still count the broken connection toward the stream limit.
+                        matches!(problem.retry, Retry::SameRequest | Retry::OtherNode)
+                            || (problem.code == Code::LimitReached && self.connect_deadline.is_none()),
+                        retry_after.unwrap_or_default(),
+                    ),
+                    _ => (true, Duration::ZERO),
+                };
+                let mut pause = pause.max(self.backoff.next());
+                if self.connect_deadline.is_some() {
+                    pause = self
+                        .connect_failures
+                        .next_delay(transport, &failure, pause)
+                        .map_err(|last| last.into_error(effect))?;
+                }
+                if !passing || self.connect_deadline.is_some_and(|end| Instant::now() + pause >= end) {
+                    return Err(failure.into_error(effect));
+                }
+                tokio::time::sleep(pause).await;
+                Ok((!transport.contact.reports_waiting()).then(|| F::reconnecting(failure.detail())))
+            }
+        }
+    }
+
+    /// Reads the next chunk, and keeps the connection unless it has ended.
+    async fn read(&mut self, mut chunks: Chunks) -> Result<Option<F::Update>, Error> {
+        match tokio::time::timeout(self.idle_timeout, chunks.next()).await {
+            Ok(Some(Ok(chunk))) => {
+                self.buffer.extend_from_slice(&chunk);
+                if self.handle_lines()? {
+                    self.open = Some(chunks);
+                }
+                Ok(None)
+            }
+            Ok(Some(Err(error))) => Ok(Some(self.on_disconnect(error.to_string()).await)),
+            Ok(None) => Ok(Some(self.on_disconnect("the connection was closed".to_owned()).await)),
+            Err(_) => Ok(Some(self.on_disconnect("no data or heartbeat arrived in time".to_owned()).await)),
+        }
+    }
+
+    /// Handles a lost connection. An incomplete line is discarded, because the server resends it.
+    async fn on_disconnect(&mut self, detail: String) -> F::Update {
+        self.client.transport.routes.fail_over(self.route);
+        tokio::time::sleep(self.backoff.next()).await;
+        F::reconnecting(detail)
+    }
+
+    /// Whether to reopen a stream that this error has ended, to find out if other credentials are accepted.
+    fn may_have_other_credentials(&self, error: &Error) -> bool {
+        let transport = &self.client.transport;
+        match error.code() {
+            Some(Code::Unauthenticated) => {
+                transport.has_replaceable_identity()
+                    || transport.credentials.as_ref().is_some_and(|it| it.is_renewable())
+            }
+            Some(Code::PermissionDenied) => {
+                transport.reload_credentials() || transport.rotation.generation() != self.generation
+            }
+            _ => false,
+        }
+    }
+
+    /// Converts all complete lines into updates. Returns false if one of them was the connection's last frame.
+    fn handle_lines(&mut self) -> Result<bool, Error> {
+        while let Some(found) = self.buffer[self.scanned..].iter().position(|byte| *byte == b'\n') {
+            let line = self.buffer.split_to(self.scanned + found);
+            self.buffer.advance(1);
+            self.scanned = 0;
+            if line.iter().all(u8::is_ascii_whitespace) {
+                continue;
+            }
+            let frame = serde_json::from_slice(&line).map_err(|error| {
+                let start: String = String::from_utf8_lossy(&line).chars().take(200).collect();
+                Error::Protocol(format!("{error} frame={start:?}"))
+            })?;
+            self.backoff.reset();
+            let taken = match self.frames.handle_frame(frame) {
+                Err(error) if self.may_have_other_credentials(&error) => {
+                    FrameOutcome::Last { update: F::reconnecting(error.to_string()), leave: false }
+                }
+                taken => taken?,
+            };
+            match taken {
+                FrameOutcome::Nothing => {}
+                FrameOutcome::Update(update) => self.ready.push_back(update),
+                FrameOutcome::Last { update, leave } => {
+                    if leave {
+                        self.client.transport.routes.fail_over(self.route);
+                    }
+                    self.ready.push_back(update);
+                    return Ok(false);
+                }
+            }
+        }
+        self.scanned = self.buffer.len();
+        Ok(true)
+    }
+}

@@ -1,0 +1,6 @@
+//! Bootstraps a new cluster, and prepares a node's data directory at startup, whether the node bootstraps, joins or
+//! restarts.
+
+pub(crate) mod data_dir;
+pub(crate) mod foreign_cluster;
+mod new_cluster;

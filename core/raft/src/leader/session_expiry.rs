@@ -1,0 +1,169 @@
+//! Expires sessions: the leader tracks every session's deadline, and proposes the expiry of those that have run out.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use coracle_store::{
+    Action, Command, Event, Outcome, Principal, ResourceType, Revision, Selection, Session, limits,
+};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout};
+
+use super::session_deadlines::{DueSessions, SessionDeadlines};
+use crate::node::inner::NodeInner;
+use crate::types::{CommittedLeaderId, Payload, WriteResponder, WriteResult};
+
+/// How often deadlines are checked. This is the δ in "a session expires at most TTL + δ after its last renewal".
+const TICK: Duration = Duration::from_millis(100);
+/// The limit on entries in flight. One is replicated while another is applied, and client writes are not crowded out.
+const MAX_IN_FLIGHT: usize = 4;
+/// An expiry that is not decided within this time is proposed again.
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs session expiry during each term in which this node is the leader.
+pub async fn run(node: Arc<NodeInner>) {
+    let mut changes = node.shared.leader_changes();
+    loop {
+        let leading = node.raft.as_leader().ok().map(|leader| leader.to_committed_leader_id());
+        if let Some(term) = leading
+            && node.is_leader()
+        {
+            run_term(&node, term).await;
+            *node.deadlines() = None;
+        } else if timeout(TICK, changes.changed()).await.is_ok_and(|changed| changed.is_err()) {
+            return;
+        }
+    }
+}
+
+/// Gives every session its full TTL, then expires sessions until this node stops being the leader of `term`.
+async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
+    let mut watch = node.shared.hub.watch(Selection::Prefix(vec![ResourceType::SESSION.0]));
+    let (mut seen, mut leases) = {
+        let applied = node.shared.read();
+        let (mut table, now) = (SessionDeadlines::default(), Instant::now());
+        applied.store.sessions().for_each(|session| table.arm(session, now));
+        *node.deadlines() = Some(table);
+        (applied.store.revision(), applied.store.lease_events_after(0).0)
+    };
+    let mut tick = tokio::time::interval(TICK);
+    tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut in_flight = FuturesUnordered::new();
+    while node.is_leader()
+        && node.raft.as_leader().is_ok_and(|leader| leader.to_committed_leader_id() == term)
+    {
+        tokio::select! {
+            biased;
+            _ = watch.changed() => seen = sync_sessions(node, seen),
+            Some(()) = in_flight.next() => seen = sync_sessions(node, seen),
+            _ = tick.tick(), if in_flight.len() < MAX_IN_FLIGHT => {
+                leases = sync_leases(node, leases);
+                let due = node.deadlines().as_mut().map(|table| table.due(Instant::now(), limits::EXPIRE_BATCH));
+                let Some(DueSessions { expired, suspect, renewed }) = due else { continue };
+                if [expired.len(), suspect.len(), renewed.len()].contains(&limits::EXPIRE_BATCH) {
+                    tick.reset_immediately();
+                }
+                if !suspect.is_empty() || !renewed.is_empty() {
+                    in_flight.push(propose_and_update(node, term, Action::MarkSuspect(suspect, renewed)));
+                }
+                if !expired.is_empty() {
+                    in_flight.push(propose_and_update(node, term, Action::Expire(expired)));
+                }
+            }
+        }
+    }
+}
+
+/// Updates the deadline table with the changes after revision `seen`. Returns the current revision.
+fn sync_sessions(node: &NodeInner, seen: Revision) -> Revision {
+    let applied = node.shared.read();
+    let mut guard = node.deadlines();
+    let Some(table) = guard.as_mut() else { return seen };
+    let now = Instant::now();
+    match applied.store.changes_after(seen) {
+        Ok(changes) => {
+            for event in changes.flat_map(|change| change.events.iter()) {
+                apply_event(table, event, now);
+            }
+        }
+        // The history has been compacted past `seen`, so arm all live sessions instead.
+        Err(_) => applied.store.sessions().for_each(|session| table.arm(session, now)),
+    }
+    applied.store.revision()
+}
+
+/// Updates the deadline table with etcd leases, which are not recorded as changes.
+fn sync_leases(node: &NodeInner, seen: u64) -> u64 {
+    let applied = node.shared.read();
+    let mut guard = node.deadlines();
+    let Some(table) = guard.as_mut() else { return seen };
+    let (now, (count, news)) = (Instant::now(), applied.store.lease_events_after(seen));
+    let Some(news) = news else {
+        applied.store.sessions().for_each(|session| table.arm(session, now));
+        return count;
+    };
+    for (id, lives) in news {
+        // The ID may have been granted again and that lease renewed. Its TTL then starts over.
+        if !lives {
+            table.remove(id);
+        }
+        if let Some(session) = applied.store.session(id) {
+            table.arm(session, now);
+        }
+    }
+    count
+}
+
+fn apply_event(table: &mut SessionDeadlines, event: &Event, now: Instant) {
+    if event.key.resource_type() != ResourceType::SESSION {
+        return;
+    }
+    let of = |record: &coracle_store::Record| minicbor::decode::<Session>(record.value.as_bytes()).ok();
+    match (&event.record, &event.previous) {
+        (Some(record), _) => {
+            if let Some(session) = of(record) {
+                table.arm(&session, now);
+            }
+        }
+        (None, Some(previous)) => {
+            if let Some(session) = of(previous) {
+                table.remove(session.id);
+            }
+        }
+        (None, None) => {}
+    }
+}
+
+/// Proposes an action in this term only, waits for the result, and then lets its sessions be checked again.
+async fn propose_and_update(node: &NodeInner, term: CommittedLeaderId, action: Action) {
+    let outcome = propose(node, term, action.clone()).await;
+    let Action::Expire(due) = action else { return };
+    if let Some(Outcome::Expired(count)) = outcome {
+        node.sessions_expired.fetch_add(count, Ordering::Relaxed);
+        tracing::debug!(count, "sessions expired");
+    }
+    let applied = node.shared.read();
+    if let Some(table) = node.deadlines().as_mut() {
+        table.finish_expiry(&due, Instant::now());
+        // These sessions ended in history that this task never saw. Remove them, or they would be proposed forever.
+        for expiry in due.iter().filter(|expiry| applied.store.session(expiry.session).is_none()) {
+            table.remove(expiry.session);
+        }
+    }
+}
+
+/// Appends an action to the log, in this term only. Returns its outcome if it is applied in time.
+async fn propose(node: &NodeInner, term: CommittedLeaderId, action: Action) -> Option<Outcome> {
+    let principal = Principal("cluster".into());
+    let command = Command { principal, idempotency: None, guards: Vec::new(), action };
+    let payload = Payload { time: node.shared.clock.stamp(), command: command.encode().into() };
+    let (done, decided) = oneshot::channel();
+    let respond = WriteResponder::new(move |result: WriteResult| {
+        let _ = done.send(result);
+    });
+    node.raft.write(payload).with_leader(term).responder(respond).await.ok()?;
+    timeout(COMMIT_TIMEOUT, decided).await.ok()?.ok()?.ok()?.data.result.ok()
+}

@@ -1,0 +1,111 @@
+//! Batches session renewals, and acknowledges each batch after one read-index round has confirmed the leader.
+//!
+//! A deposed leader cannot complete the round, so it never acknowledges a renewal that its successor would not honor.
+//! The successor gives every session its full TTL when it takes over, which is after any acknowledged renewal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_store::{InjectedBug, Millis, SessionId};
+use tokio::time::Instant;
+
+use super::session_deadlines::RenewalOutcome;
+use crate::node::inner::NodeInner;
+use crate::request::forward::{PeerFailure, PeerResponse};
+use crate::runtime;
+use crate::runtime::batch::{ALL, BatchQueue};
+
+/// How soon to retry the renewal of a session whose expiry is being decided.
+const EXPIRING_PAUSE: Duration = Duration::from_millis(20);
+/// How long applying up to the read index may take.
+const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Renewals waiting for the next round.
+pub type RenewalQueue = BatchQueue<PendingRenewal>;
+
+pub struct PendingRenewal {
+    session: SessionId,
+    arrival: Instant,
+    deadline: Instant,
+    done: Box<dyn FnOnce(PeerResponse) + Send>,
+}
+
+impl BatchQueue<PendingRenewal> {
+    /// Queues a renewal that counts from now. `done` receives [`PeerResponse::Renewed`],
+    /// [`PeerResponse::SessionExpired`] or [`PeerResponse::Failed`].
+    pub fn enqueue(
+        &self,
+        session: SessionId,
+        deadline: Instant,
+        done: impl FnOnce(PeerResponse) + Send + 'static,
+    ) {
+        self.push(PendingRenewal { session, arrival: Instant::now(), deadline, done: Box::new(done) });
+    }
+}
+
+/// Processes batches of renewals until the node stops.
+pub async fn run(node: Arc<NodeInner>) {
+    loop {
+        let batch = node.renewals.next_batch(ALL).await;
+        if InjectedBug::RenewalWithoutRound.is_on() || confirm(&node).await {
+            apply_renewals(&node, batch);
+        } else {
+            for renewal in batch {
+                (renewal.done)(PeerResponse::Failed(PeerFailure::NotLeader));
+            }
+        }
+    }
+}
+
+/// Returns whether this node is the leader and has applied everything that was committed when the round began.
+async fn confirm(node: &NodeInner) -> bool {
+    match node.barrier.join().await {
+        Some(Ok(index)) => {
+            node.is_leader() && node.shared.index.wait(index, Instant::now() + APPLY_TIMEOUT).await.is_ok()
+        }
+        _ => false,
+    }
+}
+
+fn apply_renewals(node: &Arc<NodeInner>, batch: Vec<PendingRenewal>) {
+    let mut later = Vec::new();
+    let mut responses = Vec::with_capacity(batch.len());
+    {
+        let applied = node.shared.read();
+        let mut deadlines = node.deadlines();
+        for renewal in batch {
+            let response = match (applied.store.session(renewal.session), deadlines.as_mut()) {
+                (None, _) => PeerResponse::SessionExpired,
+                (Some(_), None) => PeerResponse::Failed(PeerFailure::NotLeader),
+                (Some(session), Some(table)) => {
+                    // The session may have been created a moment ago and not be in the table yet.
+                    table.arm(session, Instant::now());
+                    match table.renew(renewal.session, renewal.arrival) {
+                        RenewalOutcome::Renewed(ttl) => {
+                            PeerResponse::Renewed(Millis(u64::try_from(ttl.as_millis()).unwrap_or(0)))
+                        }
+                        RenewalOutcome::Unknown => PeerResponse::Failed(PeerFailure::NotLeader),
+                        RenewalOutcome::Expiring if Instant::now() < renewal.deadline => {
+                            later.push(renewal);
+                            continue;
+                        }
+                        RenewalOutcome::Expiring => PeerResponse::Failed(PeerFailure::Unknown),
+                    }
+                }
+            };
+            responses.push((renewal.done, response));
+        }
+    }
+    for (done, response) in responses {
+        done(response);
+    }
+    if !later.is_empty() {
+        let node = node.clone();
+        runtime::spawn(async move {
+            tokio::time::sleep(EXPIRING_PAUSE).await;
+            for renewal in later {
+                node.renewals.push(renewal);
+            }
+        });
+    }
+}

@@ -1,0 +1,218 @@
+//! The state of a node that is shared by the state machine, the request path and the background tasks.
+
+use std::collections::VecDeque;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+
+use coracle_store::{Revision, Store};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::leader::CheckpointRequests;
+use crate::node::log_clock::LogClock;
+use crate::request::forward::RevisionHash;
+use crate::request::progress::Progress;
+use crate::request::wake::WatchHub;
+use crate::storage::wal::Histogram;
+use crate::telemetry::metrics::MetricsBaseline;
+use crate::telemetry::read_cost::ReadCosts;
+use crate::types::{LogId, NodeId, StoredMembership};
+
+/// How many past state hashes a node keeps. One is sampled every `HASH_EVERY` revisions.
+const MAX_HASH_SAMPLES: usize = 64;
+const HASH_EVERY: u64 = 1024;
+
+/// The replicated state with its position in the log.
+pub struct AppliedState {
+    pub store: Store,
+    pub position: Option<LogId>,
+    pub membership: StoredMembership,
+    /// Bytes of log applied since the last checkpoint was taken.
+    pub unsaved: u64,
+}
+
+impl AppliedState {
+    /// Returns the size in bytes of the state and its history, which is what a full checkpoint would hold.
+    pub fn bytes(&self) -> u64 {
+        self.store.live_bytes() + self.store.history().bytes as u64
+    }
+}
+
+/// The applied state, and the progress, leadership and failure information that the parts of a node share.
+pub struct NodeShared {
+    applied: RwLock<AppliedState>,
+    pub read_costs: ReadCosts,
+    pub baseline: MetricsBaseline,
+    /// How long each batch of entries held the lock on the state.
+    pub apply_micros: Arc<Histogram>,
+    /// The log index that this node has applied.
+    pub index: Progress,
+    /// The revision that this node has reached.
+    pub revision: Progress,
+    pub hub: Arc<WatchHub>,
+    /// The source of the timestamps of new log entries.
+    pub clock: LogClock,
+    hashes: Mutex<VecDeque<RevisionHash>>,
+    /// When the newest batch of entries began to be applied.
+    applying: Mutex<Instant>,
+    /// The current leader, or 0 for none. Mirrored from openraft, whose metrics must not be read for each request.
+    leader: AtomicU64,
+    leader_changed: watch::Sender<Option<NodeId>>,
+    /// Log index up to which the checkpoint is durable.
+    pub checkpointed: AtomicU64,
+    pub checkpoint_requests: CheckpointRequests,
+    /// A replica has reported a different state hash for the same revision.
+    pub diverged: AtomicBool,
+    /// Replicas have diverged, and no majority of the voters is known to have this node's state.
+    pub lacks_hash_majority: AtomicBool,
+    /// Mirrors [`Store::pending_epoch`], for proposals, which do not lock the state.
+    is_epoch_pending: AtomicBool,
+    stopping: AtomicBool,
+    stopped: watch::Sender<Option<Arc<str>>>,
+}
+
+impl NodeShared {
+    pub fn into_applied(self) -> AppliedState {
+        self.applied.into_inner().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[must_use]
+    pub fn new(applied: AppliedState) -> Self {
+        let index = applied.position.map_or(0, |id| id.index);
+        let (revision, now) = (applied.store.revision().0, applied.store.now());
+        Self {
+            is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
+            applied: RwLock::new(applied),
+            read_costs: ReadCosts::default(),
+            baseline: MetricsBaseline::new(index),
+            apply_micros: Arc::default(),
+            index: Progress::starting_at(index),
+            revision: Progress::starting_at(revision),
+            hub: Arc::default(),
+            clock: LogClock::new(now),
+            hashes: Mutex::default(),
+            applying: Mutex::new(Instant::now()),
+            leader: AtomicU64::new(0),
+            leader_changed: watch::Sender::new(None),
+            checkpointed: AtomicU64::new(index),
+            checkpoint_requests: CheckpointRequests::default(),
+            diverged: AtomicBool::new(false),
+            lacks_hash_majority: AtomicBool::new(false),
+            stopping: AtomicBool::new(false),
+            stopped: watch::Sender::new(None),
+        }
+    }
+
+    /// Locks the state for reading. Poisoning is ignored, because a panic during a write has already stopped the node.
+    pub fn read(&self) -> RwLockReadGuard<'_, AppliedState> {
+        self.applied.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn write(&self) -> RwLockWriteGuard<'_, AppliedState> {
+        self.applied.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether this node has a restored state whose epoch has not begun.
+    pub fn is_epoch_pending(&self) -> bool {
+        self.is_epoch_pending.load(Ordering::Acquire)
+    }
+
+    pub fn set_epoch_pending(&self, is_pending: bool) {
+        self.is_epoch_pending.store(is_pending, Ordering::Release);
+    }
+
+    pub fn begin_applying(&self) {
+        *self.applying.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    }
+
+    pub fn applying(&self) -> Instant {
+        *self.applying.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    #[must_use]
+    pub fn leader(&self) -> Option<NodeId> {
+        match self.leader.load(Ordering::Acquire) {
+            0 => None,
+            id => Some(id),
+        }
+    }
+
+    pub fn set_leader(&self, leader: Option<NodeId>) {
+        self.leader.store(leader.unwrap_or(0), Ordering::Release);
+        self.leader_changed.send_if_modified(|known| std::mem::replace(known, leader) != leader);
+    }
+
+    /// Subscribes to leader changes.
+    #[must_use]
+    pub fn leader_changes(&self) -> watch::Receiver<Option<NodeId>> {
+        self.leader_changed.subscribe()
+    }
+
+    /// Saves the state hash if the current revision is one at which nodes compare hashes.
+    pub fn sample_hash(&self, store: &Store, before: Revision) {
+        let now = store.revision();
+        if now != before && now.0.is_multiple_of(HASH_EVERY) {
+            let mut hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+            if hashes.len() == MAX_HASH_SAMPLES {
+                hashes.pop_front();
+            }
+            hashes.push_back(hash_at(store));
+        }
+    }
+
+    /// Returns the sampled hashes and the current one.
+    #[must_use]
+    pub fn hashes(&self) -> Vec<RevisionHash> {
+        let current = hash_at(&self.read().store);
+        let hashes = self.hashes.lock().unwrap_or_else(PoisonError::into_inner);
+        hashes.iter().copied().chain([current]).collect()
+    }
+
+    /// Marks the node as shutting down. It accepts no new requests.
+    pub fn stop(&self) {
+        self.stopping.store(true, Ordering::Release);
+    }
+
+    #[must_use]
+    pub fn stopping(&self) -> bool {
+        self.stopping.load(Ordering::Acquire)
+    }
+
+    /// Stops the node because of an error. Only the first reason is kept.
+    pub fn fail(&self, reason: &str) {
+        let first = self.stopped.send_if_modified(|known| {
+            let first = known.is_none();
+            if first {
+                *known = Some(reason.into());
+            }
+            first
+        });
+        if first {
+            tracing::error!(reason, "node stopped");
+        }
+    }
+
+    #[must_use]
+    pub fn failure(&self) -> Option<Arc<str>> {
+        self.stopped.borrow().clone()
+    }
+
+    /// Resolves with the reason when the node has stopped because of an error.
+    pub async fn failed(&self) -> Arc<str> {
+        let mut stopped = self.stopped.subscribe();
+        loop {
+            if let Some(reason) = stopped.borrow_and_update().clone() {
+                return reason;
+            }
+            if stopped.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    }
+}
+
+fn hash_at(store: &Store) -> RevisionHash {
+    let hash = store.hash();
+    #[allow(clippy::cast_possible_truncation, reason = "the two halves")]
+    RevisionHash { revision: store.revision(), high: (hash >> 64) as u64, low: hash as u64 }
+}

@@ -1,0 +1,238 @@
+//! Implements openraft's state machine: applies committed entries to the store, and installs snapshots.
+
+use std::io;
+use std::panic::AssertUnwindSafe;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use coracle_store::{Change, Epoch, FeatureLevel, InjectedBug, Reply, Revision, SessionId, Store};
+use futures::{Stream, StreamExt};
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+
+use crate::node::shared::{AppliedState, NodeShared};
+use crate::runtime;
+use crate::storage::checkpoint::CheckpointPosition;
+use crate::storage::identity;
+use crate::storage::state_storage::{RaftSnapshotData, StateStorage};
+use crate::types::{
+    CommittedLeaderId, Entry, LogId, Member, NodeId, RaftTypes, SnapshotMeta, StoredMembership,
+};
+
+/// The snapshot type that openraft passes around.
+pub type Snapshot = openraft::Snapshot<CommittedLeaderId, NodeId, Member, RaftSnapshotData>;
+
+/// The state machine of one node. Applying an entry touches only memory, and the checkpoint is written later.
+pub struct StateMachine {
+    shared: Arc<NodeShared>,
+    disk: Arc<StateStorage>,
+    /// The indexes of log entries that are rejected instead of applied (ADR 0016).
+    skipped_entries: Vec<u64>,
+    /// The data directory. `marked` is the feature level and the epoch that its identity file is known to record.
+    data: PathBuf,
+    marked: (FeatureLevel, Option<Epoch>),
+}
+
+impl StateMachine {
+    #[must_use]
+    pub fn new(shared: Arc<NodeShared>, disk: Arc<StateStorage>, refused: Vec<u64>, data: PathBuf) -> Self {
+        Self { shared, disk, skipped_entries: refused, data, marked: (FeatureLevel::FIRST, None) }
+    }
+
+    /// Records a new feature level or epoch in the identity file. This happens before any response that depends on
+    /// it, so that older builds can no longer open the directory by then.
+    fn update_identity_file(&mut self) {
+        let (level, epoch) = {
+            let store = &self.shared.read().store;
+            self.shared.set_epoch_pending(store.pending_epoch().is_some());
+            (store.level(), store.restored_epoch())
+        };
+        if (level, epoch) > self.marked {
+            match identity::record_level_and_epoch(&self.data, level, epoch) {
+                Ok(()) => self.marked = (level, epoch),
+                // Retried with the next entry.
+                Err(error) => {
+                    tracing::warn!(%error, "cannot record the feature level and epoch in the data directory; retrying with the next entry");
+                }
+            }
+        }
+    }
+}
+
+impl RaftStateMachine<RaftTypes> for StateMachine {
+    type SnapshotData = RaftSnapshotData;
+    type SnapshotBuilder = CheckpointAsSnapshot;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
+        let applied = self.shared.read();
+        Ok((applied.position, applied.membership.clone()))
+    }
+
+    /// Applies the whole batch under one lock, then wakes the watchers, then sends the replies. A task that is woken or
+    /// gets a reply therefore sees the state that caused it.
+    async fn apply<S>(&mut self, mut entries: S) -> io::Result<()>
+    where
+        S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
+    {
+        self.shared.begin_applying();
+        let mut batch = Vec::new();
+        while let Some(item) = entries.next().await {
+            batch.push(item?);
+        }
+        let (replies, changes) = {
+            let mut applied = self.shared.write();
+            let (before, locked) = (applied.store.revision(), tokio::time::Instant::now());
+            let leases_before = applied.store.lease_events_after(u64::MAX).0;
+            let mut replies = Vec::with_capacity(batch.len());
+            for (entry, responder) in batch {
+                // A panic is a broken invariant: nothing more may be applied to, or served from, this state.
+                let index = entry.log_id.index;
+                let is_refused = self.skipped_entries.contains(&index);
+                let apply = AssertUnwindSafe(|| apply_entry(&self.shared, &mut applied, &entry, is_refused));
+                let reply = std::panic::catch_unwind(apply).map_err(|_| {
+                    let reason = format!(
+                        "applying log entry {index} panicked: see the log above, and report it. If no node gets past it, start all of them with --refuse-entry {index}"
+                    );
+                    self.shared.fail(&reason);
+                    io::Error::other(reason)
+                })?;
+                let level = applied.store.level();
+                if level > runtime::newest_level() {
+                    let reason = format!(
+                        "the cluster is at feature level {}, but this version supports only up to {}: start the newer version",
+                        level.0,
+                        runtime::newest_level().0
+                    );
+                    self.shared.fail(&reason);
+                    return Err(io::Error::other(reason));
+                }
+                if let Some(process) = runtime::simulated() {
+                    process.applied(&entry, &reply, &applied.store);
+                }
+                if let Some(responder) = responder {
+                    replies.push((responder, reply));
+                }
+            }
+            let changes = match self.shared.hub.watchers() {
+                0 => Some(AppliedChanges::default()),
+                _ => AppliedChanges::since(&applied.store, before, leases_before),
+            };
+            self.shared.apply_micros.time(locked.elapsed());
+            (replies, changes)
+        };
+        self.update_identity_file();
+        self.wake_waiters(changes.as_ref());
+        for (responder, reply) in replies {
+            responder.send(reply);
+        }
+        Ok(())
+    }
+
+    async fn get_snapshot_builder(&mut self) -> CheckpointAsSnapshot {
+        CheckpointAsSnapshot { disk: self.disk.clone(), applied: self.shared.read().position }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: RaftSnapshotData) -> io::Result<()> {
+        let (store, position) = self.disk.install(snapshot, || self.shared.stopping()).await?;
+        if position.snapshot_meta() != *meta {
+            return Err(io::Error::other("the snapshot's log position differs from the announced one"));
+        }
+        let CheckpointPosition { applied, membership, .. } = position;
+        *self.shared.write() = AppliedState { store, position: applied, membership, unsaved: 0 };
+        self.update_identity_file();
+        tracing::info!(index = meta.last_log_id.map(|id| id.index), "snapshot installed");
+        self.wake_waiters(None);
+        Ok(())
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        Ok(self.disk.snapshot().map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+/// The changes and lease updates that a batch of entries has produced.
+#[derive(Default)]
+struct AppliedChanges {
+    changes: Vec<Arc<Change>>,
+    leases: Vec<SessionId>,
+}
+
+impl AppliedChanges {
+    fn since(store: &Store, revision: Revision, leases: u64) -> Option<Self> {
+        let changes = store.changes_after(revision).ok()?.cloned().collect();
+        Some(Self { changes, leases: store.lease_events_after(leases).1?.map(|(id, _)| id).collect() })
+    }
+}
+
+impl StateMachine {
+    /// Wakes the watchers that the changes affect, or all watchers if the individual changes are not available.
+    fn wake_waiters(&self, changes: Option<&AppliedChanges>) {
+        let (index, revision) = {
+            let applied = self.shared.read();
+            (applied.position.map_or(0, |id| id.index), applied.store.revision())
+        };
+        match changes {
+            Some(AppliedChanges { changes, leases }) => {
+                self.shared.hub.publish(changes.iter());
+                self.shared.hub.publish_leases(leases, revision);
+            }
+            None => self.shared.hub.publish_all(revision),
+        }
+        self.shared.revision.advance(revision.0);
+        self.shared.index.advance(index);
+    }
+}
+
+pub fn apply_entry(
+    shared: &NodeShared,
+    applied: &mut AppliedState,
+    entry: &Entry,
+    is_refused: bool,
+) -> Reply {
+    applied.position = Some(entry.log_id);
+    match &entry.payload {
+        EntryPayload::Blank => Reply { revision: applied.store.revision(), ..Reply::default() },
+        EntryPayload::Membership(membership) => {
+            applied.membership = StoredMembership::new(Some(entry.log_id), membership.clone());
+            // Counted, so that a checkpoint follows and carries the new membership.
+            applied.unsaved += 1;
+            Reply { revision: applied.store.revision(), ..Reply::default() }
+        }
+        EntryPayload::Normal(payload) => {
+            let before = applied.store.revision();
+            shared.clock.observe(payload.time);
+            // An empty command is invalid, so it only advances log time.
+            let command = if is_refused { &[][..] } else { &payload.command };
+            let reply = applied.store.apply(payload.time, command);
+            if is_refused {
+                tracing::warn!(
+                    index = entry.log_id.index,
+                    "log entry skipped, as requested by --refuse-entry"
+                );
+            }
+            applied.unsaved += payload.command.len() as u64;
+            shared.sample_hash(&applied.store, before);
+            reply
+        }
+    }
+}
+
+/// Reports the position of the durable checkpoint to openraft. It builds nothing: the checkpoint *is* the snapshot,
+/// and is written to a snapshot file only when a peer needs one.
+pub struct CheckpointAsSnapshot {
+    disk: Arc<StateStorage>,
+    applied: Option<LogId>,
+}
+
+impl RaftSnapshotBuilder<RaftTypes> for CheckpointAsSnapshot {
+    type SnapshotData = RaftSnapshotData;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let (mut meta, snapshot) =
+            self.disk.snapshot().ok_or_else(|| io::Error::other("no checkpoint has been written yet"))?;
+        if InjectedBug::PurgePastCheckpoint.is_on() {
+            meta.last_log_id = self.applied;
+        }
+        Ok(Snapshot { meta, snapshot })
+    }
+}

@@ -1,0 +1,154 @@
+//! Confirms that this node is still the leader, and determines the log index that a linearizable read must wait for.
+//!
+//! The leader reads its own state, then queries the other voters for the highest term in which they have voted. If a
+//! quorum reports no term above the leader's, the index is valid for all reads that began before the round:
+//!
+//! - A successor needs the votes of a quorum, and any two quorums share a voter. That voter had not voted for the
+//!   successor when it responded, so no successor had served a client when the round began. (During a membership
+//!   change, a quorum of both voter sets is required. Sets that do not overlap with these take effect only later.)
+//! - Writes that earlier leaders acknowledged precede the first entry of this term, and are committed with it. Writes
+//!   that this leader acknowledged are committed.
+//!
+//! A voter responds with the vote in its log, and grants no vote before its log has it.
+//!
+//! openraft's own round proves nothing here. It counts every successful response in an append stream, including
+//! responses to much older requests and those that `transport::raft` synthesizes for one-way commit notifications.
+//! openraft's quorum timestamp has the same weakness, so it is only an estimate.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use coracle_store::InjectedBug;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use openraft::async_runtime::WatchReceiver;
+use openraft::{RaftState, ServerState};
+use tokio::time::{Instant, timeout};
+
+use crate::node::Unavailable;
+use crate::node::inner::NodeInner;
+use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::types::{LogId, NodeId, RaftTypes, StoredMembership, Vote};
+
+/// This node's leadership state at the start of a round.
+struct Leadership {
+    vote: Vote,
+    /// The log index that must be applied before a read is served.
+    index: u64,
+    membership: Arc<StoredMembership>,
+}
+
+impl Leadership {
+    /// Returns `None` if this node is not the leader.
+    fn from_state(state: &RaftState<RaftTypes>) -> Option<Self> {
+        let vote = *state.vote_ref();
+        let of_this_term = |id: &&LogId| id.leader_id.term == vote.leader_id.term;
+        // A new leader keeps its predecessor's commit index, which may be behind, until its first entry is synced or a
+        // follower acknowledges an append. With stalled disks, that takes longer than `settings::on_elected` delays
+        // reads.
+        let committed = state
+            .cluster_committed()
+            .filter(|id| of_this_term(id) || InjectedBug::ReadAtOldTermCommit.is_on());
+        let index = match committed {
+            Some(committed) => committed.index,
+            // It is not yet known which entries of earlier terms are committed, so assume that all are.
+            None => state.log_ids.last().filter(of_this_term)?.index,
+        };
+        let leads = state.server_state == ServerState::Leader && vote.committed;
+        leads.then(|| Self { vote, index, membership: state.membership_state.effective().clone() })
+    }
+}
+
+impl NodeInner {
+    /// Runs one quorum round on the leader for all waiting reads. Returns the log index that they must wait for.
+    pub async fn confirm_leadership(&self) -> Result<u64, Unavailable> {
+        timeout(self.timing.read_round_timeout(), self.run_quorum_round())
+            .await
+            .ok()
+            .flatten()
+            .ok_or(Unavailable::NoLeader)
+    }
+
+    async fn run_quorum_round(&self) -> Option<u64> {
+        let Leadership { vote, index, membership } =
+            self.raft.with_raft_state(Leadership::from_state).await.ok()??;
+        let deadline = Instant::now() + self.timing.read_round_timeout();
+        let mut agree = BTreeSet::from([self.id]);
+        let others = membership.voter_ids().filter(|voter| *voter != self.id);
+        let mut responses: FuturesUnordered<_> = others
+            .map(|voter| async move { (voter, self.newest_term(voter, vote, deadline).await) })
+            .collect();
+        while !is_quorum(membership.get_joint_config(), &agree) {
+            match responses.next().await? {
+                (_, Some(term)) if term > vote.leader_id.term => return None,
+                (voter, Some(_)) => drop(agree.insert(voter)),
+                (_, None) => {}
+            }
+        }
+        Some(index)
+    }
+
+    /// Returns whether enough voters respond to elect a leader.
+    pub async fn reaches_majority(&self) -> bool {
+        let membership = self.raft.server_metrics().borrow_watched().membership_config.clone();
+        let query = &PeerRequest::Query(PeerQuery::VotedTerm);
+        let deadline = Instant::now() + self.timing.read_round_timeout();
+        let mut reached = BTreeSet::from([self.id]);
+        let others = membership.voter_ids().filter(|voter| *voter != self.id);
+        let mut responses: FuturesUnordered<_> = others
+            .map(|voter| async move { (voter, self.call_peer(voter, query, deadline).await) })
+            .collect();
+        while !is_quorum(membership.get_joint_config(), &reached) {
+            let Some((voter, response)) = responses.next().await else { return false };
+            // An older version responds that it does not know the query, which shows that it is up.
+            if matches!(response, Ok(PeerResponse::VotedTerm(_) | PeerResponse::Failed(PeerFailure::Unknown)))
+            {
+                reached.insert(voter);
+            }
+        }
+        true
+    }
+
+    /// Returns the highest term in which another voter has voted, read after this call began.
+    async fn newest_term(&self, voter: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
+        match self.call_peer(voter, &PeerRequest::Query(PeerQuery::VotedTerm), deadline).await {
+            Ok(PeerResponse::VotedTerm(term)) => Some(term),
+            // An older version does not know the query, so send it an empty append instead.
+            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => {
+                self.peers.newest_term(voter, vote, deadline).await
+            }
+            _ => None,
+        }
+    }
+
+    /// Returns the highest term in which this node has voted.
+    pub fn voted_term(&self) -> u64 {
+        self.wal.stamp().vote.map_or(0, |vote| vote.leader_id.term)
+    }
+}
+
+/// Returns whether `these` contains a majority of each voter set.
+fn is_quorum(voters: &[BTreeSet<NodeId>], these: &BTreeSet<NodeId>) -> bool {
+    voters.iter().all(|set| 2 * set.intersection(these).count() > set.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn joint_config_needs_a_majority_of_each_set() {
+        let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([3, 4, 5, 6]));
+        let is_quorum = |voters: &[&BTreeSet<NodeId>], these: &[NodeId]| {
+            let voters: Vec<_> = voters.iter().map(|set| (*set).clone()).collect();
+            super::is_quorum(&voters, &these.iter().copied().collect())
+        };
+        assert!(is_quorum(&[&old], &[1, 3]));
+        assert!(!is_quorum(&[&old], &[1, 4, 5]), "non-voters do not count");
+        assert!(!is_quorum(&[&new], &[3, 4]), "half is not a majority");
+        assert!(!is_quorum(&[&old, &new], &[1, 2, 3]));
+        assert!(!is_quorum(&[&old, &new], &[3, 4, 5]));
+        assert!(is_quorum(&[&old, &new], &[1, 3, 4, 5]));
+        assert!(is_quorum(&[&BTreeSet::from([1])], &[1]));
+    }
+}

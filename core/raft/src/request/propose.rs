@@ -1,0 +1,389 @@
+//! Proposes writes: to the local Raft instance on the leader, and otherwise to the leader over a peer connection.
+//!
+//! A proposal is retried here only if it certainly had no effect. In all other cases the client decides whether to
+//! retry, using its idempotency key.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_store::{Action, Command, Operation, Reply, Trace};
+use futures::FutureExt;
+use openraft::errors::ClientWriteError;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::node::Unavailable;
+use crate::node::inner::NodeInner;
+use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::request::linger::LingerPolicy;
+use crate::runtime::batch::ALL;
+use crate::telemetry::entry_timing::{EntryStopwatch, EntryTiming};
+use crate::telemetry::request_trace::{self, TraceStage};
+use crate::transport::CallError;
+use crate::types::{NodeId, Payload, WriteResponder, WriteResult};
+
+/// The number of pending proposals at which new ones are rejected. Commands that free resources have a higher limit.
+const MAX_PENDING: u64 = 4096;
+const MAX_PENDING_DRAINING: u64 = 6144;
+/// Bytes by which new sessions may grow the state on a full disk. Far less than the space reserved for a checkpoint.
+const SESSIONS_ON_FULL_DISK: u64 = 256 << 10;
+/// A node without peers submits a batch as soon as it has this many proposals. Its only cost per batch is an fsync
+/// on another thread, during which the next requests are read. In a cluster, a batch costs every member work.
+const SINGLE_NODE_BATCH: usize = 8;
+/// The batcher waits for clients to send their next write for this multiple of the last batch's latency, and for at
+/// most [`MAX_LINGER`].
+const LINGER_FACTOR: u32 = 3;
+const MAX_LINGER: Duration = Duration::from_millis(10);
+/// The batcher does not wait for a batch that takes longer than this. Slow batches are better pipelined.
+const SLOW_COMMIT: Duration = Duration::from_millis(20);
+/// How long to wait for a leader change before checking again.
+const LEADER_POLL_INTERVAL: Duration = Duration::from_millis(20);
+
+impl NodeInner {
+    pub async fn propose(&self, command: Bytes, deadline: Instant) -> Result<Reply, Unavailable> {
+        // The command may hold a session id that was generated for the epoch of the backup.
+        if self.shared.is_epoch_pending() {
+            return self.check_running().and(Err(Unavailable::NoLeader));
+        }
+        let request = PeerRequest::Write(command.clone());
+        loop {
+            self.check_running()?;
+            let attempt = match self.leader() {
+                None => Err(Unavailable::NoLeader),
+                Some(leader) if leader == self.id => self.propose_locally(command.clone(), deadline).await,
+                Some(leader) => match self.call_peer(leader, &request, deadline).await? {
+                    PeerResponse::Reply(reply) => Ok(reply),
+                    PeerResponse::Failed(failure) => Err(failure.into()),
+                    _ => Err(Unavailable::Lost),
+                },
+            };
+            match attempt {
+                Err(Unavailable::NoLeader) => self.wait_for_leader(deadline).await?,
+                decided => return decided,
+            }
+        }
+    }
+
+    /// Sends a query to the leader, and retries until it responds or the deadline passes. The query must be safe to
+    /// repeat.
+    pub async fn query_leader(
+        self: &Arc<Self>,
+        query: PeerQuery,
+        deadline: Instant,
+    ) -> Result<PeerResponse, Unavailable> {
+        let request = PeerRequest::Query(query.clone());
+        // A membership change takes several steps, and a leader deposed between them reports `NotLeader`. So once a
+        // change has been sent, its effect is unknown.
+        let mut begun = false;
+        let given_up = |begun, cause| if begun { Unavailable::Lost } else { cause };
+        loop {
+            self.check_running().map_err(|cause| given_up(begun, cause))?;
+            let leader = self.leader();
+            begun |= leader.is_some() && query.changes_members();
+            let response = match leader {
+                None => PeerResponse::Failed(PeerFailure::NotLeader),
+                Some(leader) if leader == self.id => self.handle_query(query.clone(), deadline).await,
+                Some(leader) => match self.call_peer(leader, &request, deadline).await {
+                    Ok(response) => response,
+                    Err(Unavailable::NoLeader) => PeerResponse::Failed(PeerFailure::NotLeader),
+                    Err(other) => return Err(other),
+                },
+            };
+            match response {
+                PeerResponse::Failed(failure) => match failure.into() {
+                    // Let the client use the rest of the session's TTL to try another node.
+                    Unavailable::NoLeader
+                        if matches!(query, PeerQuery::Renew(_)) && self.connectivity.is_cut_off() =>
+                    {
+                        return Err(Unavailable::NoLeader);
+                    }
+                    Unavailable::NoLeader => {
+                        self.wait_for_leader(deadline).await.map_err(|cause| given_up(begun, cause))?;
+                    }
+                    other => return Err(other),
+                },
+                response => return Ok(response),
+            }
+        }
+    }
+
+    /// Sends one request to one peer. A request that was certainly not sent yields `NotLeader`, and may be retried.
+    pub async fn call_peer(
+        &self,
+        peer: NodeId,
+        request: &PeerRequest,
+        deadline: Instant,
+    ) -> Result<PeerResponse, Unavailable> {
+        let timer =
+            matches!(request, PeerRequest::Write(_)).then(|| request_trace::time_stage(TraceStage::Forward));
+        match self.peers.forward_async(peer, deadline, |out| request.encode(out)).await {
+            Ok(bytes) => {
+                let (response, took) = PeerResponse::decode(&bytes).ok_or(Unavailable::Lost)?;
+                if let Some(timer) = timer {
+                    timer.end(took);
+                }
+                Ok(response)
+            }
+            Err(CallError::Unreachable(_) | CallError::Refused(_)) => {
+                Ok(PeerResponse::Failed(PeerFailure::NotLeader))
+            }
+            Err(CallError::Overloaded) => Err(Unavailable::Overloaded),
+            Err(CallError::Timeout) => Err(Unavailable::CommitTimeout),
+            Err(CallError::Lost | CallError::Failed(_)) => Err(Unavailable::Lost),
+        }
+    }
+
+    async fn propose_locally(&self, command: Bytes, deadline: Instant) -> Result<Reply, Unavailable> {
+        let (done, reply) = oneshot::channel();
+        let timer = request_trace::time_stage(TraceStage::Propose);
+        self.submit(command, move |result, took| {
+            let _ = done.send((result, took));
+        });
+        match timeout_at(deadline, reply).await {
+            Ok(Ok((result, took))) => {
+                timer.end(took);
+                result
+            }
+            Ok(Err(_)) => Err(Unavailable::Lost),
+            Err(_) => Err(Unavailable::CommitTimeout),
+        }
+    }
+
+    /// Queues a command for the local Raft instance. `done` is called exactly once: on the task that applies the
+    /// entry, or before this returns if the command is rejected. It gets the entry's timing if its trace is sampled.
+    pub fn submit(&self, command: Bytes, done: impl ProposalCallback) {
+        if let Err(cause) = self.admit_command(&command) {
+            self.failed.fetch_add(1, Ordering::Relaxed);
+            return done(Err(cause), None);
+        }
+        self.proposed.fetch_add(1, Ordering::Relaxed);
+        let (done, answering) = (CallbackGuard(Some(done)), CompletionGuard(self.completed.clone()));
+        let stopwatch = Trace::seems_sampled(&command)
+            .then(|| Box::new(EntryStopwatch::start(self.wal.stats(), self.shared.clone())));
+        let respond = WriteResponder::new(move |result: WriteResult| {
+            drop(answering);
+            let took = stopwatch.and_then(|stopwatch| stopwatch.stop(result.as_ref().ok()?.log_id.index));
+            done.call(outcome(result), took);
+        });
+        let payload = Payload { time: self.shared.clock.stamp(), command };
+        self.proposals.push((payload, respond));
+    }
+
+    /// Passes queued proposals to Raft in batches, forever. Proposals that arrive together share one log write.
+    ///
+    /// A node with peers lingers for the clients that it has just responded to, if they tend to send their next write
+    /// immediately (ADR 0014).
+    pub async fn run_proposal_batcher(&self) {
+        let mut linger = LingerPolicy::default();
+        let mut handed = 0;
+        let mut expected_batch = ALL;
+        loop {
+            let alone = self.peers.is_empty();
+            let batch =
+                self.proposals.next_batch(if alone { SINGLE_NODE_BATCH } else { expected_batch }).await;
+            let (began, count) = (Instant::now(), batch.len());
+            handed += count as u64;
+            for (payload, respond) in batch {
+                // The channel is larger than the bound on pending proposals, so this never has to wait. Unconstrained,
+                // because a task that has used up its cooperative budget would see a full channel where there is none.
+                let write = self.raft.client_write_ff(payload, Some(respond));
+                if !matches!(tokio::task::unconstrained(write).now_or_never(), Some(Ok(()))) {
+                    self.failed.fetch_add(1, Ordering::Relaxed);
+                }
+            }
+            expected_batch = ALL;
+            if !alone && linger.should_linger() {
+                let answered = timeout(SLOW_COMMIT, self.completed.wait_for_count(handed)).await.is_ok();
+                let newcomers = self.proposals.len();
+                expected_batch = newcomers + count;
+                let until = Instant::now() + MAX_LINGER.min(LINGER_FACTOR * began.elapsed());
+                let back = answered && self.proposals.wait_for_count(expected_batch, until).await;
+                linger.record_outcome(back && newcomers <= count / 8);
+            }
+        }
+    }
+
+    /// Returns the number of local proposals that have not completed.
+    pub fn pending(&self) -> u64 {
+        let answered = self.completed.count();
+        self.proposed.load(Ordering::Relaxed).saturating_sub(answered)
+    }
+
+    fn admit_command(&self, command: &Bytes) -> Result<(), Unavailable> {
+        self.check_running()?;
+        let pending = self.pending();
+        if pending >= MAX_PENDING && !(pending < MAX_PENDING_DRAINING && self.drains(command)) {
+            return Err(Unavailable::Overloaded);
+        }
+        if !self.is_full() {
+            self.live_when_full.store(0, Ordering::Relaxed);
+        } else if !self.drains(command) && !self.is_session_within_allowance(command) {
+            return Err(Unavailable::Full);
+        }
+        Ok(())
+    }
+
+    /// A worker needs a session to drain a queue. So a full disk admits sessions until the state has grown by a little.
+    fn is_session_within_allowance(&self, command: &Bytes) -> bool {
+        let Ok(command) = Command::decode(command) else { return false };
+        let action = match command.action {
+            Action::WithCredential(_, action) => *action,
+            action => action,
+        };
+        let live = self.shared.read().store.live_bytes().max(1);
+        let before = self.live_when_full.compare_exchange(0, live, Ordering::Relaxed, Ordering::Relaxed);
+        matches!(action, Action::One(Operation::OpenSession(_) | Operation::UpdateSession(_)))
+            && live < before.err().unwrap_or(live) + SESSIONS_ON_FULL_DISK
+    }
+
+    /// Returns whether this command only frees resources. Checked only when the node is overloaded or its disk is full.
+    fn drains(&self, command: &Bytes) -> bool {
+        let Ok(command) = Command::decode(command) else { return false };
+        let drains = |operation| match operation {
+            Operation::Delete(_) | Operation::DeleteRange(_) | Operation::CloseSession(_) => true,
+            Operation::Program(bytes) => self.shared.read().store.program_drains(&bytes),
+            Operation::Etcd(transaction) => transaction.drains(),
+            Operation::Put(_)
+            | Operation::Append(_)
+            | Operation::Get(_)
+            | Operation::OpenSession(_)
+            | Operation::UpdateSession(_) => false,
+        };
+        let action = match command.action {
+            Action::WithCredential(_, action) => *action,
+            action => action,
+        };
+        match action {
+            // Auth changes count too: an operator must be able to gain access to free space, and to revoke the access
+            // of a client that fills it. A repeated receive uses a no-op to take over its messages, and a membership
+            // change uses one to be authorized.
+            Action::Noop
+            | Action::Expire(_)
+            | Action::Compact(_)
+            | Action::Advance
+            | Action::Cleanup(_)
+            | Action::Auth(_) => true,
+            Action::MarkSuspect(..)
+            | Action::Configure(_)
+            | Action::RaiseLevel(_)
+            | Action::SetIncarnation(_)
+            | Action::BeginEpoch(_)
+            | Action::WithCredential(..) => false,
+            Action::One(operation) => drains(operation),
+            Action::Transaction(transaction) => {
+                let mut operations = transaction.then.into_iter().chain(transaction.otherwise);
+                operations.all(|operation| matches!(operation, Operation::Get(_)) || drains(operation))
+            }
+            Action::Etcd(query) => query.drains(),
+            Action::Claim(claiming) => claiming.operation.is_none_or(drains),
+        }
+    }
+
+    pub fn check_running(&self) -> Result<(), Unavailable> {
+        if let Some(reason) = self.shared.failure() {
+            return Err(Unavailable::Stopped(reason));
+        }
+        if self.shared.stopping() {
+            return Err(Unavailable::ShuttingDown);
+        }
+        Ok(())
+    }
+
+    /// Waits briefly for a leader change.
+    ///
+    /// # Errors
+    /// [`Unavailable::NoLeader`] if the deadline has passed.
+    pub async fn wait_for_leader(&self, deadline: Instant) -> Result<(), Unavailable> {
+        let now = Instant::now();
+        if now >= deadline {
+            return Err(Unavailable::NoLeader);
+        }
+        let _timer = request_trace::time_stage(TraceStage::NoLeader);
+        let mut changes = self.shared.leader_changes();
+        let until = deadline.min(now + LEADER_POLL_INTERVAL);
+        let _ = timeout_at(until, changes.changed()).await;
+        Ok(())
+    }
+
+    pub async fn read_barrier(&self, deadline: Instant) -> Result<(), Unavailable> {
+        let _timer = request_trace::time_stage(TraceStage::Confirm);
+        loop {
+            self.check_running()?;
+            match timeout_at(deadline, self.barrier.join()).await.map_err(|_| Unavailable::NoLeader)? {
+                None => return Err(Unavailable::ShuttingDown),
+                Some(Ok(index)) => {
+                    return self.shared.index.wait(index, deadline).await.map_err(|_| Unavailable::Behind);
+                }
+                Some(Err(Unavailable::NoLeader)) => self.wait_for_leader(deadline).await?,
+                Some(Err(other)) => return Err(other),
+            }
+        }
+    }
+}
+
+fn outcome(result: WriteResult) -> Result<Reply, Unavailable> {
+    match result {
+        Ok(response) => Ok(response.data),
+        Err(ClientWriteError::ForwardToLeader(_)) => Err(Unavailable::NoLeader),
+        Err(_) => Err(Unavailable::Lost),
+    }
+}
+
+/// A log payload and the callback that receives its result.
+pub type Proposal = (Payload, WriteResponder<WriteResult>);
+
+/// Counts the proposals that have completed since the node started.
+#[derive(Default)]
+pub struct CompletedProposals {
+    count: AtomicU64,
+    more: Notify,
+}
+
+impl CompletedProposals {
+    fn count(&self) -> u64 {
+        self.count.load(Ordering::Acquire)
+    }
+
+    /// Waits until `count` proposals have completed. Only one task may wait at a time.
+    async fn wait_for_count(&self, count: u64) {
+        while self.count() < count {
+            self.more.notified().await;
+        }
+    }
+}
+
+/// Counts one proposal as completed when it is dropped.
+struct CompletionGuard(Arc<CompletedProposals>);
+
+impl Drop for CompletionGuard {
+    fn drop(&mut self) {
+        self.0.count.fetch_add(1, Ordering::AcqRel);
+        self.0.more.notify_one();
+    }
+}
+
+/// A callback that receives the result of a proposal.
+pub trait ProposalCallback: FnOnce(Result<Reply, Unavailable>, Option<EntryTiming>) + Send + 'static {}
+
+impl<F: FnOnce(Result<Reply, Unavailable>, Option<EntryTiming>) + Send + 'static> ProposalCallback for F {}
+
+/// Calls its callback with [`Unavailable::Lost`] if it is dropped unused, as when Raft stops with the proposal pending.
+struct CallbackGuard<F: ProposalCallback>(Option<F>);
+
+impl<F: ProposalCallback> CallbackGuard<F> {
+    fn call(mut self, result: Result<Reply, Unavailable>, took: Option<EntryTiming>) {
+        if let Some(done) = self.0.take() {
+            done(result, took);
+        }
+    }
+}
+
+impl<F: ProposalCallback> Drop for CallbackGuard<F> {
+    fn drop(&mut self) {
+        if let Some(done) = self.0.take() {
+            done(Err(Unavailable::Lost), None);
+        }
+    }
+}

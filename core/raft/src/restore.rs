@@ -1,0 +1,201 @@
+//! Restore and disaster recovery: creates a new cluster from the state of an old one. The source is a snapshot, or the
+//! data directory of a member whose cluster has lost its majority (ADR 0024).
+//!
+//! The source is not modified. The new directory has a new cluster ID and a new key, so that old members do not
+//! accept it as a peer, and a new epoch, so that clients can tell the clusters apart. The directory holds the old
+//! state unchanged; the first leader begins the epoch (ADR 0033).
+
+pub mod backup;
+mod epoch;
+mod source;
+pub(crate) mod succession;
+mod target_dir;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use coracle_store::{
+    EndedSessions, Epoch, Operation, Predecessor, Program, Reply, Revision, Store, Timestamp,
+};
+use openraft::storage::RaftLogStorage;
+use openraft::vote::RaftLeaderId;
+
+pub use self::source::RestoreSource;
+use self::source::SourceState;
+use self::target_dir::TargetDir;
+pub(crate) use self::target_dir::unfinished_restore_error;
+use crate::bootstrap::data_dir;
+use crate::node::StartError;
+use crate::runtime;
+use crate::storage::checkpoint::{CheckpointPosition, CheckpointSize};
+use crate::storage::files;
+use crate::storage::identity::{self, NodeIdentity};
+use crate::storage::state_storage::StateStorage;
+use crate::storage::wal::{self, Wal};
+use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
+
+/// Describes the cluster that a restore creates.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreOptions {
+    /// The member that owns the new directory. `None` takes it from the source.
+    pub own: Option<Member>,
+    /// The initial members. If there are several, each restores the same snapshot with the same list, token and epoch.
+    pub initial_members: Vec<Member>,
+    pub token: String,
+    /// The time of the restore, by default now. It is part of the cluster ID, and does not determine the revisions.
+    pub epoch: Option<Epoch>,
+    pub replacement: Replacement,
+}
+
+/// Which members of the old cluster stop when they dial the new one.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Replacement {
+    /// No old member stops.
+    Trial,
+    /// An old member stops only if its cluster is not serving.
+    #[default]
+    UnlessServing,
+    /// All old members stop.
+    Declared,
+}
+
+/// Operations for the beginning of the new epoch. All initial members must plan the same ones.
+pub trait RestoreAmendment {
+    fn plan(&mut self, store: &Store) -> Vec<Operation>;
+
+    /// Checks the replies from a dry run of the planned operations, which are in the same order.
+    ///
+    /// # Errors
+    /// The reason why the restore must fail.
+    fn check(&mut self, replies: Vec<Reply>) -> Result<(), String>;
+}
+
+/// No operations.
+impl RestoreAmendment for () {
+    fn plan(&mut self, _: &Store) -> Vec<Operation> {
+        Vec::new()
+    }
+
+    fn check(&mut self, _: Vec<Reply>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
+/// Describes the state with which a restored directory starts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RestoreReport {
+    pub name: String,
+    /// The last revision of the old state.
+    pub revision: Revision,
+    /// The term and index of the last log entry in the state. Of two members, the one with the greater pair has more
+    /// data.
+    pub term: u64,
+    pub index: u64,
+    /// Log time of that state.
+    pub time: Timestamp,
+    /// The names of the old cluster's members.
+    pub old_members: Vec<String>,
+    /// The new cluster begins this epoch, or a later one if it starts later.
+    pub epoch: Epoch,
+    pub ended: EndedSessions,
+}
+
+/// Creates a member of the new cluster in `data`, which must be empty, absent, or left by an interrupted attempt.
+///
+/// # Errors
+/// If the source, the options or the directory are unusable. Everything that was written to `data` is removed.
+pub async fn restore_cluster(
+    source: RestoreSource<'_>,
+    data: &Path,
+    options: RestoreOptions,
+    program: fn() -> Box<dyn Program>,
+    amend: &mut impl RestoreAmendment,
+) -> Result<RestoreReport, StartError> {
+    epoch::check_requested_epoch(&options, runtime::wall_clock()).map_err(StartError::Refused)?;
+    if let Some(own) = &options.own {
+        data_dir::bootstrap_identity(&options.initial_members, &options.token, own)?;
+    }
+    let target = TargetDir::acquire(data)?;
+    let made = async {
+        let (disk, state) = source.read(data, program).await?;
+        let made = write_restored_member(data, &disk, state, options, amend).await;
+        disk.close();
+        made
+    };
+    let made = made.await;
+    match made {
+        Ok(_) => target.finish(),
+        Err(_) => target.abandon(),
+    }
+    made
+}
+
+async fn write_restored_member(
+    data: &Path,
+    disk: &StateStorage,
+    SourceState { mut store, position, term, own }: SourceState,
+    options: RestoreOptions,
+    amend: &mut impl RestoreAmendment,
+) -> Result<RestoreReport, StartError> {
+    let (revision, time) = (store.revision(), store.now());
+    let now = runtime::wall_clock();
+    let nominal = epoch::choose(options.epoch, now, time, store.next_epoch()).map_err(StartError::Refused)?;
+    let epoch = nominal.min(epoch::next_second(now)).max(store.next_epoch());
+    let mut predecessors = Vec::new();
+    if options.replacement != Replacement::Trial {
+        predecessors.extend(store.predecessors());
+        let declared_at = (options.replacement == Replacement::Declared).then_some(nominal);
+        predecessors.push(Predecessor::new(position.cluster, declared_at));
+    }
+    let operations = amend.plan(&store);
+    let arguments =
+        minicbor::to_vec((nominal, &predecessors, &operations)).expect("writing to memory cannot fail");
+    store.prepare_restore(epoch::earliest(nominal, options.epoch.is_some()), predecessors, operations);
+    let (hash, whole, delta) = (store.hash(), store.live_bytes(), store.take_delta());
+    // A dry run of what the first leader will do.
+    let (ended, replies) = store.begin_epoch(epoch);
+    amend.check(replies).map_err(StartError::Refused)?;
+
+    let own = options.own.unwrap_or(own);
+    let mut identity = data_dir::bootstrap_identity(&options.initial_members, &options.token, &own)?;
+    // Initial members that start from different rows or log positions must get different cluster IDs.
+    let seen = [&position.encode()[..], &hash.to_le_bytes(), &arguments].concat();
+    identity.origin = xxhash_rust::xxh3::xxh3_128(&seen);
+    identity.cluster ^= identity.origin;
+    identity.format = identity::FORMAT;
+    let members: BTreeMap<_, _> = identity.members.iter().cloned().collect();
+    let membership = Membership::new(vec![members.keys().copied().collect()], members);
+    let membership =
+        StoredMembership::new(position.applied, membership.map_err(|error| data_error(data, &error))?);
+    let begins = CheckpointPosition { cluster: identity.cluster, applied: position.applied, membership };
+    let extent = CheckpointSize { log: 0, state: whole };
+    disk.leave_cluster();
+    disk.write(delta, begins, extent).await.map_err(|error| data_error(data, &error))?;
+    create_log(data, &identity, term + 1).await?;
+    // Written last, because the identity is what makes the directory valid.
+    identity.write(data).map_err(|error| data_error(data, &error))?;
+
+    let former = position.membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
+    let (term, index) = position.applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
+    Ok(RestoreReport { name: own.name, revision, term, index, time, old_members: former, epoch, ended })
+}
+
+/// Creates an empty log with a vote in `term`, which is above all terms of the old cluster.
+async fn create_log(data: &Path, identity: &NodeIdentity, term: u64) -> Result<(), StartError> {
+    let mut log = open_log(data, identity)?;
+    let vote = Vote { leader_id: LeaderId::new(term, identity.node), committed: false };
+    log.save_vote(&vote).await.map_err(|error| data_error(data, &error))
+}
+
+pub(crate) fn open_log(data: &Path, identity: &NodeIdentity) -> Result<Wal, StartError> {
+    let mut options = wal::Options::new(wal::WalIdentity { cluster: identity.cluster, node: identity.node });
+    options.segment_bytes =
+        u32::try_from(data_dir::default_segment_bytes(data)).unwrap_or(options.segment_bytes);
+    options.high_water = Some(data.join("HIGH-WATER"));
+    let opened = Wal::open(files::current(), &data.join("log"), options);
+    opened.map(|(log, _)| log).map_err(|error| data_error(data, &error))
+}
+
+fn data_error(path: &Path, reason: &dyn std::fmt::Display) -> StartError {
+    StartError::Data(format!("{}: {reason}", path.display()))
+}

@@ -1,0 +1,332 @@
+//! Gives the state machine and the node asynchronous access to checkpoints and snapshots. Blocking work runs on other
+//! threads.
+
+use std::io;
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_store::{Delta, FeatureLevel, Loader, Program, Store};
+
+use crate::runtime::{self, priority};
+use crate::storage::checkpoint::{
+    self, Checkpoint, CheckpointPosition, CheckpointSize, Checkpointer, new_file_bytes,
+};
+use crate::storage::files;
+use crate::storage::snapshot::{self, SnapshotDir};
+use crate::transport;
+use crate::types::{LogId, SnapshotMeta};
+
+/// The space reserved for a checkpoint on a full disk. On a small disk it is the disk size divided by
+/// `RESERVE_DIVISOR`.
+const MAX_RESERVE_BYTES: u64 = 16 << 20;
+const RESERVE_DIVISOR: u64 = 32;
+/// How long to wait before retrying a snapshot installation that failed because the disk was full.
+const FULL_RETRY: Duration = Duration::from_secs(1);
+
+/// The on-disk state of a node: its checkpoint, the checkpoint thread and the snapshot files.
+pub struct StateStorage {
+    checkpoint: Arc<Checkpoint>,
+    spool: SnapshotDir,
+    thread: Mutex<Option<Checkpointer<Delta>>>,
+    program: fn() -> Box<dyn Program>,
+    /// The bytes reserved for a checkpoint on a full disk.
+    reserve: u64,
+    /// A snapshot is being installed.
+    installing: AtomicBool,
+    /// A snapshot installation is waiting for disk space.
+    install_waits_for_space: AtomicBool,
+    /// There is not enough space for the next checkpoint.
+    lacks_space: AtomicBool,
+    /// There is little more space than the next checkpoint needs.
+    low_on_space: AtomicBool,
+    /// The available disk space in bytes, as last measured.
+    available_bytes: AtomicU64,
+    pub metrics: Arc<SnapshotMetrics>,
+}
+
+/// Snapshot counters since the node started.
+#[derive(Debug, Default)]
+pub struct SnapshotMetrics {
+    /// Snapshot files written for peers that need purged log entries.
+    pub spooled: AtomicU64,
+    /// Snapshots received and installed.
+    pub installed: AtomicU64,
+}
+
+impl StateStorage {
+    /// Opens the checkpoint under `data` and loads the store from it. Blocks.
+    ///
+    /// # Errors
+    /// If a file is damaged, unreadable, from another cluster or from a newer version. The message names the file.
+    pub fn open(
+        data: &Path,
+        program: fn() -> Box<dyn Program>,
+    ) -> Result<(Arc<Self>, Store, CheckpointPosition), String> {
+        // First, because this frees the space of snapshot files that an earlier process left behind.
+        let spool = SnapshotDir::open(&data.join("snapshots")).map_err(|error| error.to_string())?;
+        let state = data.join("state");
+        let files = files::current();
+        files.create_dir(&state).map_err(|error| format!("cannot create {}: {error}", state.display()))?;
+        let reserve =
+            files.space(&state).map_or(0, |disk| (disk.size / RESERVE_DIVISOR).min(MAX_RESERVE_BYTES));
+        let options = checkpoint::Options { reserve_bytes: reserve, ..checkpoint::Options::default() };
+        let (checkpoint, position) = Checkpoint::open(&state, options).map_err(|error| error.to_string())?;
+        let store = if position.applied.is_some() {
+            let mut loader = Loader::new(program());
+            checkpoint
+                .load(|table, key, value| loader.row(table, key, value))
+                .map_err(|error| error.to_string())?;
+            loader
+                .finish()
+                .map_err(|error| format!("checkpoint in {} is damaged: {error}", state.display()))?
+        } else {
+            Store::new(program(), FeatureLevel::FIRST)
+        };
+        let checkpoint = Arc::new(checkpoint);
+        let thread = Checkpointer::start(checkpoint.clone()).map_err(|error| error.to_string())?;
+        let (thread, figures) = (Mutex::new(Some(thread)), Arc::default());
+        let (installing, waiting, short, tight, room) = Default::default();
+        let disk = Self {
+            checkpoint,
+            spool,
+            thread,
+            program,
+            reserve,
+            installing,
+            install_waits_for_space: waiting,
+            lacks_space: short,
+            low_on_space: tight,
+            available_bytes: room,
+            metrics: figures,
+        };
+        Ok((Arc::new(disk), store, position))
+    }
+
+    /// Writes a delta to the checkpoint. Returns the applied log ID once the write is durable.
+    ///
+    /// # Errors
+    /// If the checkpoint thread fails. After a [transient](checkpoint::Error::is_transient) error, the next write
+    /// includes this delta. After any other error, nothing more may be written.
+    pub(crate) async fn write(
+        &self,
+        delta: Delta,
+        position: CheckpointPosition,
+        extent: CheckpointSize,
+    ) -> Result<Option<LogId>, checkpoint::Error> {
+        let (done, written) = tokio::sync::oneshot::channel();
+        {
+            let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+            let Some(thread) = thread.as_ref() else { return Err(checkpoint::Error::Stopped) };
+            thread.submit_extent(delta, position, extent, move |result| {
+                let _ = done.send(result);
+            });
+        }
+        written.await.unwrap_or(Err(checkpoint::Error::Stopped))
+    }
+
+    pub(crate) fn checkpoint(&self) -> &Checkpoint {
+        &self.checkpoint
+    }
+
+    /// Allows the next checkpoint to belong to another cluster.
+    pub(crate) fn leave_cluster(&self) {
+        self.checkpoint.leave_cluster();
+    }
+
+    /// Returns the durable checkpoint as a snapshot. The snapshot file is written only if it is read.
+    #[must_use]
+    pub fn snapshot(self: &Arc<Self>) -> Option<(SnapshotMeta, RaftSnapshotData)> {
+        let position = self.checkpoint.position();
+        position.applied?;
+        let data =
+            RaftSnapshotData::Lazy(Arc::new(LazySnapshot { disk: self.clone(), spooled: OnceLock::new() }));
+        Some((position.snapshot_meta(), data))
+    }
+
+    /// Returns whether the disk has no space for the state to grow.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        self.lacks_space.load(Ordering::Acquire)
+            || self.install_waits_for_space.load(Ordering::Acquire)
+            || thread.as_ref().is_some_and(Checkpointer::disk_full)
+    }
+
+    /// Returns whether a snapshot is being installed.
+    #[must_use]
+    pub fn is_installing(&self) -> bool {
+        self.installing.load(Ordering::Acquire)
+    }
+
+    /// Returns whether disk space is so low that checkpoints should be small and little log should be retained.
+    #[must_use]
+    pub fn is_low_on_space(&self) -> bool {
+        self.low_on_space.load(Ordering::Acquire)
+    }
+
+    /// Returns the available disk space in bytes, as last measured.
+    #[must_use]
+    pub fn available_bytes(&self) -> u64 {
+        self.available_bytes.load(Ordering::Acquire)
+    }
+
+    /// Compares the available disk space with what the next checkpoint needs, given its size. Blocks.
+    pub(crate) fn measure_space(&self, extent: CheckpointSize) {
+        let (need, room) = (new_file_bytes(extent.state), self.checkpoint.available_bytes());
+        self.available_bytes.store(room, Ordering::Release);
+        // Deleted data frees its space only with the next checkpoint, so start that checkpoint early.
+        self.low_on_space.store(room < need + 3 * extent.log + 2 * self.reserve, Ordering::Release);
+        if !self.lacks_space.swap(room < need, Ordering::AcqRel) && room < need {
+            tracing::warn!(
+                need,
+                room,
+                "not enough disk space for the next checkpoint; only writes that free space are accepted"
+            );
+        }
+    }
+
+    /// Installs a received snapshot as a new database file and a new store. On a full disk it retries until
+    /// `stopping` returns `true`, because openraft treats any error here as fatal.
+    ///
+    /// # Errors
+    /// If the snapshot is damaged or older than the checkpoint. Nothing is replaced in that case.
+    pub async fn install(
+        self: &Arc<Self>,
+        snapshot: RaftSnapshotData,
+        stopping: impl Fn() -> bool,
+    ) -> io::Result<(Store, CheckpointPosition)> {
+        loop {
+            let (disk, snapshot) = (self.clone(), snapshot.clone());
+            let install = move || priority::in_background("install", || disk.install_blocking(&snapshot))?;
+            let installed = runtime::spawn_blocking(install).await.map_err(io::Error::other)?;
+            let full = installed.as_ref().is_err_and(files::is_full);
+            if full && !self.install_waits_for_space.swap(full, Ordering::AcqRel) {
+                tracing::warn!("not enough disk space to install a snapshot; retrying until space is freed");
+            }
+            if !full || stopping() {
+                self.install_waits_for_space.store(false, Ordering::Release);
+                return installed;
+            }
+            tokio::time::sleep(FULL_RETRY).await;
+        }
+    }
+
+    pub(crate) fn install_blocking(
+        &self,
+        snapshot: &RaftSnapshotData,
+    ) -> io::Result<(Store, CheckpointPosition)> {
+        let file = snapshot.file()?;
+        self.installing.store(true, Ordering::Release);
+        let installed = self.checkpoint.with_reserve(|| {
+            let mut loader = Loader::new((self.program)());
+            let staged =
+                snapshot::stage(&self.checkpoint, &file, |table, key, value| loader.row(table, key, value))?;
+            // Validate the store that the rows produce before anything is replaced.
+            Ok(match loader.finish() {
+                Ok(store) => Ok((store, staged.commit()?)),
+                Err(error) => Err(io::Error::other(error)),
+            })
+        });
+        self.installing.store(false, Ordering::Release);
+        let installed = installed??;
+        self.metrics.installed.fetch_add(1, Ordering::Relaxed);
+        Ok(installed)
+    }
+
+    /// Starts receiving a snapshot of `bytes` bytes.
+    ///
+    /// # Errors
+    /// If the file cannot be created or the disk has no space for it.
+    pub fn incoming(&self, bytes: u64) -> io::Result<SnapshotReceiver> {
+        let file = self.spool.receive(bytes);
+        let file = file.inspect_err(|error| tracing::warn!(%error, bytes, "cannot receive a snapshot"))?;
+        Ok(SnapshotReceiver { file, offset: 0 })
+    }
+
+    /// Writes the submitted deltas and stops the checkpoint thread. Blocks.
+    pub fn close(&self) {
+        let thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
+        if let Some(thread) = thread {
+            thread.stop();
+        }
+    }
+}
+
+/// The snapshot data that openraft passes around: outgoing (and possibly not written to a file yet), or received.
+#[derive(Clone)]
+pub enum RaftSnapshotData {
+    /// The durable checkpoint at the time of the first read: at or after the position that was announced.
+    Lazy(Arc<LazySnapshot>),
+    Received(snapshot::SharedSnapshot),
+}
+
+/// A snapshot whose file is written when it is first read. Most are announced only so that openraft can purge its log.
+pub struct LazySnapshot {
+    disk: Arc<StateStorage>,
+    spooled: OnceLock<Result<snapshot::SharedSnapshot, String>>,
+}
+
+impl LazySnapshot {
+    fn spool(&self) -> Result<snapshot::SharedSnapshot, String> {
+        let disk = &self.disk;
+        let build = || disk.spool.build(&disk.checkpoint, None);
+        let file = priority::in_background("spool", build).map_err(|error| error.to_string())?;
+        disk.metrics.spooled.fetch_add(1, Ordering::Relaxed);
+        file.map_err(|error| error.to_string())
+    }
+}
+
+impl RaftSnapshotData {
+    /// Returns the snapshot file, and writes it first if necessary. Blocks.
+    fn file(&self) -> io::Result<snapshot::SharedSnapshot> {
+        match self {
+            Self::Received(file) => Ok(file.clone()),
+            Self::Lazy(lazy) => lazy.spooled.get_or_init(|| lazy.spool()).clone().map_err(io::Error::other),
+        }
+    }
+
+    /// Returns the actual position of the rows, which for a lazy snapshot may be later than the announced one.
+    ///
+    /// # Errors
+    /// If the file cannot be written. Blocks if it has not been written yet.
+    pub fn meta(&self) -> io::Result<SnapshotMeta> {
+        Ok(self.file()?.meta())
+    }
+}
+
+impl transport::SnapshotSource for RaftSnapshotData {
+    type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;
+
+    /// Returns zero if the file cannot be written. [`Self::chunks`] then returns the error.
+    fn bytes(&self) -> u64 {
+        self.file().map_or(0, |file| file.length())
+    }
+
+    fn chunks(&self) -> io::Result<Self::Chunks> {
+        let pieces = self.file()?.pieces()?;
+        Ok(Box::new(pieces.map(|piece| piece.map(|(_, bytes)| bytes))))
+    }
+}
+
+/// A snapshot being received.
+pub struct SnapshotReceiver {
+    file: snapshot::IncomingSnapshot,
+    offset: u64,
+}
+
+impl transport::SnapshotSink for SnapshotReceiver {
+    type Snapshot = RaftSnapshotData;
+
+    fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
+        self.file.write(self.offset, chunk).map_err(io::Error::other)?;
+        self.offset += chunk.len() as u64;
+        Ok(())
+    }
+
+    fn finish(self) -> io::Result<RaftSnapshotData> {
+        self.file.finish().map(RaftSnapshotData::Received).map_err(io::Error::other)
+    }
+}

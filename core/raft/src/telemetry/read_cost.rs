@@ -1,0 +1,72 @@
+//! Measures the cost of reads of the state. No entry can be applied during a read, so long reads delay writes.
+//!
+//! Reads are measured only with the feature `steps`, for tests. Without it, these types are empty.
+
+use std::time::Duration;
+
+/// The highest cost of any single read.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LongestRead {
+    /// The most rows that one read visited.
+    pub rows: u64,
+    /// The longest time that one read held the lock on the state. Meaningful only on an otherwise idle machine.
+    pub took: Duration,
+}
+
+#[cfg(feature = "steps")]
+mod counted {
+    use std::sync::{Mutex, PoisonError};
+
+    use coracle_store::testing::work_counter;
+    use tokio::time::Instant;
+
+    use super::LongestRead;
+
+    #[derive(Default)]
+    pub struct ReadCosts(Mutex<LongestRead>);
+
+    /// Measures one read until it is dropped.
+    pub struct ReadCostGuard<'a>(&'a ReadCosts, u64, Instant);
+
+    impl ReadCosts {
+        pub fn begin(&self) -> ReadCostGuard<'_> {
+            ReadCostGuard(self, work_counter::taken().rows, Instant::now())
+        }
+
+        pub fn take(&self) -> LongestRead {
+            std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        }
+    }
+
+    impl Drop for ReadCostGuard<'_> {
+        fn drop(&mut self) {
+            let (rows, took) = (work_counter::taken().rows - self.1, self.2.elapsed());
+            let mut longest = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
+            *longest = LongestRead { rows: longest.rows.max(rows), took: longest.took.max(took) };
+        }
+    }
+}
+
+#[cfg(not(feature = "steps"))]
+mod counted {
+    use super::LongestRead;
+
+    #[derive(Default)]
+    pub struct ReadCosts {}
+
+    pub struct ReadCostGuard;
+
+    impl ReadCosts {
+        #[allow(clippy::unused_self, reason = "as with the feature")]
+        pub fn begin(&self) -> ReadCostGuard {
+            ReadCostGuard
+        }
+
+        #[allow(clippy::unused_self, reason = "as with the feature")]
+        pub fn take(&self) -> LongestRead {
+            LongestRead::default()
+        }
+    }
+}
+
+pub(crate) use counted::ReadCosts;

@@ -1,0 +1,302 @@
+//! Implements openraft's network traits on top of the peer client.
+
+mod heartbeats;
+pub(crate) mod messages;
+mod pipeline;
+pub(crate) mod snapshot;
+
+use std::future::Future;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use futures::future::{Either, ready};
+use futures::stream::{self, Stream, StreamExt};
+use openraft::base::{BoxFuture, BoxStream};
+use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
+use openraft::network::{Backoff, RPCOption, RPCTypes};
+use openraft::raft::{
+    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
+    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+};
+use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, Snapshot};
+use tokio::time::Instant;
+
+use super::client::{CallError, PeerClient};
+use super::handshake::hello::ConnectionClass;
+use super::raft::heartbeats::Heartbeats;
+use super::raft::messages as m;
+use super::raft::pipeline::pipelined;
+use super::raft::snapshot::{SnapshotSource, SnapshotTransfer};
+use super::wire::FrameKind;
+use crate::codec::Malformed;
+use crate::types::{CommittedLeaderId, LogId, Member, NodeId, RaftTypes, Vote};
+
+/// For the follower to fsync a batch, and the one before it. Sending it again cannot speed up a slow disk, and a dead
+/// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open
+/// append.
+const APPEND_DEADLINE: Duration = Duration::from_mins(1);
+
+/// Creates openraft's network clients. `S` is the type of snapshot that the state machine builds.
+pub struct RaftClientFactory<S> {
+    peers: PeerClient,
+    rate: Option<u64>,
+    snapshot: PhantomData<fn() -> S>,
+}
+
+impl<S: SnapshotSource> RaftClientFactory<S> {
+    #[must_use]
+    pub fn new(peers: PeerClient) -> Self {
+        Self { peers, rate: None, snapshot: PhantomData }
+    }
+
+    /// Limits the rate at which each snapshot is sent.
+    #[must_use]
+    pub fn with_snapshot_rate(self, bytes_per_second: u64) -> Self {
+        Self { rate: Some(bytes_per_second), ..self }
+    }
+
+    fn connection(&self, target: NodeId, member: &Member, class: ConnectionClass) -> RaftClient<S> {
+        self.peers.set_member(target, member);
+        let (peers, heartbeats) = (self.peers.clone(), Heartbeats::default());
+        RaftClient { peers, target, class, heartbeats, rate: self.rate, snapshot: PhantomData }
+    }
+}
+
+impl<S: SnapshotSource> RaftNetworkFactory<RaftTypes> for RaftClientFactory<S> {
+    type Network = RaftClient<S>;
+
+    async fn new_client(&mut self, target: NodeId, member: &Member) -> RaftClient<S> {
+        self.connection(target, member, ConnectionClass::Append)
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, member: &Member) -> RaftClient<S> {
+        self.connection(target, member, ConnectionClass::Control)
+    }
+
+    async fn new_snapshot_client(&mut self, target: NodeId, member: &Member) -> RaftClient<S> {
+        self.connection(target, member, ConnectionClass::Snapshot)
+    }
+}
+
+/// openraft's client for one target and purpose.
+pub struct RaftClient<S> {
+    peers: PeerClient,
+    target: NodeId,
+    class: ConnectionClass,
+    /// Used by the heartbeat client only.
+    heartbeats: Heartbeats,
+    rate: Option<u64>,
+    snapshot: PhantomData<fn() -> S>,
+}
+
+type Rpc<T> = Result<T, RPCError<RaftTypes>>;
+
+/// The last log ID before an append, and the last log ID after it.
+type AppendRange = (Option<LogId>, Option<LogId>);
+
+fn append_range(request: &AppendEntriesRequest<RaftTypes>) -> AppendRange {
+    let prev = request.prev_log_id;
+    (prev, request.entries.last().map(|entry| entry.log_id).or(prev))
+}
+
+fn rpc_error(
+    error: &CallError,
+    (peers, target): (&PeerClient, NodeId),
+    action: RPCTypes,
+    timeout: Duration,
+) -> RPCError<RaftTypes> {
+    match error {
+        CallError::Timeout => RPCError::Timeout(Timeout { action, id: peers.id(), target, timeout }),
+        CallError::Lost | CallError::Overloaded => RPCError::Network(NetworkError::new(error)),
+        CallError::Unreachable(_) | CallError::Refused(_) | CallError::Failed(_) => {
+            RPCError::Unreachable(Unreachable::new(error))
+        }
+    }
+}
+
+impl<S: SnapshotSource> RaftClient<S> {
+    /// Queues the request immediately, and returns a future of the decoded response.
+    fn call<T>(
+        &self,
+        (class, kind, action): (ConnectionClass, FrameKind, RPCTypes),
+        max_wait: Duration,
+        encode: &dyn Fn(&mut Vec<u8>),
+        decode: fn(&[u8]) -> Result<T, Malformed>,
+    ) -> impl Future<Output = Rpc<T>> + Send + use<S, T> {
+        let response = self.peers.request(self.target, class, kind, Instant::now() + max_wait, encode);
+        let (peers, target) = (self.peers.clone(), self.target);
+        async move {
+            let body =
+                response.await.map_err(|error| rpc_error(&error, (&peers, target), action, max_wait))?;
+            decode(&body).map_err(|e| RPCError::Network(NetworkError::new(&e)))
+        }
+    }
+
+    fn append(
+        &self,
+        request: &AppendEntriesRequest<RaftTypes>,
+    ) -> impl Future<Output = Rpc<AppendEntriesResponse<RaftTypes>>> + Send + use<S> {
+        let call = (ConnectionClass::Append, FrameKind::Append, RPCTypes::AppendEntries);
+        self.call(call, APPEND_DEADLINE, &|out| m::put_append(out, request), m::append_response)
+    }
+
+    async fn heartbeat(
+        &mut self,
+        request: &AppendEntriesRequest<RaftTypes>,
+        option: &RPCOption,
+    ) -> Rpc<AppendEntriesResponse<RaftTypes>> {
+        let (to, wait) = ((&self.peers, self.target), option.soft_ttl());
+        let response = self.heartbeats.send(to, request, wait).await;
+        response.map_err(|error| rpc_error(&error, to, RPCTypes::AppendEntries, wait))
+    }
+
+    /// Sends the commit index without expecting a response. openraft counts this as acknowledged, so its quorum
+    /// timestamp does not prove leadership. `request::confirm_leader` does.
+    fn send_commit(&self, request: &AppendEntriesRequest<RaftTypes>) -> bool {
+        self.peers.send_one_way(self.target, ConnectionClass::Append, FrameKind::Commit, |out| {
+            m::put_append(out, request)
+        })
+    }
+
+    fn control<T>(
+        &self,
+        (kind, action): (FrameKind, RPCTypes),
+        option: &RPCOption,
+        encode: &dyn Fn(&mut Vec<u8>),
+        decode: fn(&[u8]) -> Result<T, Malformed>,
+    ) -> impl Future<Output = Rpc<T>> + Send + use<S, T> {
+        self.call((ConnectionClass::Control, kind, action), option.hard_ttl(), encode, decode)
+    }
+}
+
+impl PeerClient {
+    /// Returns the highest term that a peer knows of. It sends an empty append, which every version understands.
+    pub async fn newest_term(&self, peer: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
+        let nothing =
+            AppendEntriesRequest { vote, prev_log_id: None, entries: Vec::new(), leader_commit: None };
+        let put = |out: &mut Vec<u8>| m::put_append(out, &nothing);
+        let response =
+            self.request(peer, ConnectionClass::Control, FrameKind::Append, deadline, put).await.ok()?;
+        let newest = match m::append_response(&response).ok()? {
+            AppendEntriesResponse::HigherVote(higher) => higher,
+            _ => vote,
+        };
+        Some(newest.leader_id.term)
+    }
+}
+
+/// Converts the response to one append of a stream, and returns whether the stream continues after it.
+fn to_stream_result(
+    (prev, last): AppendRange,
+    response: Rpc<AppendEntriesResponse<RaftTypes>>,
+) -> (Rpc<StreamAppendResult<RaftTypes>>, bool) {
+    match response {
+        Ok(AppendEntriesResponse::Success) => (Ok(Ok(last)), true),
+        Ok(AppendEntriesResponse::PartialSuccess(matched)) => (Ok(Ok(matched)), matched == last),
+        Ok(AppendEntriesResponse::HigherVote(vote)) => (Ok(Err(StreamAppendError::HigherVote(vote))), false),
+        Ok(AppendEntriesResponse::Conflict) => {
+            let nonsense = || NetworkError::from_string("the peer reports a conflict with an empty log");
+            let conflict = prev.ok_or_else(|| RPCError::Network(nonsense()));
+            (conflict.map(|prev| Err(StreamAppendError::Conflict(prev))), false)
+        }
+        Err(e) => (Err(e), false),
+    }
+}
+
+impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
+    type SnapshotData = S;
+
+    async fn append_entries(
+        &mut self,
+        request: AppendEntriesRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Rpc<AppendEntriesResponse<RaftTypes>> {
+        match self.class {
+            ConnectionClass::Control => self.heartbeat(&request, &option).await,
+            _ => self.append(&request).await,
+        }
+    }
+
+    fn stream_append<'s, I>(
+        &'s mut self,
+        input: I,
+        option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<RaftTypes>>>>>
+    where
+        I: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
+    {
+        if self.class == ConnectionClass::Control {
+            let responses = stream::unfold((self, input, option), async |(this, mut input, option)| {
+                let request = input.next().await?;
+                let (response, _) =
+                    to_stream_result(append_range(&request), this.heartbeat(&request, &option).await);
+                Some((response, (this, input, option)))
+            });
+            return Box::pin(ready(Ok(Box::pin(responses) as BoxStream<'s, _>)));
+        }
+        let this = &*self;
+        let mut first = true;
+        let answers = pipelined(input, move |request| {
+            let span = append_range(&request);
+            // An empty append asserts only a log position that this stream has already sent, and those responses
+            // come first. A lost commit index is sent again with the next append or heartbeat.
+            let opens = std::mem::take(&mut first);
+            if request.entries.is_empty() && !opens && this.send_commit(&request) {
+                return Either::Left(ready(to_stream_result(span, Ok(AppendEntriesResponse::Success))));
+            }
+            let response = this.append(&request);
+            Either::Right(async move { to_stream_result(span, response.await) })
+        });
+        let until_failed = stream::unfold(Some(Box::pin(answers)), async |answers| {
+            let mut answers = answers?;
+            let (answer, goes_on) = answers.next().await?;
+            Some((answer, goes_on.then_some(answers)))
+        });
+        Box::pin(async move { Ok(Box::pin(until_failed) as BoxStream<'s, _>) })
+    }
+
+    async fn vote(
+        &mut self,
+        request: VoteRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<RaftTypes>> {
+        let call = (FrameKind::Vote, RPCTypes::Vote);
+        self.control(call, &option, &|out| m::put_vote_request(out, &request), m::vote_response).await
+    }
+
+    async fn pre_vote(
+        &mut self,
+        request: VoteRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Rpc<VoteResponse<RaftTypes>> {
+        let call = (FrameKind::PreVote, RPCTypes::Vote);
+        self.control(call, &option, &|out| m::put_vote_request(out, &request), m::vote_response).await
+    }
+
+    async fn full_snapshot(
+        &mut self,
+        vote: Vote,
+        snapshot: Snapshot<CommittedLeaderId, NodeId, Member, S>,
+        cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
+        _option: RPCOption,
+    ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {
+        let Snapshot { meta, snapshot } = snapshot;
+        let transfer = SnapshotTransfer { peers: self.peers.clone(), to: self.target, rate: self.rate };
+        transfer.send((vote, meta), snapshot, cancel).await
+    }
+
+    async fn transfer_leader(
+        &mut self,
+        request: TransferLeaderRequest<RaftTypes>,
+        option: RPCOption,
+    ) -> Rpc<TransferLeaderResponse<RaftTypes>> {
+        let call = (FrameKind::Transfer, RPCTypes::TransferLeader);
+        self.control(call, &option, &|out| m::put_transfer(out, &request), m::transfer_response).await
+    }
+
+    /// Dialing has its own backoff. This one only keeps openraft from spinning.
+    fn backoff(&self) -> Option<Backoff> {
+        let growing = [20, 50, 100, 200].map(Duration::from_millis);
+        Some(Backoff::new(growing.into_iter().chain(std::iter::repeat(Duration::from_millis(250)))))
+    }
+}

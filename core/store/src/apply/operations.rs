@@ -1,0 +1,274 @@
+//! Applies and validates the store's own operations: put, append, delete, get, and opening, updating and closing
+//! sessions.
+
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use minicbor::bytes::ByteVec;
+
+use crate::apply::{EntryContext, clone_record};
+use crate::auth::Authorizer;
+use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection};
+use crate::command::{Append, Delete, DeleteRange, OpenSession, Operation, Precondition, Put, UpdateSession};
+use crate::etcd::EtcdCommand;
+use crate::feature_level::FeatureLevel;
+use crate::ids::{Key, ResourceType, Revision, SessionId, Value};
+use crate::limits::{
+    CONTENT_TYPE_BYTES, DELETE_BATCH, KEY_BYTES, LEGACY_BATCH, LOCK_DELAY_MS, META_BYTES, NAME_BYTES,
+    TRANSACTION_KEYS, TTL_MS, VALUE_BYTES,
+};
+use crate::mvcc;
+use crate::mvcc::record::{Cause, ContentType, Record};
+use crate::session::{self, Session};
+use crate::txn::RecordDraft;
+
+impl EntryContext<'_> {
+    pub(crate) fn apply_operation(&mut self, operation: Operation) -> Result<Outcome, Rejection> {
+        match operation {
+            Operation::Put(put) => self.put(put),
+            Operation::Append(append) => self.append(append),
+            Operation::Delete(delete) => self.delete(delete),
+            Operation::DeleteRange(range) => self.delete_range(&range),
+            Operation::Get(key) => {
+                check_existing_key(&key, self.txn.level())?;
+                let record = clone_record(self.txn.get(&key));
+                Ok(Outcome::Got(key, record))
+            }
+            Operation::OpenSession(open) => self.txn.open_session(&open).map(Outcome::Session),
+            Operation::UpdateSession(update) => self.update_session(update),
+            Operation::CloseSession(id) => Ok(self.close_sessions(&[id])?.pop().unwrap_or(Outcome::None)),
+            Operation::Program(encoded) => {
+                let outcome = self.program.apply(&mut self.txn, self.principal, &encoded)?;
+                Ok(Outcome::Program(ByteVec::from(outcome)))
+            }
+            Operation::Etcd(transaction) if self.txn.state.level >= FeatureLevel::ETCD_API => {
+                self.apply_etcd(EtcdCommand::Transact(*transaction))
+            }
+            Operation::Etcd(_) => Err(Rejection::Malformed),
+        }
+    }
+
+    fn put(&mut self, put: Put) -> Result<Outcome, Rejection> {
+        let Put { key, value, content_type, attach, precondition, return_previous } = put;
+        check_key(&key)?;
+        check_value(&value, &content_type)?;
+        let (key, current) = self.txn.stored(key);
+        check_precondition(&key, precondition, current.as_ref())?;
+        let session = self.txn.attach(&attach, current.as_ref().and_then(|current| current.session))?;
+        let before = current.as_ref().map_or(0, |current| mvcc::quota_size(&key, current.value.len()));
+        let growth = mvcc::quota_size(&key, value.len()).saturating_sub(before);
+        self.txn.check_quota(usize::try_from(growth).unwrap_or(usize::MAX))?;
+        let draft = RecordDraft { value, content_type, session };
+        let version = self.txn.write(key.clone(), draft, Cause::Command);
+        let previous = if return_previous { clone_record(current.as_ref()) } else { None };
+        Ok(Outcome::Put(PutOutcome { key, version, session, previous }))
+    }
+
+    fn append(&mut self, append: Append) -> Result<Outcome, Rejection> {
+        let Append { directory, value, content_type, attach } = append;
+        check_key(&directory)?;
+        let key = appended_key(&directory, self.txn.revision());
+        let precondition = Precondition::None;
+        self.put(Put { key, value, content_type, attach, precondition, return_previous: false })
+    }
+
+    fn delete(&mut self, delete: Delete) -> Result<Outcome, Rejection> {
+        let Delete { key, precondition, return_previous } = delete;
+        check_existing_key(&key, self.txn.level())?;
+        let current = self.txn.get(&key).cloned();
+        check_precondition(&key, precondition, current.as_ref())?;
+        let deleted = u64::from(self.txn.delete(&key, Cause::Command));
+        let previous = if return_previous { clone_record(current.as_ref()) } else { None };
+        Ok(Outcome::Deleted(DeleteOutcome { deleted, more: false, previous }))
+    }
+
+    fn delete_range(&mut self, range: &DeleteRange) -> Result<Outcome, Rejection> {
+        check_resource_type(&range.start)?;
+        let is_legacy = self.txn.level() < FeatureLevel::UNIQUE_TOKENS;
+        let max = match self.delete_budget {
+            _ if is_legacy => LEGACY_BATCH,
+            Some(left) => left,
+            None => DELETE_BATCH,
+        };
+        let span = self.txn.state.keys.range(mvcc::range_bounds(&range.start, range.end.as_ref()));
+        let mut keys: Vec<Key> = span.map(|(key, _)| key).take(max + 1).cloned().collect();
+        let more = keys.len() > max;
+        if let Some(left) = self.delete_budget.as_mut().filter(|_| !is_legacy) {
+            // No later entry continues a transaction's partial delete, so reject the whole transaction.
+            *left = left.checked_sub(keys.len()).ok_or(Rejection::TooManyKeys(TRANSACTION_KEYS as u64))?;
+        }
+        keys.truncate(max);
+        for key in &keys {
+            self.txn.delete(key, Cause::Command);
+        }
+        Ok(Outcome::Deleted(DeleteOutcome { deleted: keys.len() as u64, more, previous: None }))
+    }
+
+    /// Applies a logged renewal. It ignores the quota, because it is small and a session that cannot renew would
+    /// expire.
+    fn update_session(&mut self, update: UpdateSession) -> Result<Outcome, Rejection> {
+        let UpdateSession { id, progress, note, meta } = update;
+        check_bounds("progress", progress.unwrap_or(0).into(), 0..=100)?;
+        check_bounds("note", note.as_ref().map_or(0, |note| note.len()), 0..=NAME_BYTES)?;
+        check_bounds("meta", meta.as_ref().map_or(0, |meta| meta.len()), 0..=META_BYTES)?;
+        let session = self.txn.view().session(id).ok_or(Rejection::SessionExpired(id))?;
+        let mut session = Session::clone(&session);
+        let rights = self.txn.state.policy.rights(self.principal, self.txn.now());
+        if rights.is_some_and(|it| {
+            Authorizer::new(self.txn.view(), self.program, self.principal, it).adopts(&session)
+        }) {
+            session.owner = self.principal.clone();
+        }
+        session.generation += 1;
+        // Any renewal shows that the session is alive. Only new progress or a new note shows that it has not stalled.
+        session.suspect = None;
+        if progress.is_some_and(|_| progress != session.progress)
+            || note.as_ref().is_some_and(|_| note != session.note)
+        {
+            session.stalled = None;
+            session.progressed_at = session.progressed_at.map(|_| self.txn.now());
+        }
+        session.progress = progress.or(session.progress);
+        session.note = note.or(session.note);
+        session.meta = meta.unwrap_or(session.meta);
+        self.txn.put(session::key(id), session.encode(), ContentType::Binary, None);
+        Ok(Outcome::Session(id))
+    }
+}
+
+impl Operation {
+    pub(crate) fn closed_session(&self) -> Option<SessionId> {
+        match self {
+            Self::CloseSession(id) => Some(*id),
+            _ => None,
+        }
+    }
+
+    /// Returns the key that the operation writes, if it names exactly one.
+    fn written_key(&self, revision: Revision) -> Option<Key> {
+        match self {
+            Self::Put(put) => Some(put.key.clone()),
+            Self::Append(append) => Some(appended_key(&append.directory, revision)),
+            Self::Delete(delete) => Some(delete.key.clone()),
+            Self::OpenSession(open) => Some(session::key(open.id)),
+            Self::UpdateSession(update) => Some(session::key(update.id)),
+            Self::CloseSession(id) => Some(session::key(*id)),
+            Self::DeleteRange(_) | Self::Get(_) | Self::Program(_) | Self::Etcd(_) => None,
+        }
+    }
+}
+
+/// Rejects a list of operations that writes the same key twice, as etcd's transactions do.
+pub(crate) fn check_no_duplicate_keys(operations: &[Operation], revision: Revision) -> Result<(), Rejection> {
+    let mut keys: Vec<Key> =
+        operations.iter().filter_map(|operation| operation.written_key(revision)).collect();
+    keys.sort_unstable();
+    if let Some(pair) = keys.windows(2).find(|pair| pair[0] == pair[1]) {
+        return Err(Rejection::DuplicateKey(pair[0].clone()));
+    }
+    let ranges = operations.iter().filter_map(|operation| match operation {
+        Operation::DeleteRange(range) => Some(range),
+        _ => None,
+    });
+    let mut ranges: Vec<&DeleteRange> = ranges.collect();
+    ranges.sort_unstable_by(|a, b| a.start.cmp(&b.start));
+    let covers = |range: &DeleteRange, key: &Key| {
+        range.start <= *key
+            && range.end.as_ref().is_none_or(|end| key < end)
+            && key.resource_type() == ResourceType::KV
+    };
+    for range in &ranges {
+        if let Some(key) = keys.iter().find(|key| covers(range, key)) {
+            return Err(Rejection::DuplicateKey(key.clone()));
+        }
+    }
+    match ranges.windows(2).find(|pair| covers(pair[0], &pair[1].start)) {
+        Some(pair) => Err(Rejection::DuplicateKey(pair[1].start.clone())),
+        None => Ok(()),
+    }
+}
+
+/// Returns the key that an append creates at `revision`.
+pub(crate) fn appended_key(directory: &Key, revision: Revision) -> Key {
+    Key::new(
+        directory.resource_type(),
+        &[directory.name(), format!("/{:020}", revision.0).as_bytes()].concat(),
+    )
+}
+
+pub(crate) fn check_precondition(
+    key: &Key,
+    precondition: Precondition,
+    current: Option<&Arc<Record>>,
+) -> Result<(), Rejection> {
+    let actual = current.map_or(Revision(0), |current| current.mod_revision);
+    let holds = match precondition {
+        Precondition::None => true,
+        Precondition::Matches(expected) => current.is_some() && actual == expected,
+        Precondition::Absent => current.is_none(),
+        Precondition::Present => current.is_some(),
+    };
+    if holds { Ok(()) } else { Err(Rejection::RevisionMismatch(key.clone(), actual)) }
+}
+
+fn check_resource_type(key: &Key) -> Result<(), Rejection> {
+    let (resource_type, kv) = (key.resource_type().0, ResourceType::KV.0);
+    check_bounds("family", resource_type.into(), kv.into()..=kv.into())
+}
+
+/// Checks that a key is a plain key with a name of valid length.
+fn check_key(key: &Key) -> Result<(), Rejection> {
+    check_resource_type(key)?;
+    check_bounds("key", key.name().len(), 1..=KEY_BYTES)
+}
+
+/// Like [`check_key`], for a key that is read, compared or deleted. An etcd client may have created it with any length.
+pub(crate) fn check_existing_key(key: &Key, level: FeatureLevel) -> Result<(), Rejection> {
+    if level >= FeatureLevel::ETCD_API && key.name().len() > KEY_BYTES {
+        check_resource_type(key)
+    } else {
+        check_key(key)
+    }
+}
+
+fn check_value(value: &Value, content_type: &ContentType) -> Result<(), Rejection> {
+    check_bounds("value", value.len(), 0..=VALUE_BYTES)?;
+    match content_type {
+        ContentType::Other(name) => check_bounds("content_type", name.len(), 1..=CONTENT_TYPE_BYTES),
+        ContentType::Text | ContentType::Binary | ContentType::Json => Ok(()),
+    }
+}
+
+pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
+    if open.id.0 == 0 || open.id.0 >> 63 != 0 {
+        return Err(Rejection::OutOfBounds("session".into(), u64::MAX >> 1, open.id.0));
+    }
+    if !TTL_MS.contains(&open.ttl.0) {
+        let nearest = open.ttl.0.clamp(*TTL_MS.start(), *TTL_MS.end());
+        return Err(Rejection::OutOfBounds("ttl".into(), nearest, open.ttl.0));
+    }
+    if let Some(stall_after) = open.stall_after
+        && !TTL_MS.contains(&stall_after.0)
+    {
+        let nearest = stall_after.0.clamp(*TTL_MS.start(), *TTL_MS.end());
+        return Err(Rejection::OutOfBounds("stall_after".into(), nearest, stall_after.0));
+    }
+    if let Some(delay) = open.lock_delay.filter(|delay| delay.0 > LOCK_DELAY_MS) {
+        return Err(Rejection::OutOfBounds("lock_delay".into(), LOCK_DELAY_MS, delay.0));
+    }
+    check_bounds("name", open.name.len(), 0..=NAME_BYTES)?;
+    check_bounds("meta", open.meta.len(), 0..=META_BYTES)
+}
+
+/// Rejects a number outside `bounds`. The rejection names the bound that was violated.
+pub(crate) fn check_bounds(
+    what: &str,
+    actual: usize,
+    bounds: RangeInclusive<usize>,
+) -> Result<(), Rejection> {
+    if bounds.contains(&actual) {
+        return Ok(());
+    }
+    let nearest = actual.clamp(*bounds.start(), *bounds.end());
+    Err(Rejection::OutOfBounds(what.into(), nearest as u64, actual as u64))
+}

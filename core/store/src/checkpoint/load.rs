@@ -1,0 +1,207 @@
+//! Rebuilds a store from the rows of a checkpoint or snapshot.
+
+mod verify;
+
+use std::sync::Arc;
+
+pub use self::verify::RowVerifier;
+use crate::auth::Policy;
+use crate::checkpoint::chunk;
+use crate::checkpoint::head::HeadRow;
+use crate::checkpoint::{LegacyReplyRow, Table, split_legacy_reply_key};
+use crate::command::Principal;
+use crate::feature_level::FeatureLevel;
+use crate::idempotency::legacy::LegacyReply;
+use crate::idempotency::{self, ReplyCache};
+use crate::ids::{Key, Revision};
+use crate::mvcc::KeyMap;
+use crate::mvcc::hash;
+use crate::mvcc::history::History;
+use crate::mvcc::record::{Change, Record};
+use crate::mvcc::tombstones::{self, Tombstones};
+use crate::program::Program;
+use crate::session::Session;
+use crate::session::claim::{self, ClaimTable};
+use crate::store::{State, Store};
+
+/// The reason why a store cannot be loaded from a set of rows.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum LoadError {
+    /// A row does not decode, or is inconsistent with the other rows.
+    Row { table: Table, reason: String },
+    /// The rows have a feature level that this build does not support.
+    Newer(FeatureLevel),
+    /// The head row is missing.
+    MissingHead,
+    /// The hash of the rows differs from the one in the head row, so the checkpoint is damaged.
+    Hash { expected: u128, actual: u128 },
+}
+
+impl std::fmt::Display for LoadError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Self::Row { table, reason } => write!(f, "unreadable row table={table:?} reason={reason}"),
+            Self::Newer(FeatureLevel(level)) => {
+                write!(
+                    f,
+                    "written by a newer version: the data is at feature level {level}, and this version supports up to {}",
+                    FeatureLevel::NEWEST.0
+                )
+            }
+            Self::MissingHead => write!(f, "the checkpoint has no head row"),
+            Self::Hash { expected, actual } => {
+                write!(f, "state hash mismatch expected={expected:032x} actual={actual:032x}")
+            }
+        }
+    }
+}
+
+impl std::error::Error for LoadError {}
+
+/// Builds a store from rows in table and key order. That order lets it load a million keys in a second.
+pub struct Loader {
+    program: Box<dyn Program>,
+    head: Option<(FeatureLevel, HeadRow, Vec<u8>)>,
+    keys: Vec<(Key, Arc<Record>)>,
+    chunks: Vec<Vec<Change>>,
+    tombstones: Tombstones,
+    legacy_replies: Vec<(Principal, Arc<str>, LegacyReply)>,
+    replies: ReplyCache,
+    claims: ClaimTable,
+}
+
+impl Loader {
+    #[must_use]
+    pub fn new(program: Box<dyn Program>) -> Self {
+        let (legacy_replies, replies, claims) = (Vec::new(), ReplyCache::default(), ClaimTable::default());
+        let (keys, chunks, tombstones) = (Vec::new(), Vec::new(), Tombstones::default());
+        Self { program, head: None, keys, chunks, tombstones, legacy_replies, replies, claims }
+    }
+
+    /// Adds one row.
+    ///
+    /// # Errors
+    /// [`LoadError::Row`] if it does not decode; [`LoadError::Newer`] if the feature level is not supported.
+    pub fn row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), LoadError> {
+        let row = |reason: String| LoadError::Row { table, reason };
+        if table == Table::Head {
+            let bytes = hash::strip_checksum(value).ok_or_else(|| row("checksum mismatch".into()))?;
+            let Some((&level, bytes)) = bytes.split_first() else { return Err(row("empty row".into())) };
+            if FeatureLevel(level) > FeatureLevel::NEWEST {
+                return Err(LoadError::Newer(FeatureLevel(level)));
+            }
+            let head = minicbor::decode(bytes).map_err(|error| row(error.to_string()))?;
+            self.head = Some((FeatureLevel(level), head, value.to_vec()));
+            return Ok(());
+        }
+        self.load_row(table, key, value).map_err(row)
+    }
+
+    fn load_row(&mut self, table: Table, key: &[u8], value: &[u8]) -> Result<(), String> {
+        let unreadable = |error: minicbor::decode::Error| error.to_string();
+        match table {
+            Table::Head => {}
+            Table::Keys => {
+                let key = Key::from_bytes(key).ok_or("the key is empty")?;
+                self.keys.push((key, Arc::new(minicbor::decode(value).map_err(unreadable)?)));
+            }
+            Table::Changes if tombstones::is_row(key) => {
+                self.tombstones.load(key, value).ok_or("invalid tombstone")?;
+            }
+            Table::Changes => {
+                let shared = |key: &Key, at: Revision| {
+                    let position = self.keys.binary_search_by(|(other, _)| other.cmp(key)).ok()?;
+                    let record = &self.keys[position].1;
+                    (record.mod_revision == at).then(|| record.clone())
+                };
+                self.chunks.push(chunk::decode(value, &shared).map_err(unreadable)?);
+            }
+            Table::Replies if claim::is_claim_row(key) => {
+                self.claims.load(key, value).ok_or("invalid claim")?
+            }
+            Table::Replies if idempotency::is_reply_row(key) => {
+                self.replies.load(key, value).ok_or("stored replies are invalid or out of sequence")?;
+            }
+            Table::Replies => {
+                let (principal, key) = split_legacy_reply_key(key).ok_or("invalid key of a stored reply")?;
+                let LegacyReplyRow { time, number, fingerprint, reply } =
+                    minicbor::decode(value).map_err(unreadable)?;
+                self.legacy_replies.push((
+                    principal,
+                    key,
+                    LegacyReply { time, number, fingerprint, reply: Arc::new(reply) },
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Builds the store and verifies it against the hash in the head row.
+    ///
+    /// # Errors
+    /// [`LoadError::MissingHead`], [`LoadError::Hash`], or [`LoadError::Row`] if the rows are inconsistent.
+    pub fn finish(self) -> Result<Store, LoadError> {
+        let Some((level, head, head_row)) = self.head else { return Err(LoadError::MissingHead) };
+        let mut state = State {
+            revision: head.revision,
+            now: head.now,
+            epoch: head.epoch,
+            restores: head.restores.unwrap_or_default(),
+            incarnation: head.incarnation,
+            lineage: head.lineage.unwrap_or_default(),
+            settings: head.settings,
+            level,
+            token: head.token.unwrap_or_default(),
+            etcd_compact_revision: head.etcd_compact_revision.unwrap_or_default(),
+            keys: KeyMap::build(self.keys),
+            history: History::after(head.compacted),
+            tombstones: self.tombstones,
+            replies: self.replies,
+            claims: self.claims,
+            ..State::default()
+        };
+        state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
+        let expected = u128::from_be_bytes(*head.hash);
+        let actual = state.hash();
+        if actual != expected {
+            return Err(LoadError::Hash { expected, actual });
+        }
+        let inconsistent = |table, reason: &str| LoadError::Row { table, reason: reason.into() };
+        for (key, record) in state.keys.iter() {
+            if key.resource_type() == crate::ResourceType::SESSION && Session::decode(&record.value).is_err()
+            {
+                return Err(inconsistent(Table::Keys, "invalid session"));
+            }
+            state.sessions.on_key_changed(key, None, Some(record));
+            state.waiters.on_key_changed(key, None, Some(record));
+        }
+        state.policy = Policy::build(&state.keys);
+        for chunk in self.chunks {
+            let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { continue };
+            state.unsaved.chunks.push_back((first.revision, last.revision));
+            for change in chunk {
+                // The front of a chunk may be compacted already.
+                if change.revision <= head.compacted {
+                    continue;
+                }
+                if change.revision != state.history.newest().next() {
+                    return Err(inconsistent(Table::Changes, "the history has a gap"));
+                }
+                state.history.push(Arc::new(change));
+            }
+        }
+        if state.history.newest() != head.revision {
+            return Err(inconsistent(Table::Changes, "the history ends before the revision"));
+        }
+        let mut former = self.legacy_replies;
+        former.sort_unstable_by_key(|(_, _, kept)| kept.number);
+        for (principal, key, kept) in former {
+            state.replies.legacy.insert(principal, key, kept);
+        }
+        state.replies.legacy.next = head.next_reply;
+        state.replies.age = head.replies_age.unwrap_or(head.now);
+        state.replies.evicted_until = head.replies_evicted_until.unwrap_or_default();
+        state.unsaved.head = head_row;
+        Ok(Store { state, program: self.program })
+    }
+}

@@ -1,0 +1,111 @@
+//! Stores the bytes of a key or value inline if they are short, and in a shared allocation otherwise.
+
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// The maximum number of inline bytes: what fits into four words together with the length.
+pub(crate) const INLINE_BYTES: usize = 30;
+
+#[derive(Clone)]
+pub(crate) enum SmallBytes {
+    /// The length, and the bytes padded with zeros.
+    Inline(u8, [u8; INLINE_BYTES]),
+    Shared(Arc<[u8]>),
+}
+
+impl SmallBytes {
+    pub fn new(bytes: &[u8]) -> Self {
+        if bytes.len() > INLINE_BYTES {
+            return Self::Shared(bytes.into());
+        }
+        let mut stored = [0; INLINE_BYTES];
+        stored[..bytes.len()].copy_from_slice(bytes);
+        Self::Inline(bytes.len().to_le_bytes()[0], stored)
+    }
+
+    /// Returns these bytes followed by all parts of `rest`.
+    pub fn joined(&self, rest: &[&[u8]]) -> Self {
+        let length = rest.iter().fold(self.as_bytes().len(), |length, part| length + part.len());
+        match self {
+            Self::Inline(filled, bytes) if length <= INLINE_BYTES => {
+                let (mut bytes, mut filled) = (*bytes, usize::from(*filled));
+                for part in rest {
+                    bytes[filled..filled + part.len()].copy_from_slice(part);
+                    filled += part.len();
+                }
+                Self::Inline(length.to_le_bytes()[0], bytes)
+            }
+            Self::Inline(..) | Self::Shared(_) => {
+                let mut bytes = Vec::with_capacity(length);
+                bytes.extend_from_slice(self.as_bytes());
+                for part in rest {
+                    bytes.extend_from_slice(part);
+                }
+                Self::Shared(bytes.into())
+            }
+        }
+    }
+
+    #[inline]
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            Self::Inline(length, bytes) => &bytes[..usize::from(*length)],
+            Self::Shared(bytes) => bytes,
+        }
+    }
+
+    /// Returns the bytes for modification in place. Shared bytes are copied first.
+    pub fn make_mut(&mut self) -> &mut [u8] {
+        match self {
+            Self::Inline(length, bytes) => &mut bytes[..usize::from(*length)],
+            Self::Shared(bytes) => Arc::make_mut(bytes),
+        }
+    }
+}
+
+impl PartialEq for SmallBytes {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Inline(length, bytes), Self::Inline(other_length, other)) => {
+                length == other_length && bytes == other
+            }
+            _ => self.as_bytes() == other.as_bytes(),
+        }
+    }
+}
+
+impl Eq for SmallBytes {}
+
+impl PartialOrd for SmallBytes {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl Ord for SmallBytes {
+    /// Compares bytewise. Two inline values are compared without a call to `memcmp`.
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        match (self, other) {
+            // If one is a prefix of the other, the longer has a nonzero byte in the other's padding, or only the
+            // lengths differ.
+            (Self::Inline(length, bytes), Self::Inline(other_length, other)) => {
+                for at in [0, 8, 16, INLINE_BYTES - 8] {
+                    let (number, other) = (number(bytes, at), number(other, at));
+                    if number != other {
+                        return number.cmp(&other);
+                    }
+                }
+                length.cmp(other_length)
+            }
+            _ => self.as_bytes().cmp(other.as_bytes()),
+        }
+    }
+}
+
+/// Reads eight bytes as an integer that sorts in the same order.
+#[inline]
+fn number(bytes: &[u8; INLINE_BYTES], at: usize) -> u64 {
+    bytes[at..].first_chunk().map_or(0, |bytes| u64::from_be_bytes(*bytes))
+}

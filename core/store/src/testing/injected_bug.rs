@@ -1,0 +1,136 @@
+//! Defines bugs that can be injected to prove that the simulator detects them (docs/internals/simulation.md).
+//!
+//! The switch exists only with the `flaws` feature, and only the simulator uses it. Without the feature,
+//! [`InjectedBug::is_on`] is always false and the code behind it is compiled out.
+
+macro_rules! flaws {
+    ($($(#[$doc:meta])+ $name:ident,)+) => {
+        /// A bug that the simulator can inject. Its command line shows the names of the variants.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        pub enum InjectedBug {
+            $($(#[$doc])+ $name,)+
+        }
+
+        impl InjectedBug {
+            pub const ALL: &[Self] = &[$(Self::$name),+];
+        }
+    };
+}
+
+flaws! {
+    // Log, disk and membership.
+    /// An entry is acknowledged before it is synced.
+    AckBeforeSync,
+    /// A vote is sent before it is synced.
+    VoteBeforeSync,
+    /// The log keeps accepting writes after a failed sync.
+    FailedSyncForgotten,
+    /// A checkpoint counts as written before it is synced.
+    CheckpointNotSynced,
+    /// The log is purged up to the applied index, past the checkpoint.
+    PurgePastCheckpoint,
+    /// A new leader does not finish a membership change that is between its two steps.
+    ChangeLeftHalfWay,
+    /// A member that has lost entries it acknowledged is admitted and votes.
+    EmptiedMemberVotes,
+    /// The newest rules are applied regardless of the feature level.
+    RuleOfAnotherLevel,
+    /// The feature level is raised although a member is unreachable.
+    LevelRaisedEarly,
+
+    // Keys, watches and sessions.
+    /// A read is confirmed by a leadership check that started before the read arrived.
+    ReadByOldRound,
+    /// A new leader serves reads at the commit index of an earlier term.
+    ReadAtOldTermCommit,
+    /// A snapshot omits the state kept about requests, such as their idempotency keys.
+    SnapshotWithoutReplies,
+    /// A watch resumes after compacted history without reporting a gap.
+    SilentGap,
+    /// An etcd watch reports progress before the events that the progress covers.
+    ProgressBeforeEvents,
+    /// A checkpoint omits leases, which are not part of any change.
+    LeaseNotSaved,
+    /// An expiry ends a session that the log has renewed since.
+    ExpiryWithoutGeneration,
+    /// A leader acknowledges renewals without proof that it still leads.
+    RenewalWithoutRound,
+
+    // Locks, elections and barriers.
+    /// A grant does not wake its waiter.
+    GrantWithoutWaking,
+    /// A release or disconnect frees a resource that other requests of the session still want.
+    ReleaseForOthers,
+    /// A claim stays after its caller has disconnected.
+    GhostInLine,
+    /// The grants of one entry have the same token.
+    TokenGivenTwice,
+    /// `If-Held` accepts any fencing token as long as the lock is held.
+    GuardTakesOldToken,
+    /// A reader joins the holders of a lock although a writer is waiting.
+    ReaderJumpsLine,
+    /// A semaphore grants a request if any permit is free, regardless of how many it needs.
+    PermitsBeyondLimit,
+    /// A double barrier still counts a party that has withdrawn.
+    BarrierCountsWithdrawn,
+
+    // Queues and topics.
+    /// The receipt of an earlier delivery settles the current one.
+    OldReceiptSettles,
+    /// A message that was assigned to a receiver that gives up is never delivered.
+    LeaverLosesMessage,
+    /// A message that was assigned to a disconnected caller is not requeued.
+    GoneCallerKeepsMessage,
+    /// A message is requeued for a disconnected caller, although the caller's retry received it.
+    GivenBackDespiteRetry,
+    /// A requeued message is overtaken by the next message of its group.
+    GroupOvertakes,
+    /// An item that has withdrawn still counts for the size of its generation.
+    WithdrawnItemCounts,
+    /// Only the first loss of messages in a topic is reported to its readers.
+    TrimWithoutGap,
+    /// Log time follows the leader's wall clock alone.
+    LeaderClockAlone,
+}
+
+impl InjectedBug {
+    /// Returns whether this bug is injected on the current thread.
+    #[inline]
+    #[must_use]
+    pub fn is_on(self) -> bool {
+        switch::on() == Some(self)
+    }
+}
+
+#[cfg(feature = "flaws")]
+pub use switch::switch_on;
+
+#[cfg(feature = "flaws")]
+mod switch {
+    #![allow(clippy::disallowed_types, reason = "it is the same for all nodes of a simulation")]
+
+    use std::cell::Cell;
+
+    use super::InjectedBug;
+
+    thread_local! {
+        static ON: Cell<Option<InjectedBug>> = const { Cell::new(None) };
+    }
+
+    /// Injects `bug` on the current thread from now on, or no bug for `None`.
+    pub fn switch_on(bug: Option<InjectedBug>) {
+        ON.set(bug);
+    }
+
+    pub(super) fn on() -> Option<InjectedBug> {
+        ON.get()
+    }
+}
+
+#[cfg(not(feature = "flaws"))]
+mod switch {
+    #[inline]
+    pub(super) fn on() -> Option<super::InjectedBug> {
+        None
+    }
+}

@@ -1,0 +1,59 @@
+//! Measures entries that affect thousands of clients. The entry does one batch, and later entries continue.
+
+use coracle_recipes::{Operation, barrier, lock};
+use coracle_store::{Action, Attach, SessionId};
+
+use crate::claims::WAITERS_PER_QUEUE;
+use crate::fixture::Fixture;
+use crate::meter::Meter;
+
+const GROWS: &str = "up to a step of 500";
+
+pub fn crowds(count: usize, meter: &mut Meter) {
+    let mut fixture = Fixture::new();
+    let readers = count.min(WAITERS_PER_QUEUE);
+    let acquire = |id: usize, mode| {
+        let (attach, owner, meta) = (Attach::Session(SessionId(id as u64 + 1)), "".into(), "".into());
+        let (wait, reentrant, convert) = (true, false, false);
+        let wanted = lock::Acquire { lock: "db".into(), mode, attach, owner, meta, wait, reentrant, convert };
+        Operation::Lock(lock::Operation::Acquire(wanted))
+    };
+    fixture.open(1);
+    fixture.run(&acquire(0, lock::Mode::Exclusive));
+    fixture.repeat(readers, |fixture, id| {
+        fixture.open(id as u64 + 2);
+        fixture.run(&acquire(id + 1, lock::Mode::Shared));
+    });
+    meter
+        .measure("let readers in", 1, |_| {
+            let claim = lock::LockClaimRef { lock: "db".into(), session: SessionId(1), token: None };
+            fixture.run(&Operation::Lock(lock::Operation::Release(claim)));
+        })
+        .grows(GROWS);
+    measure_continuation(&mut fixture, meter, "go on letting them in");
+    meter
+        .measure("break their holds", 1, |_| {
+            fixture.run(&Operation::Lock(lock::Operation::Break("db".into(), "stuck".into())));
+        })
+        .grows(GROWS);
+    measure_continuation(&mut fixture, meter, "clear them away");
+    let config =
+        barrier::Config { kind: barrier::Kind::Cyclic, parties: readers as u64, exact: false, timeout: None };
+    let create = barrier::Create { barrier: "b".into(), config, members: Vec::new(), ttl: None };
+    fixture.run(&Operation::Barrier(barrier::Operation::Create(create)));
+    let enter = |id: usize| {
+        let (barrier, id, attach) = ("b".into(), id.to_string().into(), Attach::None);
+        let enter = barrier::Enter { barrier, id, attach, wait: true, generation: None };
+        Operation::Barrier(barrier::Operation::Enter(enter))
+    };
+    fixture.repeat(readers - 1, |fixture, id| drop(fixture.run(&enter(id))));
+    meter.measure("be the last at a barrier", 1, |_| drop(fixture.run(&enter(readers)))).grows(GROWS);
+    measure_continuation(&mut fixture, meter, "clear away who passed");
+}
+
+/// Measures one continuation entry, and then applies the remaining ones.
+fn measure_continuation(fixture: &mut Fixture, meter: &mut Meter, what: &'static str) {
+    meter.measure(what, 1, |_| drop(fixture.act(Action::Advance))).grows(GROWS);
+    fixture.apply_continuations();
+    fixture.discard_history();
+}

@@ -1,0 +1,8 @@
+//! Building blocks that several recipes share: name encoding, timers, idle TTLs, declared members and batched work.
+
+pub(crate) mod claim_state;
+pub(crate) mod declared_members;
+pub(crate) mod idle_ttl;
+pub(crate) mod incremental;
+pub(crate) mod names;
+pub(crate) mod timer;

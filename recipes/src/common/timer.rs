@@ -1,0 +1,72 @@
+//! Replicated timers, which call a recipe when log time reaches a deadline.
+//!
+//! A timer is a key under its own resource type: the deadline (8 bytes, big endian), the recipe's resource type byte,
+//! and a payload that the recipe defines. The next timer to fire is therefore the first key, and timers are included in
+//! checkpoints and snapshots like all other state. Timers fire in dedicated log entries, one batch per entry, in key
+//! order on every node. A recipe must check a fired timer against its own state, and must clear the timers of anything
+//! that it removes.
+
+use coracle_store::{Cause, ContentType, FeatureLevel, Key, ResourceType, Timestamp, Txn, Value, View};
+
+/// The first byte of every timer's key.
+pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType(b't');
+/// Maximum number of timers that fire in one entry.
+pub(crate) const MAX_FIRED_PER_ENTRY: usize = 256;
+/// Once an entry's cost reaches this value (a few milliseconds), it leaves further work to the next entry.
+const ENTRY_COST_BUDGET: usize = 2_000;
+
+/// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
+pub(crate) fn is_over_budget(txn: &Txn<'_>) -> bool {
+    txn.level() >= FeatureLevel::UNIQUE_TOKENS && txn.cost() >= ENTRY_COST_BUDGET
+}
+
+/// Sets a timer that calls the recipe's `on_timer` with `what` once log time reaches `at`. Setting an identical timer
+/// twice creates only one.
+pub(crate) fn set(txn: &mut Txn<'_>, at: Timestamp, recipe: ResourceType, what: &[u8]) {
+    txn.put(key(at, recipe, what), Value::from(&[][..]), ContentType::Binary, None);
+}
+
+/// Cancels a timer. Does nothing if it has already fired or was never set.
+pub(crate) fn clear(txn: &mut Txn<'_>, at: Timestamp, recipe: ResourceType, what: &[u8]) {
+    txn.delete(&key(at, recipe, what), Cause::Command);
+}
+
+/// Like [`set`], for the object with the key prefix `object`. The payload is the object's name, `kind` and `of`.
+pub(crate) fn set_for_object(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
+    txn.put(object_timer_key(at, object, kind, of), Value::from(&[][..]), ContentType::Binary, None);
+}
+
+/// Cancels a timer that [`set_for_object`] set. Does nothing if it has already fired or was never set.
+pub(crate) fn clear_for_object(txn: &mut Txn<'_>, at: Timestamp, object: &Key, kind: u8, of: &[u8]) {
+    txn.delete(&object_timer_key(at, object, kind, of), Cause::Command);
+}
+
+/// Returns the deadline of the next timer.
+pub(crate) fn next(view: View<'_>) -> Option<Timestamp> {
+    view.forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next().map(|(key, _)| deadline_of(key))
+}
+
+/// Removes the first timer if it is due, and returns its recipe's resource type and its payload.
+pub(crate) fn pop(txn: &mut Txn<'_>) -> Option<(ResourceType, Vec<u8>)> {
+    let (key, _) = txn.view().forward_from_prefix(Key::new(RESOURCE_TYPE, &[])).next()?;
+    if deadline_of(key) > txn.now() {
+        return None;
+    }
+    let key = key.clone();
+    txn.delete(&key, Cause::Command);
+    let (recipe, what) = key.name()[8..].split_first()?;
+    Some((ResourceType(*recipe), what.to_vec()))
+}
+
+fn deadline_of(key: &Key) -> Timestamp {
+    Timestamp(u64::from_be_bytes(*key.name().first_chunk().expect("a timer key starts with its deadline")))
+}
+
+fn key(at: Timestamp, recipe: ResourceType, what: &[u8]) -> Key {
+    Key::new(RESOURCE_TYPE, &[&at.0.to_be_bytes()[..], &[recipe.0], what].concat())
+}
+
+/// The object's prefix already starts with the recipe's resource type byte.
+fn object_timer_key(at: Timestamp, object: &Key, kind: u8, of: &[u8]) -> Key {
+    Key::new(RESOURCE_TYPE, &at.0.to_be_bytes()).extended(&[object.as_bytes(), &[kind], of])
+}

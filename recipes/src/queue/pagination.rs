@@ -1,0 +1,113 @@
+//! Lists a queue's messages in pages, optionally filtered by state.
+
+use coracle_store::{Key, View};
+
+use super::barrier::DeliveryMode;
+use super::barrier::generation::UNORDERED_SLOT;
+use super::keys::{MessageId, QueueKeys, ReadyPosition};
+use super::read;
+use super::read::{MessageDetails, MessageHandle, MessageStateKind, head, message_handle};
+use super::state::BarrierMessageRole;
+
+/// Which messages to list.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MessageQuery {
+    /// Ready messages are listed in delivery order, blocked ones by group, and all others in send order.
+    pub state: Option<MessageStateKind>,
+    /// The cursor to continue after, from [`MessageDetails::position`].
+    pub after: Option<Vec<u8>>,
+    pub limit: usize,
+}
+
+/// A range of keys that holds messages of one state.
+struct KeyStretch {
+    /// The first key of the range.
+    from: Key,
+    /// The prefix of all keys in the range.
+    prefix: Key,
+}
+
+/// Returns a page of messages. The cost is proportional to the size of the page.
+#[must_use]
+pub fn messages(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<MessageDetails> {
+    let keys = QueueKeys::current(view, queue);
+    let shown = |position: Vec<u8>| {
+        let id = MessageId::from_end(&position)?;
+        message_handle(view, &keys, id, position).map(|found| found.read())
+    };
+    positions(view, queue, request).into_iter().filter_map(shown).collect()
+}
+
+/// Like [`messages`], but returns only the cursors and reads no message.
+#[must_use]
+pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec<u8>> {
+    let keys = QueueKeys::current(view, queue);
+    let (part, stretches) = match request.state {
+        None => full_range(keys.bodies()),
+        Some(MessageStateKind::Ready) => (keys.all_ready(), ready(view, &keys, queue)),
+        Some(MessageStateKind::Held) => (keys.all_ready(), held(view, &keys, queue)),
+        Some(MessageStateKind::Blocked) => full_range(keys.all_blocked()),
+        Some(MessageStateKind::Delayed) => full_range(keys.all_delayed()),
+        Some(MessageStateKind::InFlight) => full_range(keys.all_in_flight()),
+    };
+    let behind = request.after.as_ref().map(|after| part.extended(&[after, &[0]]));
+    let found = stretches.into_iter().flat_map(|KeyStretch { from, prefix }| {
+        let from = behind.clone().map_or(from.clone(), |behind| behind.max(from));
+        view.seek(&from)
+            .map(|(key, _)| key)
+            .take_while(move |key| key.as_bytes().starts_with(prefix.as_bytes()))
+    });
+    // Batch and finalizer messages are not items, and are never held.
+    let item = |key: &&Key| {
+        ReadyPosition::from_key(key)
+            .is_some_and(|position| position.order == BarrierMessageRole::Item.order())
+    };
+    let found = found.filter(|key| request.state != Some(MessageStateKind::Held) || item(key));
+    found.take(request.limit).map(|key| key.as_bytes()[part.as_bytes().len()..].to_vec()).collect()
+}
+
+fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {
+    (part.clone(), vec![KeyStretch { from: part.clone(), prefix: part }])
+}
+
+/// Returns the ranges of deliverable messages. For a barrier queue, these are the front generation and the finalizers
+/// of generations that are not drained in order.
+fn ready(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
+    let head = head(view, keys).unwrap_or_default();
+    let mut parts = match read::config(view, keys, queue).barrier {
+        None => vec![keys.slot(0)],
+        Some(_) if head.front == head.filling => Vec::new(),
+        Some(barrier) if barrier.delivery == DeliveryMode::Work => vec![keys.slot(head.front)],
+        Some(_) => {
+            let order = |role: BarrierMessageRole| keys.order(head.front, role.order());
+            vec![order(BarrierMessageRole::Batch), order(BarrierMessageRole::Finalizer)]
+        }
+    };
+    parts.push(keys.slot(UNORDERED_SLOT));
+    parts.into_iter().map(|prefix| KeyStretch { from: prefix.clone(), prefix }).collect()
+}
+
+/// Returns the range of the items of all generations except the one being delivered.
+fn held(view: View<'_>, keys: &QueueKeys, queue: &str) -> Vec<KeyStretch> {
+    let head = head(view, keys).unwrap_or_default();
+    let Some(barrier) = read::config(view, keys, queue).barrier else { return Vec::new() };
+    let works = barrier.delivery == DeliveryMode::Work && head.front < head.filling;
+    let from = if works { keys.slot(head.front + 1) } else { keys.all_ready() };
+    vec![KeyStretch { from, prefix: keys.all_ready() }]
+}
+
+/// Returns the remaining items of a released generation, in order.
+pub(super) fn items_of(
+    view: View<'_>,
+    keys: &QueueKeys,
+    slot: u64,
+    after: Option<MessageId>,
+    limit: usize,
+) -> Vec<MessageHandle> {
+    let part = keys.order(slot, BarrierMessageRole::Item.order());
+    let from = after.map_or_else(|| part.clone(), |after| part.extended(&[&after.bytes(), &[0]]));
+    let within = view.seek(&from).take_while(|(key, _)| key.as_bytes().starts_with(part.as_bytes()));
+    let ids =
+        within.take(limit).filter_map(|(key, _)| ReadyPosition::from_key(key)).map(|position| position.id);
+    ids.filter_map(|id| message_handle(view, keys, id, id.bytes().to_vec())).collect()
+}

@@ -1,0 +1,479 @@
+//! Read-only access to queues: their configuration, messages and waiting receivers.
+
+use std::sync::Arc;
+
+use coracle_store::{ContentType, Event, Key, Record, Revision, SessionId, Timestamp, Value, View};
+
+use super::barrier::{self, Generation, GenerationStage};
+use super::keys::{MessageId, QueueKeyKind, QueueKeys, ReadyPosition};
+use super::state::{
+    BarrierMessageRole, Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead,
+    QueueReceiveOptions, ReceiverRecord,
+};
+use super::{Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, NAME, Ticket, decoded};
+use crate::EventDescription;
+
+/// The state of a receiver that had to wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ReceiverState {
+    Waiting,
+    /// Messages are assigned and must be collected.
+    Assigned,
+    /// The receiver has collected its messages, has given up, or its session has ended.
+    Gone,
+}
+
+/// A queue's configuration and counts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Statistics {
+    /// The effective configuration.
+    pub config: Config,
+    pub configured: bool,
+    pub ready: u64,
+    /// Messages that are blocked behind another of their group.
+    pub blocked: u64,
+    pub delayed: u64,
+    pub in_flight: u64,
+    /// Items of a barrier queue whose generation is not being delivered yet.
+    pub held: u64,
+    /// Messages in this queue's dead-letter queue.
+    pub dead: u64,
+    /// The name of the dead-letter queue. A dead-letter queue has none by default.
+    pub dead_letter: Option<String>,
+    /// Messages that expired, were dropped with their generation, or had no dead-letter queue to go to.
+    pub dropped: u64,
+    /// The total size of the message values.
+    pub bytes: u64,
+    /// The number of waiting receivers.
+    pub waiting: u64,
+    /// When the oldest remaining message was sent.
+    pub oldest: Option<Timestamp>,
+    /// The active consumer of a `single_active` queue.
+    pub consumer: Option<SessionId>,
+}
+
+impl Statistics {
+    /// Returns the statistics of a newly configured, empty queue.
+    #[must_use]
+    pub fn fresh(queue: &str, config: Config) -> Self {
+        Self {
+            dead_letter: dead_letter(&config, queue),
+            config,
+            configured: true,
+            ready: 0,
+            blocked: 0,
+            delayed: 0,
+            in_flight: 0,
+            held: 0,
+            dead: 0,
+            dropped: 0,
+            bytes: 0,
+            waiting: 0,
+            oldest: None,
+            consumer: None,
+        }
+    }
+}
+
+/// A receiver in the wait queue.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WaitingReceiver {
+    pub ticket: Ticket,
+    pub session: SessionId,
+    pub terms: QueueReceiveOptions,
+    pub since: Timestamp,
+}
+
+/// The state of a message, without details. Used to select messages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MessageStateKind {
+    Ready,
+    Blocked,
+    Delayed,
+    InFlight,
+    /// In a generation that is not being delivered to receivers.
+    Held,
+}
+
+/// A stored message with its state, as it is shown when a queue is inspected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MessageDetails {
+    pub id: MessageId,
+    pub status: MessageStatus,
+    /// The number of deliveries that count towards `max_deliveries`.
+    pub deliveries: u32,
+    /// Why the last delivery failed.
+    pub reason: Option<Box<str>>,
+    pub sent: Timestamp,
+    pub expires: Option<Timestamp>,
+    pub priority: u8,
+    pub group: Option<Box<str>>,
+    pub headers: Vec<Header>,
+    pub value: Value,
+    pub content_type: ContentType,
+    pub death: Option<DeadLetterOrigin>,
+    /// The message's place in a released generation.
+    pub generation_info: Option<GenerationInfo>,
+    /// The item ID that the producer gave it.
+    pub name: Option<Box<str>>,
+    /// The pagination cursor that continues after this message.
+    pub position: Vec<u8>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MessageStatus {
+    Ready,
+    Blocked,
+    /// In a generation that is not being delivered to receivers.
+    Held,
+    Delayed {
+        until: Timestamp,
+        /// Whether the message has been delivered before.
+        retry: bool,
+    },
+    InFlight {
+        since: Timestamp,
+        until: Option<Timestamp>,
+        session: Option<SessionId>,
+        delivery: Revision,
+        /// Whether it is assigned to a receiver that has not collected it yet.
+        assigned: bool,
+    },
+}
+
+/// Returns the configuration that applies if the queue is not configured.
+pub(super) fn default_config(name: &str) -> Config {
+    let mut config = Config::default();
+    if name.ends_with(DEAD_LETTER_SUFFIX) {
+        config.max_deliveries = 0;
+    }
+    config
+}
+
+pub(super) fn config(view: View<'_>, keys: &QueueKeys, name: &str) -> Config {
+    configured(view, keys).unwrap_or_else(|| default_config(name))
+}
+
+pub(super) fn configured(view: View<'_>, keys: &QueueKeys) -> Option<Config> {
+    view.get(&keys.config()).map(|record| decoded(&record.value))
+}
+
+/// Returns the name of a queue's dead-letter queue. A dead-letter queue has none, unless one is configured.
+pub(super) fn dead_letter(config: &Config, name: &str) -> Option<String> {
+    match &config.dead_letter {
+        Some(named) => Some(named.to_string()),
+        None if name.ends_with(DEAD_LETTER_SUFFIX) => None,
+        None => Some(format!("{name}{DEAD_LETTER_SUFFIX}")),
+    }
+}
+
+pub(super) fn receiver_state(view: View<'_>, queue: &str, ticket: Ticket) -> ReceiverState {
+    let keys = QueueKeys::new(queue);
+    if view.get(&keys.assignment(ticket)).is_some() {
+        ReceiverState::Assigned
+    } else if view.get(&keys.waiter(ticket)).is_some() {
+        ReceiverState::Waiting
+    } else {
+        ReceiverState::Gone
+    }
+}
+
+pub(super) fn head(view: View<'_>, keys: &QueueKeys) -> Option<QueueHead> {
+    view.get(&keys.head()).map(|record| decoded(&record.value))
+}
+
+pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
+    let keys = QueueKeys::current(view, queue);
+    let configured = view.get(&keys.config()).is_some();
+    let head = head(view, &keys).filter(|head| configured || head.is_visible());
+    if head.is_none() && !configured {
+        return None;
+    }
+    let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, .. } =
+        head.unwrap_or_default();
+    let config = super::barrier::progress::with_large_fields(view, &keys, config(view, &keys, queue));
+    let dead_letter = dead_letter(&config, queue);
+    let dead = dead_letter.as_ref().and_then(|dead| self::head(view, &QueueKeys::new(dead)));
+    let oldest = view.forward_from_prefix(keys.bodies()).next();
+    Some(Statistics {
+        configured,
+        ready,
+        blocked,
+        delayed,
+        in_flight,
+        held,
+        dead: dead.map_or(0, |head| head.length()),
+        dead_letter,
+        dropped: dropped.map_or(0, |dropped| dropped.count),
+        bytes,
+        waiting,
+        oldest: oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent),
+        consumer: view.get(&keys.active()).and_then(|record| record.session),
+        config,
+    })
+}
+
+/// Returns the first `limit` waiting receivers.
+#[must_use]
+pub fn waiting_receivers(view: View<'_>, queue: &str, limit: usize) -> Vec<WaitingReceiver> {
+    let keys = QueueKeys::new(queue);
+    let before = keys.waiters().as_bytes().len();
+    let consumer = |(key, record): (&Key, &Arc<Record>)| {
+        let ReceiverRecord { session, terms, since } = decoded(&record.value);
+        Some(WaitingReceiver {
+            ticket: Ticket::from_bytes(&key.as_bytes()[before..])?,
+            session,
+            terms,
+            since,
+        })
+    };
+    view.with_prefix(keys.waiters()).take(limit).filter_map(consumer).collect()
+}
+
+/// The active consumer of a `single_active` queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ActiveConsumer {
+    pub session: SessionId,
+    /// The revision at which it became active. It is greater for each new consumer.
+    pub since: Revision,
+    /// The log time at which it became active.
+    pub at: Timestamp,
+}
+
+/// Returns the queue's active consumer, if it has one.
+#[must_use]
+pub fn active_consumer(view: View<'_>, queue: &str) -> Option<ActiveConsumer> {
+    let record = view.get(&active_consumer_key(queue))?;
+    let at = minicbor::decode(&record.value).ok()?;
+    Some(ActiveConsumer { session: record.session?, since: record.mod_revision, at })
+}
+
+/// Returns the key that changes when the active consumer changes.
+#[must_use]
+pub fn active_consumer_key(queue: &str) -> Key {
+    QueueKeys::new(queue).active()
+}
+
+/// Counts the receivers ahead of `ticket`, or all waiting receivers if it is `None`. The cost is linear in the result.
+#[must_use]
+pub fn count_ahead(view: View<'_>, queue: &str, ticket: Option<Ticket>) -> u64 {
+    let keys = QueueKeys::new(queue);
+    let own = ticket.map(|ticket| keys.waiter(ticket));
+    let line = view.with_prefix(keys.waiters());
+    line.take_while(|(key, _)| own.as_ref().is_none_or(|own| *key < own)).count() as u64
+}
+
+/// Returns whether a receipt belongs to a delivery that has been neither settled nor requeued.
+#[must_use]
+pub fn is_current(view: View<'_>, queue: &str, receipt: super::Receipt) -> bool {
+    let in_flight = view.get(&QueueKeys::current(view, queue).in_flight(receipt.id));
+    in_flight.is_some_and(|record| decoded::<InFlightMessage>(&record.value).delivery == receipt.delivery)
+}
+
+/// Returns the receipts of a session's in-flight messages in a queue.
+#[must_use]
+pub fn receipts(view: View<'_>, queue: &str, session: SessionId) -> Vec<super::Receipt> {
+    let receipt = |key: Key| {
+        let in_flight: InFlightMessage = decoded(&view.get(&key)?.value);
+        Some(super::Receipt { id: in_flight.position.id, delivery: in_flight.delivery })
+    };
+    in_flight_keys(view, queue, session).into_iter().filter_map(receipt).collect()
+}
+
+/// Returns the keys of a session's in-flight messages in a queue. A key changes when its message is settled.
+#[must_use]
+pub fn in_flight_keys(view: View<'_>, queue: &str, session: SessionId) -> Vec<Key> {
+    view.attached_under(session, QueueKeys::current(view, queue).all_in_flight().as_bytes())
+        .cloned()
+        .collect()
+}
+
+/// Looks up one message without copying it.
+#[must_use]
+pub fn find(view: View<'_>, queue: &str, id: MessageId) -> Option<MessageHandle> {
+    message_handle(view, &QueueKeys::current(view, queue), id, id.bytes().to_vec())
+}
+
+/// A handle to a message and its state. Nothing is copied until [`Self::read`], which needs no access to the store.
+#[derive(Debug, Clone)]
+pub struct MessageHandle {
+    id: MessageId,
+    record: Arc<Record>,
+    status: MessageStatus,
+    history: DeliveryHistory,
+    generation_info: Option<GenerationInfo>,
+    /// The pagination cursor that continues after this message.
+    pub position: Vec<u8>,
+}
+
+pub(super) fn message_handle(
+    view: View<'_>,
+    keys: &QueueKeys,
+    id: MessageId,
+    position: Vec<u8>,
+) -> Option<MessageHandle> {
+    let record = view.get(&keys.body(id))?.clone();
+    let body: MessageBody<'_> = decoded(&record.value);
+    let (standing, history) = message_status(view, keys, id, &body);
+    let place = body.item.as_ref().and_then(|arrival| generation_info(view, keys, arrival));
+    drop(body);
+    Some(MessageHandle { id, record, status: standing, history, generation_info: place, position })
+}
+
+impl MessageHandle {
+    #[must_use]
+    pub fn read(&self) -> MessageDetails {
+        let body: MessageBody<'_> = decoded(&self.record.value);
+        MessageDetails {
+            id: self.id,
+            status: self.status.clone(),
+            deliveries: self.history.deliveries,
+            reason: self.history.reason.clone(),
+            sent: body.sent,
+            expires: body.expires,
+            priority: body.priority,
+            group: body.group.map(Into::into),
+            headers: body.headers,
+            value: Value::from(body.value),
+            content_type: self.record.content_type.clone(),
+            death: body.death,
+            generation_info: self.generation_info.clone(),
+            name: body.item.and_then(|arrival| arrival.id).map(Into::into),
+            position: self.position.clone(),
+        }
+    }
+}
+
+fn message_status(
+    view: View<'_>,
+    keys: &QueueKeys,
+    id: MessageId,
+    body: &MessageBody<'_>,
+) -> (MessageStatus, DeliveryHistory) {
+    if let Some(record) = view.get(&keys.in_flight(id)) {
+        let InFlightMessage { history, delivery, since, until, session, ticket, .. } = decoded(&record.value);
+        return (
+            MessageStatus::InFlight { since, until, session, delivery, assigned: ticket.is_some() },
+            history,
+        );
+    }
+    if let Some(record) = view.get(&keys.delayed(id)) {
+        let Delayed { history, until, retry, .. } = decoded(&record.value);
+        return (MessageStatus::Delayed { until, retry }, history);
+    }
+    let position: ReadyPosition = super::txn::QueueTxn::ready_position(id, body);
+    let history = |key: &Key| view.get(key).map(|record| decoded::<DeliveryHistory>(&record.value));
+    if let Some(history) = history(&keys.ready(position)) {
+        let held = body.item.as_ref().is_some_and(|arrival| is_held(view, keys, arrival));
+        return (if held { MessageStatus::Held } else { MessageStatus::Ready }, history);
+    }
+    let history = body.group.and_then(|group| history(&keys.blocked(group, position)));
+    (MessageStatus::Blocked, history.unwrap_or_default())
+}
+
+/// Returns the generation details of a barrier queue's message, once its generation is released.
+pub(super) fn generation_info(
+    view: View<'_>,
+    keys: &QueueKeys,
+    arrival: &ItemArrival<'_>,
+) -> Option<GenerationInfo> {
+    let slot = if arrival.role == BarrierMessageRole::Item { arrival.slot } else { arrival.number };
+    let generation: Generation = decoded(&view.get(&keys.generation(slot))?.value);
+    let size = generation.released?.size;
+    let ordinal = (arrival.role == BarrierMessageRole::Item)
+        .then(|| barrier::ordinal(view, keys, slot, arrival.number));
+    Some(GenerationInfo {
+        role: arrival.role,
+        generation: generation.number,
+        ordinal,
+        size,
+        id: arrival.id.map(Into::into),
+    })
+}
+
+/// Returns whether an item is withheld, because its generation is not being delivered or is not for receivers.
+fn is_held(view: View<'_>, keys: &QueueKeys, arrival: &ItemArrival<'_>) -> bool {
+    let head = head(view, keys).unwrap_or_default();
+    let barrier = view.get(&keys.config()).and_then(|record| decoded::<Config>(&record.value).barrier);
+    let works = barrier.is_some_and(|barrier| barrier.delivery == barrier::DeliveryMode::Work);
+    let front = arrival.slot == head.front && head.front < head.filling;
+    arrival.role == BarrierMessageRole::Item && !(works && front)
+}
+
+/// Returns whether an in-flight record starts a new delivery, rather than updating the previous one.
+pub(super) fn is_delivery(record: &Record, previous: Option<&Record>) -> bool {
+    let delivery = |record: &Record| decoded::<InFlightMessage>(&record.value).delivery;
+    previous.is_none_or(|previous| delivery(previous) != delivery(record))
+}
+
+/// Returns whether a ready message has been delivered before, given the record of its ready key.
+pub(super) fn was_delivered(record: &Record) -> bool {
+    let history: DeliveryHistory = decoded(&record.value);
+    history.deliveries > 0
+}
+
+/// Describes an event as a message having `entered` or `left` a state.
+#[must_use]
+pub fn state_transition(event: &Event) -> Option<(EventDescription, MessageStateKind)> {
+    let (name, part) = QueueKeys::parse(&event.key)?;
+    let (id, state) = match part {
+        QueueKeyKind::Ready(position) => (position.id, MessageStateKind::Ready),
+        QueueKeyKind::Blocked(id) => (id, MessageStateKind::Blocked),
+        QueueKeyKind::Delayed(id) => (id, MessageStateKind::Delayed),
+        QueueKeyKind::InFlight(id) => (id, MessageStateKind::InFlight),
+        _ => return None,
+    };
+    let (op, record) = match (&event.previous, &event.record) {
+        (None, Some(record)) => ("entered", record),
+        (Some(record), None) => ("left", record),
+        _ => return None,
+    };
+    let (item, session) = (Some(id.to_string()), record.session);
+    Some((EventDescription { family: NAME, op, name, item, session, token: None }, state))
+}
+
+/// Returns whether an event is about messages, rather than about receivers or the configuration.
+#[must_use]
+pub fn is_message_event(event: &Event) -> bool {
+    let part = QueueKeys::parse(&event.key).map(|(_, part)| part);
+    matches!(
+        part,
+        Some(
+            QueueKeyKind::Body(_)
+                | QueueKeyKind::Ready(_)
+                | QueueKeyKind::Delayed(_)
+                | QueueKeyKind::InFlight(_)
+                | QueueKeyKind::Generation(_)
+        )
+    )
+}
+
+/// Returns the value of the message that an event added.
+#[must_use]
+pub fn sent_value(event: &Event) -> Option<Value> {
+    let Some((_, QueueKeyKind::Body(_))) = QueueKeys::parse(&event.key) else { return None };
+    let body: MessageBody<'_> = decoded(&event.record.as_ref()?.value);
+    Some(Value::from(body.value))
+}
+
+/// Returns the event name for a change to a generation's record, or `None` if only its counts changed.
+pub(super) fn generation_event_name(
+    record: &Record,
+    previous: Option<&Record>,
+    there: bool,
+) -> Option<&'static str> {
+    let now: Generation = decoded(&record.value);
+    let before = previous.map(|record| decoded::<Generation>(&record.value));
+    let filled = before.as_ref().is_none_or(|before| before.stage == GenerationStage::Filling);
+    match (there, now.stage) {
+        (false, _) => Some("done"),
+        (true, GenerationStage::Filling)
+            if before.as_ref().is_none_or(|before| before.number != now.number) =>
+        {
+            Some(if now.broken.is_some() { "broken" } else { "filling" })
+        }
+        (true, GenerationStage::Released) if filled => Some("released"),
+        (true, GenerationStage::Sweeping(_)) if filled => Some("broken"),
+        (true, _) => None,
+    }
+}

@@ -1,0 +1,177 @@
+//! Publishes the messages that a subscription gives up on to its dead-letter topic.
+//!
+//! A few are published immediately. The rest are stored under the subscription as pending dead letters, and a timer
+//! publishes them in later entries. A message counts as dead from the moment it is given up.
+
+use coracle_store::{Cause, FeatureLevel, Revision, Txn};
+use minicbor::{Decode, Encode};
+
+use super::delivery::DeadLetterInfo;
+use super::log::{MessagePosition, TopicHandle, decoded, put};
+use super::read::{self, LocatedMessage};
+use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, next_entry_time};
+use super::subscription::{Subscription, dead_letter};
+use super::subscription_keys::{InFlight, SubscriptionKeys};
+use super::{Message, NewTopicMessage, RESOURCE_TYPE};
+use crate::common::timer;
+
+/// Limits on the dead letters and bytes that one entry publishes. The largest possible message fits.
+const MAX_PER_ENTRY: usize = 64;
+const MAX_BYTES_PER_ENTRY: usize = 1_100_000;
+/// The limit for one timer is lower, because many timers fire in one entry.
+const MAX_BYTES_PER_TIMER: usize = 16 * 1024;
+
+/// The remaining budget for publishing dead letters in the current entry.
+pub(super) struct DeadLetters {
+    letters: usize,
+    bytes: usize,
+}
+
+/// A message that waits to be published to a dead-letter topic.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct PendingDeadLetter {
+    #[n(0)]
+    topic: Box<str>,
+    #[n(1)]
+    deliveries: u64,
+    #[n(2)]
+    reason: Box<str>,
+    /// The dead-letter topic.
+    #[n(3)]
+    to: Box<str>,
+}
+
+impl DeadLetters {
+    pub fn for_entry() -> Self {
+        Self { letters: MAX_PER_ENTRY, bytes: MAX_BYTES_PER_ENTRY }
+    }
+
+    pub fn for_timer() -> Self {
+        Self { letters: 1, bytes: MAX_BYTES_PER_TIMER }
+    }
+
+    fn admits(&mut self, bytes: usize) -> bool {
+        if self.letters == 0 || bytes > self.bytes {
+            return false;
+        }
+        (self.letters, self.bytes) = (self.letters - 1, self.bytes - bytes);
+        true
+    }
+}
+
+/// Dead-letters a message, either now or, if the budget is used up, in a later entry.
+pub(super) fn move_to_dead_letters(
+    txn: &mut Txn<'_>,
+    dead_letters: &mut DeadLetters,
+    keys: &SubscriptionKeys<'_>,
+    subscription: &mut Subscription,
+    (position, delivery, reason): (MessagePosition, &InFlight, &str),
+) {
+    subscription.dead += 1;
+    let Some(bytes) = stored_size(txn, &delivery.topic, position) else {
+        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+            subscription.record_missed(txn.view(), keys.subject, &delivery.topic, position);
+        }
+        return;
+    };
+    let to = subscription.settings.dead_letter.clone();
+    let to = to.unwrap_or_else(|| dead_letter(&keys.subscription_name()).into());
+    let InFlight { topic, deliveries, .. } = delivery;
+    let letter =
+        PendingDeadLetter { topic: topic.clone(), deliveries: *deliveries, reason: reason.into(), to };
+    if txn.level() < FeatureLevel::UNIQUE_TOKENS || dead_letters.admits(bytes) {
+        return publish(txn, keys, position, letter);
+    }
+    put(txn, keys.dead_letter(position), &letter);
+    schedule_continuation(txn, keys);
+}
+
+/// Publishes the next batch of a subscription's pending dead letters.
+pub(super) fn on_timer(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
+    let mut dead_letters = DeadLetters::for_entry();
+    while let Some((position, letter, since)) = first_pending(txn, keys) {
+        let bytes = stored_size(txn, &letter.topic, position);
+        if !dead_letters.admits(bytes.unwrap_or_default()) {
+            return schedule_continuation(txn, keys);
+        }
+        txn.delete(&keys.dead_letter(position), Cause::Command);
+        if bytes.is_some() {
+            publish(txn, keys, position, letter);
+        } else {
+            record_missed(txn, keys, (position, &letter.topic, since));
+        }
+    }
+}
+
+/// Returns the first pending dead letter and the revision at which it was written.
+fn first_pending(
+    txn: &Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+) -> Option<(MessagePosition, PendingDeadLetter, Revision)> {
+    let (key, record) = txn.view().with_prefix(keys.dead_letters()).next()?;
+    Some((MessagePosition::from_key(key), decoded(&record.value), record.mod_revision))
+}
+
+/// Records that a pending dead letter's message was removed first. The subscription reports a gap, unless it has since
+/// been replaced by another with the same name.
+fn record_missed(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    (position, topic, since): (MessagePosition, &str, Revision),
+) {
+    let record = txn.get(&keys.record()).filter(|record| record.create_revision <= since);
+    let Some(mut subscription) = record.map(|record| decoded::<Subscription>(&record.value)) else { return };
+    subscription.record_missed(txn.view(), keys.subject, topic, position);
+    keys.store(txn, &subscription);
+}
+
+fn schedule_continuation(txn: &mut Txn<'_>, keys: &SubscriptionKeys<'_>) {
+    let alarm = TopicTimer::DeadLetter(keys.subject.into(), keys.name.into());
+    timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &alarm.encode());
+}
+
+/// Returns the stored size of a message, or `None` if retention has removed it.
+fn stored_size(txn: &Txn<'_>, topic: &str, position: MessagePosition) -> Option<usize> {
+    TopicHandle::new(topic).message(txn.view(), position.seq).map(|record| record.value.len())
+}
+
+/// Publishes a dead letter. This is never rejected, because that would lose the user's data.
+fn publish(
+    txn: &mut Txn<'_>,
+    keys: &SubscriptionKeys<'_>,
+    position: MessagePosition,
+    letter: PendingDeadLetter,
+) {
+    let PendingDeadLetter { topic, deliveries, reason, to } = letter;
+    let Some(LocatedMessage { message, content_type, .. }) = read::message(txn.view(), &topic, position.seq)
+    else {
+        return;
+    };
+    let Message { key, headers, body, dead: before, .. } = message;
+    let new_rules = txn.level() >= FeatureLevel::UNIQUE_TOKENS;
+    let before = before.filter(|_| new_rules).map(|dead| {
+        let mut names = dead.earlier_subscriptions.unwrap_or_default();
+        names.push(dead.subscription);
+        names
+    });
+    let dead = DeadLetterInfo {
+        subscription: keys.subscription_name(),
+        topic,
+        seq: position.seq,
+        deliveries,
+        reason,
+        earlier_subscriptions: before,
+    };
+    let draft = NewTopicMessage { key, ttl: None, headers, content_type, body, dead: Some(dead) };
+    let topic = TopicHandle::new(&to);
+    let mut log = topic.open(txn);
+    let bounds = topic.retention(txn.view()).unwrap_or_default();
+    // A message larger than `max_bytes` is kept until the next one is published.
+    let max_bytes = bounds.max_bytes.map(|most| if new_rules { most.max(draft.size()) } else { most });
+    let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
+    let published = PublishSummary::of(std::slice::from_ref(&draft));
+    topic.append(txn, &mut log, vec![draft]);
+    let kept = retention::enforce(txn, &topic, &mut log, &retention, &published);
+    debug_assert!(kept.is_ok(), "`DropOldest` never rejects a publish");
+    topic.save(txn, log);
+}

@@ -1,0 +1,207 @@
+//! The key layout of one subscription. Its keys start with the subject, `u` and the subscription's name.
+//!
+//! | Key after that prefix | Value | Notes |
+//! |---|---|---|
+//! | `s` | [`Subscription`] | Settings, cursor and counts |
+//! | `f` position | [`InFlight`] | Delivered or delayed. Attached to the receiver's session, if it has one |
+//! | `wr` position | [`Returned`] | Requeued. Delivered again before any new message |
+//! | `wx` | | The consumer of an exclusive subscription. Attached to its session |
+//! | `l` position | | A pending dead letter. See [`super::dead_letters`] |
+//!
+//! Seeking or unsubscribing deletes all deliveries. If there are many, the subscription starts a new *incarnation*, and
+//! timers delete the old keys. The deliveries of a numbered incarnation are under `g` and `wg`, followed by the
+//! incarnation and the position.
+
+use coracle_store::{Cause, FeatureLevel, Key, Revision, Timestamp, Txn, View};
+use minicbor::{Decode, Encode};
+
+use super::RESOURCE_TYPE;
+use super::log::{MessagePosition, TopicHandle, decoded, put};
+use super::retention::{TopicTimer, next_entry_time};
+use super::subscription::{Subscription, SubscriptionName};
+use crate::common::{names, timer};
+
+pub(super) const SUBSCRIPTION: u8 = b'u';
+const RECORD: u8 = b's';
+const IN_FLIGHT: u8 = b'f';
+const DEAD_LETTER: u8 = b'l';
+/// Replaces the usual tag in the delivery keys of a numbered incarnation.
+const INCARNATION: u8 = b'g';
+/// The tag of the keys that waiting receivers watch.
+const WAKE: u8 = b'w';
+const RETURNED: u8 = b'r';
+const CONSUMER: u8 = b'x';
+/// Maximum number of deliveries that one entry deletes.
+const MAX_DELETED_PER_ENTRY: usize = 256;
+
+/// A delivery that is unsettled, or a message that waits for its delay to end.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct InFlight {
+    #[n(0)]
+    pub topic: Box<str>,
+    /// The number of deliveries, including this one.
+    #[n(1)]
+    pub deliveries: u64,
+    /// The revision of the entry that delivered it, or 0 while it is delayed. With the position, this forms the
+    /// receipt.
+    #[n(2)]
+    pub delivered: Revision,
+    /// When the visibility timeout or delay ends. `None` means when the session ends.
+    #[n(3)]
+    pub until: Option<Timestamp>,
+}
+
+/// A message that was requeued.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Returned {
+    #[n(0)]
+    pub topic: Box<str>,
+    /// The number of deliveries so far.
+    #[n(1)]
+    pub deliveries: u64,
+}
+
+/// Builds the keys of one subscription, and loads and stores its record.
+pub(super) struct SubscriptionKeys<'n> {
+    pub subject: &'n str,
+    pub name: &'n str,
+    prefix: Vec<u8>,
+    incarnation: Option<u64>,
+}
+
+impl SubscriptionName {
+    pub(super) fn keys(&self) -> SubscriptionKeys<'_> {
+        SubscriptionKeys::new(&self.subject, &self.name, None)
+    }
+}
+
+impl<'n> SubscriptionKeys<'n> {
+    pub fn new(subject: &'n str, name: &'n str, incarnation: Option<u64>) -> Self {
+        let key = TopicHandle::new(subject).key(SUBSCRIPTION, &names::encode(name));
+        Self { subject, name, prefix: key.as_bytes().to_vec(), incarnation }
+    }
+
+    pub fn subscription_name(&self) -> SubscriptionName {
+        SubscriptionName { subject: self.subject.into(), name: self.name.into() }
+    }
+
+    /// Reads the subscription's record. From then on, delivery keys are built for its current incarnation.
+    pub fn load(&mut self, view: View<'_>) -> Option<Subscription> {
+        let record = view.get(&self.record())?;
+        let subscription: Subscription = decoded(&record.value);
+        self.incarnation = subscription.incarnation;
+        Some(subscription)
+    }
+
+    pub fn store(&self, txn: &mut Txn<'_>, subscription: &Subscription) {
+        put(txn, self.record(), subscription);
+    }
+
+    pub fn in_flight(&self, position: MessagePosition) -> Key {
+        self.delivery_key(&[IN_FLIGHT], &[], &position.bytes())
+    }
+
+    pub fn returned(&self, position: MessagePosition) -> Key {
+        self.delivery_key(&[RETURNED], &[WAKE], &position.bytes())
+    }
+
+    pub fn record(&self) -> Key {
+        self.key(&[RECORD], &[])
+    }
+
+    /// Returns the prefix of the keys that waiting receivers watch.
+    pub fn wake_prefix(&self) -> Key {
+        self.key(&[WAKE], &[])
+    }
+
+    /// Returns the prefix of all in-flight deliveries.
+    pub fn all_in_flight(&self) -> Key {
+        self.delivery_key(&[IN_FLIGHT], &[], &[])
+    }
+
+    pub fn consumer(&self) -> Key {
+        self.key(&[WAKE, CONSUMER], &[])
+    }
+
+    pub fn dead_letter(&self, position: MessagePosition) -> Key {
+        self.key(&[DEAD_LETTER], &position.bytes())
+    }
+
+    /// Returns the prefix of all pending dead letters.
+    pub fn dead_letters(&self) -> Key {
+        self.key(&[DEAD_LETTER], &[])
+    }
+
+    /// Returns the first requeued message.
+    pub fn first_returned(&self, view: View<'_>) -> Option<(MessagePosition, Returned)> {
+        let (key, record) = view.with_prefix(self.delivery_key(&[RETURNED], &[WAKE], &[])).next()?;
+        Some((MessagePosition::from_key(key), decoded(&record.value)))
+    }
+
+    pub fn timer_payload(&self, position: MessagePosition) -> Vec<u8> {
+        let (subject, name) = (self.subject.into(), self.name.into());
+        match self.incarnation {
+            None => TopicTimer::Delivery(subject, name, position),
+            Some(incarnation) => TopicTimer::IncarnationDelivery(subject, name, position, incarnation),
+        }
+        .encode()
+    }
+
+    /// Deletes one batch of this incarnation's deliveries, which invalidates their receipts. Returns true if a timer
+    /// will delete the rest, in which case the caller must start a new incarnation.
+    pub fn delete_deliveries(&self, txn: &mut Txn<'_>) -> bool {
+        let most = if txn.level() < FeatureLevel::UNIQUE_TOKENS { usize::MAX } else { MAX_DELETED_PER_ENTRY };
+        let (flying, back) = (self.all_in_flight(), self.delivery_key(&[RETURNED], &[WAKE], &[]));
+        let view = txn.view();
+        let flying =
+            view.with_prefix(flying).map(|(key, record)| (key, decoded::<InFlight>(&record.value).until));
+        let all = flying.chain(view.with_prefix(back).map(|(key, _)| (key, None)));
+        let some: Vec<_> = all.map(|(key, until)| (key.clone(), until)).take(most).collect();
+        for (key, until) in &some {
+            txn.delete(key, Cause::Command);
+            if let Some(at) = until {
+                timer::clear(txn, *at, RESOURCE_TYPE, &self.timer_payload(MessagePosition::from_key(key)));
+            }
+        }
+        let more = some.len() == most;
+        if more {
+            let alarm = TopicTimer::DeleteDeliveries(self.subject.into(), self.name.into(), self.incarnation);
+            timer::set(txn, next_entry_time(txn), RESOURCE_TYPE, &alarm.encode());
+        }
+        more
+    }
+
+    /// Builds a delivery key for this incarnation.
+    fn delivery_key(&self, part: &[u8], before: &[u8], rest: &[u8]) -> Key {
+        match self.incarnation {
+            None => self.key(&[before, part].concat(), rest),
+            Some(incarnation) => {
+                self.key(&[before, &[INCARNATION], &incarnation.to_be_bytes()].concat(), rest)
+            }
+        }
+    }
+
+    fn key(&self, part: &[u8], rest: &[u8]) -> Key {
+        Key::new(RESOURCE_TYPE, &[&self.prefix[1..], part, rest].concat())
+    }
+}
+
+/// Parses the bytes after `u` into the subscription's name and the kind of key.
+pub(super) fn parse_key(subject: &str, rest: &[u8]) -> Option<(SubscriptionName, SubscriptionKeyKind)> {
+    let (name, rest) = names::split(rest)?;
+    let part = match rest.split_first()? {
+        (&RECORD, _) => SubscriptionKeyKind::Record,
+        (&(IN_FLIGHT | INCARNATION), _) => SubscriptionKeyKind::InFlight,
+        (&WAKE, [RETURNED | INCARNATION, ..]) => SubscriptionKeyKind::Returned,
+        _ => SubscriptionKeyKind::Consumer,
+    };
+    Some((SubscriptionName { subject: subject.into(), name: name.into() }, part))
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum SubscriptionKeyKind {
+    Record,
+    InFlight,
+    Returned,
+    Consumer,
+}

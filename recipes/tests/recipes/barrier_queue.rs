@@ -1,0 +1,6 @@
+//! Tests of barrier queues.
+
+mod conditions;
+pub(crate) mod golden_output;
+mod model;
+mod properties;

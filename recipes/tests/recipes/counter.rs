@@ -1,0 +1,4 @@
+//! Tests of counters.
+
+pub(crate) mod golden_commands;
+mod properties;

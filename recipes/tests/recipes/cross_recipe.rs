@@ -1,0 +1,9 @@
+//! Tests of behavior that several recipes share.
+
+mod bulk_operations;
+mod claim_races;
+mod delivery_races;
+mod edge_cases;
+mod enum_encoding;
+mod revocation;
+mod wait_queue_properties;

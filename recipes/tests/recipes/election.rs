@@ -1,0 +1,3 @@
+//! Tests of elections.
+
+pub(crate) mod golden_commands;

@@ -1,0 +1,271 @@
+//! Replays recorded log entries at each released feature level, and checks that they still produce the same state.
+//!
+//! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released,
+//! `LEVEL_ENDS=1` writes its file: the entries of the previous level and newly generated ones, hashed under the current
+//! rules. Then raise [`RELEASED`].
+
+#![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
+
+mod generator;
+
+use std::path::PathBuf;
+
+use coracle_recipes::Recipes;
+use coracle_store::auth::{
+    AuthChange, NameSet, PasswordHash, Role, RoleLimits, Rule, SessionAccess, User, Verb,
+};
+use coracle_store::command::Precondition;
+use coracle_store::{
+    Action, Command, FeatureLevel, Operation, Principal, Rejection, ResourceType, Store, Timestamp,
+};
+
+use crate::feature_levels::generator::Generator;
+
+/// The highest level of a release. Its rules must not change, even while it is still the newest level.
+const RELEASED: FeatureLevel = FeatureLevel::ACCESS_CONTROL;
+
+fn file(level: FeatureLevel) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
+}
+
+/// One recorded entry, and the location of the hash that follows it.
+struct Entry {
+    run: u64,
+    time: Timestamp,
+    command: std::ops::Range<usize>,
+}
+
+/// Parses a recording. Each entry has its run, time and length (little endian), the command, and the last two bytes of
+/// the state hash.
+fn entries(tape: &[u8]) -> Vec<Entry> {
+    let (mut found, mut at) = (Vec::new(), 0);
+    while at < tape.len() {
+        let number = |at: usize| u64::from_le_bytes(tape[at..at + 8].try_into().unwrap());
+        let length = u32::from_le_bytes(tape[at + 16..at + 20].try_into().unwrap()) as usize;
+        let command = at + 20..at + 20 + length;
+        at = command.end + 2;
+        found.push(Entry {
+            run: number(command.start - 20),
+            time: Timestamp(number(command.start - 12)),
+            command,
+        });
+    }
+    found
+}
+
+fn read(level: FeatureLevel) -> Vec<u8> {
+    let packed = std::fs::read(file(level)).expect("a file for each level that has ended");
+    lz4_flex::decompress_size_prepended(&packed).expect("a whole file")
+}
+
+/// Applies a whole recording, and passes the state hash after each entry to `check`.
+fn replay(tape: &[u8], level: FeatureLevel, mut check: impl FnMut(usize, &Store, &Entry, [u8; 2])) {
+    let mut current: Option<(u64, Store)> = None;
+    for (number, entry) in entries(tape).iter().enumerate() {
+        if current.as_ref().is_none_or(|(run, _)| *run != entry.run) {
+            current = Some((entry.run, Store::new(Box::new(Recipes), level)));
+        }
+        let (_, store) = current.as_mut().unwrap();
+        store.apply(entry.time, &tape[entry.command.clone()]);
+        let hash = store.hash().to_le_bytes();
+        check(number, store, entry, [hash[0], hash[1]]);
+    }
+}
+
+#[test]
+fn entries_of_former_levels_leave_what_they_left() {
+    for level in (1..=RELEASED.0.max(FeatureLevel::NEWEST.0 - 1)).map(FeatureLevel) {
+        let tape = read(level);
+        let mut count = 0;
+        replay(&tape, level, |number, _, entry, hash| {
+            let command = Command::decode(&tape[entry.command.clone()]);
+            let expected = &tape[entry.command.end..entry.command.end + 2];
+            assert_eq!(hash, expected, "level {} run {} entry {number}: {command:?}", level.0, entry.run);
+            count += 1;
+        });
+        assert!(count > 10_000, "{count} entries of level {}", level.0);
+    }
+}
+
+/// For every recorded operation, a user with all verbs gets the same reply as with authentication disabled, a user with
+/// none is denied, and the bytes counted for a role survive a restart.
+#[test]
+fn every_entry_is_judged() {
+    let command = |principal, action| Command { principal, idempotency: None, guards: Vec::new(), action };
+    let (ann, bob) = (Principal::user("ann"), Principal::user("bob"));
+    let verbs = Verb::ALL.into_iter().filter(|verb| *verb != Verb::Admin).collect();
+    let limits = RoleLimits { bytes: Some(u64::MAX / 2), ..RoleLimits::default() };
+    let role = |name: &str, rule| {
+        AuthChange::Role(name.into(), Role { rules: vec![rule], limits }, Precondition::None)
+    };
+    let user = |name: &str, roles: &[&str]| {
+        let roles = roles.iter().map(|role| (*role).into()).collect();
+        AuthChange::User(
+            name.into(),
+            User {
+                roles,
+                password: Some(PasswordHash {
+                    memory_kib: 1,
+                    iterations: 1,
+                    salt: [0; 16].into(),
+                    hash: [0; 32].into(),
+                }),
+            },
+            Precondition::None,
+        )
+    };
+    let store = |is_closed| {
+        let roles = [
+            role("all", Rule { verbs, names: NameSet::all(ResourceType::ANY) }),
+            role("admin", Rule::admin()),
+        ];
+        let users = [user("ann", &["all"]), user("bob", &[]), user("root", &["admin"])];
+        // As many keys in both.
+        let last = if is_closed { AuthChange::SetEnabled(true) } else { user("other", &[]) };
+        let changes = roles.into_iter().chain(users).chain([last]).collect();
+        let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
+        store
+            .apply(Timestamp(0), &command(Principal::cluster(), Action::Auth(changes)).encode())
+            .result
+            .unwrap();
+        store
+    };
+    let (tape, mut denied) = (read(FeatureLevel::ETCD_API), 0);
+    for run in entries(&tape).chunk_by(|a, b| a.run == b.run) {
+        let (mut open, mut closed) = (store(false), store(true));
+        for entry in run {
+            let Ok(mut asked) = Command::decode(&tape[entry.command.clone()]) else { continue };
+            if matches!(asked.action, Action::One(Operation::Program(_))) {
+                let of_bob = command(bob.clone(), asked.action.clone()).encode();
+                let result = closed.apply(entry.time, &of_bob).result;
+                assert!(
+                    matches!(result, Err(Rejection::Denied(_) | Rejection::Malformed)),
+                    "{asked:?}: {result:?}"
+                );
+                denied += 1;
+            }
+            let is_duty = matches!(
+                asked.action,
+                Action::Expire(_) | Action::MarkSuspect(..) | Action::Advance | Action::RaiseLevel(_)
+            );
+            asked.principal = if is_duty { Principal::cluster() } else { ann.clone() };
+            let (expected, actual) =
+                (open.apply(entry.time, &asked.encode()), closed.apply(entry.time, &asked.encode()));
+            // That key has another size.
+            if matches!(expected.result, Err(Rejection::QuotaExceeded(..)))
+                || matches!(actual.result, Err(Rejection::QuotaExceeded(..)))
+            {
+                break;
+            }
+            // What no recipe can read is refused by the judge, wherever it stands.
+            if actual.result == Err(Rejection::Malformed) && open.revision() != closed.revision() {
+                break;
+            }
+            assert!(
+                actual == expected || actual.result == Err(Rejection::Malformed),
+                "{asked:?}: {actual:?}"
+            );
+        }
+        let rights = closed.policy().rights(&ann, closed.now()).unwrap();
+        for session in closed.sessions() {
+            assert_eq!(
+                closed.authorizer(&ann, rights).check_session_id(session.id, SessionAccess::Renew),
+                Ok(())
+            );
+        }
+        assert_eq!(
+            crate::driver::restarted(&closed).policy().used_bytes("all"),
+            closed.policy().used_bytes("all")
+        );
+    }
+    assert!(denied > 5_000, "{denied}");
+}
+
+/// A store whose feature level is raised in the middle of a run continues with its existing state.
+#[test]
+fn a_raised_level_goes_on_with_what_there_is() {
+    let raise = Command {
+        principal: Principal("cluster".into()),
+        idempotency: None,
+        guards: Vec::new(),
+        action: Action::RaiseLevel(FeatureLevel::NEWEST),
+    };
+    let tape = read(FeatureLevel::FIRST);
+    let all = entries(&tape);
+    for run in all.chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), FeatureLevel::FIRST);
+        for (number, entry) in run.iter().enumerate() {
+            if number == run.len() / 2 {
+                store.apply(entry.time, &raise.encode());
+                assert_eq!(store.level(), FeatureLevel::NEWEST);
+            }
+            store.apply(entry.time, &tape[entry.command.clone()]);
+        }
+        let mut loader = coracle_store::Loader::new(Box::new(Recipes));
+        for row in store.rows() {
+            loader.row(row.table, &row.key, &row.value.expect("a row")).expect("rows of a store");
+        }
+        assert_eq!(loader.finish().expect("a whole store").hash(), store.hash());
+    }
+}
+
+/// Appends runs from the [`Generator`], with room for their hashes.
+fn append_generated(tape: &mut Vec<u8>) {
+    /// Only every third recorded run is reissued, to keep the file small.
+    const STRIDE: usize = 3;
+    let first_run = entries(tape).iter().map(|entry| entry.run).max().unwrap() + 1;
+    let recorded = read(FeatureLevel::ETCD_API);
+    let all = entries(&recorded);
+    for (run, original) in (first_run..).zip(all.chunk_by(|a, b| a.run == b.run).step_by(STRIDE)) {
+        let decode =
+            |entry: &Entry| Some((entry.time, Command::decode(&recorded[entry.command.clone()]).ok()?));
+        for (time, command) in Generator::run(run, original.iter().filter_map(decode).collect()) {
+            tape.extend(run.to_le_bytes());
+            tape.extend(time.0.to_le_bytes());
+            tape.extend(u32::try_from(command.len()).unwrap().to_le_bytes());
+            tape.extend(command);
+            tape.extend([0; 2]);
+        }
+    }
+}
+
+/// A recording pins only the rules that its entries reach.
+#[test]
+fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
+    let tape = read(FeatureLevel::ACCESS_CONTROL);
+    let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
+    let generated = entries(&tape).split_off(entries(&read(FeatureLevel::ETCD_API)).len());
+    for run in generated.chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), FeatureLevel::ACCESS_CONTROL);
+        for entry in run {
+            let bytes = &tape[entry.command.clone()];
+            let kind = match Command::decode(bytes).map(|command| command.action) {
+                Ok(Action::Auth(_)) => "access",
+                Ok(Action::Claim(_)) => "claim",
+                Ok(Action::Etcd(_)) => "etcd",
+                Ok(Action::WithCredential(..)) => "proven",
+                Ok(Action::Cleanup(_)) => "take back",
+                _ if store.policy().is_auth_enabled() => "other, with authentication",
+                _ => "other",
+            };
+            counts.entry(kind).or_default()[usize::from(store.apply(entry.time, bytes).result.is_ok())] += 1;
+        }
+    }
+    println!("rejected and accepted: {counts:?}");
+    assert!(counts.len() == 7 && counts.values().flatten().all(|count| *count >= 100), "{counts:?}");
+}
+
+#[test]
+fn the_level_that_ends_is_written_down() {
+    if std::env::var_os("LEVEL_ENDS").is_none() || file(FeatureLevel::NEWEST).exists() {
+        return;
+    }
+    let mut tape = read(FeatureLevel(FeatureLevel::NEWEST.0 - 1));
+    append_generated(&mut tape);
+    let mut hashes = Vec::new();
+    replay(&tape, FeatureLevel::NEWEST, |_, _, entry, hash| hashes.push((entry.command.end, hash)));
+    for (at, hash) in hashes {
+        tape[at..at + 2].copy_from_slice(&hash);
+    }
+    std::fs::write(file(FeatureLevel::NEWEST), lz4_flex::compress_prepend_size(&tape)).unwrap();
+}

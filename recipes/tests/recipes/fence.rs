@@ -1,0 +1,4 @@
+//! Tests of fences.
+
+pub(crate) mod golden_commands;
+mod properties;

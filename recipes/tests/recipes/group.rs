@@ -1,0 +1,4 @@
+//! Tests of groups.
+
+pub(crate) mod golden_commands;
+mod properties;

@@ -1,0 +1,4 @@
+//! Tests of latches.
+
+pub(crate) mod golden_commands;
+mod properties;

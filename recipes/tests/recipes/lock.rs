@@ -1,0 +1,6 @@
+//! Tests of locks.
+
+mod edge_cases;
+pub(crate) mod golden_commands;
+mod model;
+mod properties;

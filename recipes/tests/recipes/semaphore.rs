@@ -1,0 +1,3 @@
+//! Tests of semaphores.
+
+pub(crate) mod golden_commands;

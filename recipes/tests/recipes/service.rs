@@ -1,0 +1,6 @@
+//! Tests of service discovery.
+
+mod edge_cases;
+pub(crate) mod golden_commands;
+mod picks;
+mod properties;

@@ -1,0 +1,104 @@
+//! Tests that readers are told about a gap exactly when there is one, with many topics, keys or dead letters.
+
+use coracle_recipes::topic::{
+    self, NewTopicMessage, Operation, Publish, Receive, Received, Retention, Settings, Start,
+    SubscriptionName,
+};
+use coracle_recipes::{Operation as Any, Outcome};
+use coracle_store::{Attach, ContentType, SessionId};
+
+use crate::driver::Driver;
+
+fn run(driver: &mut Driver, operation: Operation) -> topic::Outcome {
+    let Outcome::Topic(outcome) = driver.run(&Any::Topic(operation)).unwrap() else { panic!("of a topic") };
+    outcome
+}
+
+fn publish(driver: &mut Driver, topic: &str, keys: impl Iterator<Item = String>) {
+    let draft = |key: String| NewTopicMessage {
+        key: Some(key.into()),
+        ttl: None,
+        headers: Vec::new(),
+        content_type: ContentType::Text,
+        body: b"x".to_vec().into(),
+        dead: None,
+    };
+    let messages = keys.map(draft).collect();
+    run(driver, Operation::Publish(Publish { topic: topic.into(), messages, expect_last_seq: None }));
+}
+
+fn subscribe(driver: &mut Driver, subject: &str, settings: Settings) -> SubscriptionName {
+    let name = SubscriptionName { subject: subject.into(), name: "s".into() };
+    run(driver, Operation::Subscribe(name.clone(), settings, Start::New));
+    name
+}
+
+fn receive(driver: &mut Driver, from: &SubscriptionName, session: Option<u64>) -> Received {
+    let attach = session.map_or(Attach::None, |id| Attach::Session(SessionId(id)));
+    let (from, visibility, acks, ack) = (from.clone(), None, Vec::new(), session.is_none());
+    let receive = Receive { from, attach, max: 100, visibility, acks, ack };
+    let topic::Outcome::Received(received) = run(driver, Operation::Receive(receive)) else { panic!("one") };
+    received
+}
+
+fn filtered(filter: &str) -> Settings {
+    Settings { filter: Some(filter.into()), ..Settings::default() }
+}
+
+/// Thousands of topics were deleted earlier, and it is no longer known which patterns they matched.
+#[test]
+fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
+    let mut driver = Driver::new();
+    let quiet = subscribe(&mut driver, "orders.*", Settings::default());
+    for number in 0..2_500 {
+        let reply = format!("reply.{number}");
+        publish(&mut driver, &reply, ["k".to_owned()].into_iter());
+        run(&mut driver, Operation::Delete(reply.into()));
+        if number % 100 == 0 {
+            driver.wait(61_000);
+            assert_eq!(receive(&mut driver, &quiet, None).gap, None, "after {number}");
+        }
+    }
+}
+
+/// The lost keys of a deleted topic are remembered for a while, in bounded space.
+#[test]
+fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
+    let mut driver = Driver::new();
+    let mine = subscribe(&mut driver, "orders.*", filtered("mine"));
+    let keys = |last: &str| (0..90).map(|number| format!("order-{number}")).chain([last.to_owned()]);
+    for (number, last, is_told) in [(1, "yours", false), (2, "mine", true), (3, "yours", false)] {
+        let topic = format!("orders.{number}");
+        publish(&mut driver, &topic, keys(last));
+        run(&mut driver, Operation::Delete(topic.into()));
+        driver.restart();
+        assert_eq!(receive(&mut driver, &mine, None).gap.is_some(), is_told, "{last}");
+    }
+    for number in 0..2_500 {
+        let topic = format!("orders.{number}");
+        publish(&mut driver, &topic, ["yours".to_owned()].into_iter());
+        run(&mut driver, Operation::Delete(topic.into()));
+    }
+    let rows = driver.store.view().scan(topic::RESOURCE_TYPE, &[]).count();
+    assert!(rows < 2_500 + 260, "{rows} rows");
+}
+
+/// Retention removes messages that are waiting to be published as dead letters.
+#[test]
+fn letters_that_are_lost_are_told() {
+    let mut driver = Driver::new();
+    publish(&mut driver, "jobs", ["before".to_owned()].into_iter());
+    let workers = subscribe(&mut driver, "jobs", Settings { max_deliveries: 1, ..Settings::default() });
+    publish(&mut driver, "jobs", (0..100).map(|number| number.to_string()));
+    assert!(driver.open(1));
+    assert_eq!(receive(&mut driver, &workers, Some(1)).deliveries.len(), 100);
+    driver.expire(&[1]);
+    let bounds = Retention { max_messages: Some(1), max_age: None, ..Retention::default() };
+    run(&mut driver, Operation::Configure("jobs".into(), Some(bounds)));
+    driver.wait(1_000);
+    let buried = topic::read(driver.store.view(), "jobs.dead").unwrap().log.unwrap().count;
+    assert!((1..100).contains(&buried), "{buried}");
+    // The last is still there, and got its letter.
+    assert_eq!(receive(&mut driver, &workers, None).gap, Some((buried, 100)));
+    assert_eq!(receive(&mut driver, &workers, None).gap, None);
+}

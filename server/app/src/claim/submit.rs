@@ -1,0 +1,176 @@
+//! Submits and renews claims, and determines how long a grant is valid.
+
+use coracle_api::{Code, Effect, Span};
+use coracle_recipes::ClaimState;
+use coracle_store::{ClaimId, ClaimedResource, Revision, SessionId, Store};
+
+use super::request::ClaimRequest;
+use super::waiter::ClaimWaiter;
+use super::{
+    Blocker, Claim, ClaimConflict, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold,
+    WaitOptions, claim_ended,
+};
+use crate::wait::deferred::Deferred;
+use crate::wait::renewals::SessionRenewer;
+use crate::{ApiError, App, AppReply, Caller};
+
+/// A claim that is in the log, and the request that submitted it.
+pub struct SubmittedClaim<C: Claim> {
+    pub claim: C,
+    pub done: AppReply<ClaimStatusOf<C>>,
+    pub session: SessionId,
+    pub request: ClaimRequest,
+}
+
+impl App {
+    /// Submits a claim. The result is immediate unless the claim has to wait.
+    ///
+    /// # Errors
+    /// The claim is not granted, or the write fails.
+    pub async fn claim<C: Claim>(
+        &self,
+        caller: Caller,
+        options: WaitOptions,
+        claim: C,
+    ) -> Result<Deferred<AppReply<ClaimResult<C>>>, ApiError> {
+        let received = caller.received;
+        let SubmittedClaim { claim, done, session, mut request } =
+            self.submit_claim(caller, &options, claim).await?;
+        let AppReply { revision, replayed, outcome } = done;
+        let grant = match outcome {
+            ClaimState::Granted(grant) => grant,
+            ClaimState::Gone => {
+                request.undo_guard.disarm();
+                return Err(claim.not_granted_error(self, ClaimConflict::default()).at_revision(revision));
+            }
+            ClaimState::Waiting(_) => {
+                let renewal =
+                    options.private.map(|(_, ttl)| SessionRenewer::new(session, ttl.as_duration(), received));
+                let waiting = ClaimWaiter {
+                    app: self.clone(),
+                    claim_watch: ClaimWatch::new(claim, session),
+                    renewal: renewal.map(|renewal| renewal.resumed_if(replayed)),
+                    request,
+                    end: received + options.wait.unwrap_or_default().as_duration(),
+                    keep: options.keep,
+                    replayed,
+                    slot: None,
+                };
+                return waiting.start(revision).await;
+            }
+        };
+        let valid_for = if claim.ends_on_grant(self, &grant) {
+            Span::ZERO
+        } else {
+            self.initial_ttl(options.private, session, received).await
+        };
+        request.undo_guard.disarm();
+        let valid = GrantValidity { waited: request.waited, valid_for };
+        Ok(Deferred::Ready(AppReply { revision, replayed, outcome: ClaimResult::Granted(grant, valid) }))
+    }
+
+    /// Proposes a claim. If the client disconnects before the response, no orphaned waiter stays in the wait queue.
+    ///
+    /// # Errors
+    /// The claim is blocked and was not allowed to wait, or the write fails.
+    pub(crate) async fn submit_claim<C: Claim>(
+        &self,
+        caller: Caller,
+        options: &WaitOptions,
+        mut claim: C,
+    ) -> Result<SubmittedClaim<C>, ApiError> {
+        let mut request = ClaimRequest::new(self, caller, options, &claim).await?;
+        let done = request.propose(self, &mut claim).await.inspect_err(|error| {
+            if error.effect == Effect::None {
+                request.undo_guard.disarm();
+            }
+        })?;
+        let session = match &done.outcome {
+            ClaimState::Granted(grant) => claim.holder(grant),
+            ClaimState::Waiting(place) => claim.wait_position(place).session,
+            ClaimState::Gone => options.session(),
+        };
+        Ok(SubmittedClaim { claim, done, session, request })
+    }
+
+    /// Builds the error for a claim that was not granted, including the remaining TTL of each blocker.
+    pub(super) async fn conflict_error<C: Claim>(
+        &self,
+        claim: &C,
+        mut conflict: ClaimConflict,
+        revision: Revision,
+    ) -> ApiError {
+        self.fill_in_blocker_ttls(&mut conflict.blockers).await;
+        if conflict.closed_until.is_some() {
+            // The error explains from this node's state why nothing is granted, but can be built without that.
+            let _ = Box::pin(self.catch_up(revision)).await;
+        }
+        claim.not_granted_error(self, conflict).at_revision(revision)
+    }
+
+    /// Renews a session if it has a certain hold. `token` reads the hold's fencing token, and `otherwise` is the error
+    /// message if there is no such hold.
+    ///
+    /// # Errors
+    /// The session has no hold, its token differs from `expected`, or the session has ended.
+    pub async fn renew_hold(
+        &self,
+        caller: &Caller,
+        (session, resource): (SessionId, ClaimedResource),
+        expected: Option<Revision>,
+        token: impl Fn(&Store) -> Option<Revision>,
+        (code, otherwise): (Code, &str),
+    ) -> Result<AppReply<RenewedHold>, ApiError> {
+        self.node.unless_cut_off(self.read_barrier(caller.deadline)).await?;
+        let (held, is_alive, revision) =
+            self.node.read(|store| (token(store), store.session(session).is_some(), store.revision()));
+        let is_asked = |store: &Store| {
+            store.requesters(&resource).iter().any(|requester| requester.claim == caller.claim)
+        };
+        if is_alive && caller.claim != ClaimId::UNNAMED && self.tracks_claims() && !self.node.read(is_asked) {
+            return Err(claim_ended().at_revision(revision));
+        }
+        let token = match held {
+            Some(token) if expected.is_none_or(|expected| expected == token) => token,
+            _ if !is_alive => return Err(self.session_gone_error(session)),
+            _ => {
+                return Err(
+                    ApiError::new(code, format!("{otherwise} session={session}")).at_revision(revision)
+                );
+            }
+        };
+        let valid_for = self.node.renew(session, caller.deadline).await?;
+        self.renewals.record(session, caller.received, valid_for);
+        let outcome = RenewedHold { token, valid_for: valid_for.into() };
+        Ok(AppReply { revision, replayed: false, outcome })
+    }
+
+    /// The remaining TTL of the session of a claim that was granted immediately.
+    pub async fn initial_ttl(
+        &self,
+        private: Option<(SessionId, Span)>,
+        session: SessionId,
+        received: tokio::time::Instant,
+    ) -> Span {
+        match private {
+            Some((id, ttl)) if id == session => {
+                self.renewals.record(session, received, ttl.as_duration());
+                ttl
+            }
+            // An earlier request opened the session and it may have ended since, so the local record is unreliable.
+            Some(_) => {
+                self.renewals.forget(session);
+                self.remaining_ttl(session).await
+            }
+            None => self.remaining_ttl(session).await,
+        }
+    }
+
+    /// Fills in the remaining TTL of each blocker's session.
+    pub async fn fill_in_blocker_ttls(&self, blockers: &mut [Blocker]) {
+        let sessions: Vec<_> = blockers.iter().map(|blocker| blocker.session).collect();
+        for (blocker, left) in blockers.iter_mut().zip(self.remaining_ttls(&sessions).await) {
+            blocker.valid_for = left;
+        }
+    }
+}

@@ -1,0 +1,330 @@
+//! The wait loop of a queued claim: read its status, sleep until its keys change, and undo it on timeout or error.
+
+use coracle_api::{Effect, Span};
+use coracle_recipes::ClaimState;
+use coracle_store::{Cause, InjectedBug, Revision, session};
+use tokio::time::Instant;
+
+use super::request::ClaimRequest;
+use super::{
+    Claim, ClaimConflict, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, change_at,
+};
+use crate::error::rejection::session_expired;
+use crate::request::write::AppReply;
+use crate::wait::deferred::Deferred;
+use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
+use crate::wait::wakeup::WakeReason;
+use crate::{AdmissionSlot, ApiError, App};
+
+/// A queued claim whose client is waiting. Thousands exist at once, so rarely used futures are boxed at their call
+/// sites.
+pub struct ClaimWaiter<C: Claim> {
+    pub app: App,
+    pub claim_watch: ClaimWatch<C>,
+    /// Renews the private session, if there is one.
+    pub renewal: Option<SessionRenewer>,
+    pub request: ClaimRequest,
+    /// When the wait times out.
+    pub end: Instant,
+    pub keep: bool,
+    pub replayed: bool,
+    /// This waiter's slot under the node's limit of waiters.
+    pub slot: Option<AdmissionSlot>,
+}
+
+type WaitResult<C> = Result<AppReply<ClaimResult<C>>, ApiError>;
+
+impl<C: Claim> ClaimWaiter<C> {
+    /// Starts waiting, if this node can admit another waiter.
+    ///
+    /// # Errors
+    /// The node has too many waiters, in which case the claim is withdrawn, or it does not apply the claim in time.
+    pub async fn start(mut self, revision: Revision) -> Result<Deferred<AppReply<ClaimResult<C>>>, ApiError> {
+        self.app.catch_up(revision).await?;
+        if !InjectedBug::GrantWithoutWaking.is_on() {
+            self.claim_watch.refresh(&self.app);
+        }
+        // Admit the waiter only now, because an immediate grant needs no slot.
+        match self.app.admit_waiter() {
+            Ok(place) => self.slot = Some(place),
+            // Only this node is full. The position is replicated and may predate this request, so it stays.
+            Err(_) if self.keep => return self.on_timeout().await.map(Deferred::Ready),
+            Err(full) => return self.give_up(full).await.map(Deferred::Ready),
+        }
+        Ok(Deferred::Pending(Box::pin(self.run())))
+    }
+
+    /// Waits for the grant or the timeout, and builds the result.
+    async fn run(mut self) -> WaitResult<C> {
+        let status = self.wait().await;
+        match Box::pin(self.resolve(status)).await {
+            Ok(answer) => Ok(answer),
+            Err(error) => Box::pin(self.on_error(error)).await,
+        }
+    }
+
+    /// The claim's status from this request's point of view.
+    fn status(&mut self) -> ClaimStatusOf<C> {
+        match self.claim_watch.status(&self.app) {
+            ClaimState::Granted(_) if !self.request.is_requester(&self.app, &self.claim_watch.claim) => {
+                ClaimState::Gone
+            }
+            status if !self.claim_watch.claim.matches_request(&status) => ClaimState::Gone,
+            // The grant may have been undone before this retry arrived: a double barrier remembers the parties that
+            // left.
+            ClaimState::Granted(mut grant)
+                if self.replayed && !self.claim_watch.claim.ends_on_grant(&self.app, &grant) =>
+            {
+                let has_it =
+                    self.app.node.read(|store| self.claim_watch.claim.revalidate_grant(store, &mut grant));
+                if has_it { ClaimState::Granted(grant) } else { ClaimState::Gone }
+            }
+            status => status,
+        }
+    }
+
+    /// Waits until the claim is granted or gone. Returns `Ok(None)` on timeout.
+    async fn wait(&mut self) -> Result<Option<ClaimStatusOf<C>>, ApiError> {
+        // The status may have changed since the log replied.
+        let mut status = self.status();
+        loop {
+            match status {
+                ClaimState::Waiting(_) if Instant::now() >= self.end => return Ok(None),
+                ClaimState::Waiting(_) => {}
+                ClaimState::Granted(_) | ClaimState::Gone => return Ok(Some(status)),
+            }
+            status = loop {
+                let wake_at = self.renewal.as_ref().map_or(self.end, |renewal| self.end.min(renewal.next));
+                match self.app.wait_for_wakeup(self.claim_watch.changed(), Some(wake_at)).await {
+                    WakeReason::Changed(()) => {
+                        self.claim_watch.refresh(&self.app);
+                        break self.status();
+                    }
+                    WakeReason::Evicted(why) => return Err(why.into()),
+                    WakeReason::Timeout => {}
+                }
+                if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
+                    && let RenewalAttempt::Lost(_) = Box::pin(renewal.renew(&self.app)).await
+                {
+                    return Err(session_expired(self.claim_watch.session));
+                }
+                if Instant::now() >= self.end {
+                    return Ok(None);
+                }
+            };
+        }
+    }
+
+    async fn resolve(&mut self, mut status: Result<Option<ClaimStatusOf<C>>, ApiError>) -> WaitResult<C> {
+        loop {
+            match status? {
+                None => {
+                    self.slot = None;
+                    return self.on_timeout().await;
+                }
+                Some(ClaimState::Granted(grant)) => return self.granted(grant).await,
+                Some(ClaimState::Waiting(_)) => {}
+                Some(ClaimState::Gone) => {
+                    if let Some(answer) = self.requeue().await? {
+                        return Ok(answer);
+                    }
+                }
+            }
+            status = self.wait().await;
+        }
+    }
+
+    /// Completes a claim that was granted during the wait.
+    async fn granted(&mut self, grant: C::Grant) -> WaitResult<C> {
+        let revision = self.app.revision();
+        self.request.waited = self.request.caller.received.elapsed();
+        self.granted_at(revision, grant).await
+    }
+
+    async fn granted_at(&mut self, revision: Revision, grant: C::Grant) -> WaitResult<C> {
+        let holder = self.claim_watch.claim.holder(&grant);
+        let valid_for = match &mut self.renewal {
+            _ if self.claim_watch.claim.ends_on_grant(&self.app, &grant) => Span::ZERO,
+            Some(renewal) => match renewal.renew(&self.app).await {
+                // The delivered messages may stay in flight until the session has definitely ended.
+                RenewalAttempt::Lost(_) if C::IS_DELIVERY => {
+                    return Err(session_expired(holder).with_unknown_effect());
+                }
+                RenewalAttempt::Lost(_) => return Err(session_expired(holder)),
+                RenewalAttempt::Renewed | RenewalAttempt::RetryLater => renewal.valid_for().into(),
+            },
+            None => self.app.remaining_ttl(holder).await,
+        };
+        Ok(self.succeed(
+            revision,
+            ClaimResult::Granted(grant, GrantValidity { waited: self.request.waited, valid_for }),
+        ))
+    }
+
+    /// Builds every successful result, and disarms the undo guard so that the result is never undone.
+    fn succeed(&mut self, revision: Revision, outcome: ClaimResult<C>) -> AppReply<ClaimResult<C>> {
+        self.request.undo_guard.disarm();
+        AppReply { revision, replayed: self.replayed, outcome }
+    }
+
+    /// Queues the claim again after it was withdrawn by a later request that timed out, or by the session itself. This
+    /// needs a live session. Returns the result if the claim is granted immediately.
+    ///
+    /// A delivery leaves the wait queue when something is assigned to it, and collects that here.
+    async fn requeue(&mut self) -> Result<Option<AppReply<ClaimResult<C>>>, ApiError> {
+        let session = self.claim_watch.session;
+        let is_alive = self.app.node.read(|store| store.session(session).is_some());
+        let may_go_on = if C::IS_DELIVERY {
+            // A private session ends with its last position. A retry receives what the earlier request was delivered.
+            self.replayed || self.renewal.is_some()
+        } else {
+            self.replayed && self.renewal.is_some()
+        };
+        if !is_alive && !may_go_on {
+            return Err(self.ended_error());
+        }
+        let claim = &mut self.claim_watch.claim;
+        let AppReply { revision, replayed, outcome } = self.request.propose(&self.app, claim).await?;
+        self.replayed |= replayed;
+        let session = match &outcome {
+            ClaimState::Granted(grant) => claim.holder(grant),
+            ClaimState::Waiting(place) => claim.wait_position(place).session,
+            ClaimState::Gone => {
+                self.request.undo_guard.disarm();
+                return Err(claim
+                    .not_granted_error(&self.app, ClaimConflict::default())
+                    .at_revision(revision));
+            }
+        };
+        if let Some(mut renewal) = self.renewal.take() {
+            renewal.session = session;
+            self.renewal = Some(renewal.resumed_if(replayed));
+        }
+        if let ClaimState::Granted(grant) = outcome {
+            return self.granted_at(revision, grant).await.map(Some);
+        }
+        self.app.catch_up(revision).await?;
+        self.claim_watch.session = session;
+        self.claim_watch.refresh(&self.app);
+        Ok(None)
+    }
+
+    /// The error for a claim that ended with its session, or was withdrawn without being granted.
+    fn ended_error(&mut self) -> ApiError {
+        let ClaimWatch { claim, session, .. } = &self.claim_watch;
+        if *session != NO_SESSION && self.app.node.read(|store| store.session(*session).is_none()) {
+            return session_expired(*session);
+        }
+        self.request.undo_guard.disarm();
+        claim.not_granted_error(&self.app, ClaimConflict::default()).at_revision(self.app.revision())
+    }
+
+    /// Handles the timeout of a claim that is still queued.
+    async fn on_timeout(&mut self) -> WaitResult<C> {
+        if let Some(nothing) = self.claim_watch.claim.timeout_result() {
+            let (revision, _) = self.leave().await?;
+            return Ok(self.succeed(revision, ClaimResult::Granted(nothing, GrantValidity::default())));
+        }
+        // Another claim of the session may have recreated the position, or this node has not applied the request yet.
+        let is_foreign = |it: &Self| it.keep && !it.request.is_requester(&it.app, &it.claim_watch.claim);
+        if is_foreign(self) {
+            self.app.read_barrier(self.app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
+        }
+        let revision = self.app.revision();
+        let place = match self.status() {
+            ClaimState::Waiting(_) if is_foreign(self) => {
+                self.request.undo_guard.disarm();
+                return Err(super::claim_ended().at_revision(revision));
+            }
+            ClaimState::Waiting(place) => place,
+            // The grant arrived at the last moment.
+            ClaimState::Granted(grant) => return self.granted(grant).await,
+            ClaimState::Gone => return Err(self.ended_error()),
+        };
+        let mut wait_position = self.claim_watch.claim.wait_position(&place);
+        if self.keep {
+            let waited = self.request.caller.received.elapsed();
+            let valid_for = match &mut self.renewal {
+                Some(renewal) => {
+                    if renewal.is_due() {
+                        renewal.renew(&self.app).await;
+                    }
+                    renewal.valid_for().into()
+                }
+                None if wait_position.session == NO_SESSION => Span::ZERO,
+                None => self.app.remaining_ttl(wait_position.session).await,
+            };
+            self.app.fill_in_blocker_ttls(&mut wait_position.blockers).await;
+            return Ok(self.succeed(
+                revision,
+                ClaimResult::Queued(place, wait_position, GrantValidity { waited, valid_for }),
+            ));
+        }
+        let (revision, grant) = self.leave().await?;
+        if let Some(grant) = grant {
+            return self.granted(grant).await;
+        }
+        if self.is_session_lost(revision) {
+            // The claim may have been granted before the session ended, and a barrier has then counted the party.
+            return Err(session_expired(self.claim_watch.session));
+        }
+        let conflict = ClaimConflict {
+            position: Some(wait_position.position),
+            waiting: wait_position.position - 1,
+            blockers: wait_position.blockers,
+            closed_until: wait_position.closed_until,
+        };
+        Err(self.app.conflict_error(&self.claim_watch.claim, conflict, revision).await)
+    }
+
+    /// Whether the session expired or was closed. A private session also ends by leaving the wait queue, which does not
+    /// count.
+    fn is_session_lost(&self, left_at: Revision) -> bool {
+        let id = self.claim_watch.session;
+        self.app.node.read(|store| match store.key_history(&session::key(id)).next() {
+            _ if id == NO_SESSION || store.session(id).is_some() => false,
+            Some((_, _, end)) => matches!(end.cause, Cause::SessionExpired | Cause::SessionClosed),
+            // The session's end is compacted. If the withdrawal is still in the history, the session ended first.
+            None => change_at(store, left_at).is_some(),
+        })
+    }
+
+    /// Makes the error match the claim's state: either the claim is withdrawn, or the error's effect is `unknown`.
+    async fn on_error(&mut self, error: ApiError) -> WaitResult<C> {
+        if self.request.undo_guard.is_disarmed() || error.effect == Effect::Unknown {
+            return Err(error);
+        }
+        if self.request.undo_guard.stays_for_retry() || self.app.is_cut_off() {
+            return Err(error.with_unknown_effect());
+        }
+        self.give_up(error).await
+    }
+
+    async fn give_up(&mut self, error: ApiError) -> WaitResult<C> {
+        match self.leave().await {
+            Ok((_, None)) if self.claim_watch.claim.has_lasting_effect() => Err(error.with_unknown_effect()),
+            Ok((_, None)) => Err(error),
+            Ok((_, Some(grant))) => self.granted(grant).await,
+            // The undo guard keeps trying in the background.
+            Err(_) => Err(error.with_unknown_effect()),
+        }
+    }
+
+    /// Leaves the wait queue permanently. Returns the grant if that came first.
+    async fn leave(&mut self) -> Result<(Revision, Option<C::Grant>), ApiError> {
+        let ClaimWatch { claim, session, .. } = &self.claim_watch;
+        let (revision, is_left_to_others) = self.request.withdraw(&self.app, claim, *session).await?;
+        let status = self.claim_watch.status(&self.app);
+        // Another claim of the session may have been granted since this one left.
+        let is_ours = !is_left_to_others && self.request.is_requester(&self.app, &self.claim_watch.claim);
+        if self.claim_watch.claim.matches_request(&status)
+            && let ClaimState::Granted(grant) = status
+            && self.claim_watch.claim.is_success(&grant)
+            && (is_ours || self.claim_watch.claim.ends_on_grant(&self.app, &grant))
+        {
+            return Ok((revision, Some(grant)));
+        }
+        self.request.undo_guard.disarm();
+        Ok((revision, None))
+    }
+}

@@ -1,0 +1,154 @@
+//! Waits for v2 events on a path.
+//!
+//! Events from before the wait come from the recent events that the state keeps. Events during the wait are read from
+//! the store's history, starting at the change that woke the waiter, so a flood of other events cannot make it miss
+//! one.
+
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::task::{Context, Poll};
+
+use coracle_raft::node::Watch;
+use coracle_recipes::etcd_v2::{self, Event, Path, Reason, Rejection, V2WatchFilter};
+use coracle_store::{Key, Record, Revision, Selection, Store};
+use futures::FutureExt;
+
+use super::{V2RequestError, prepare_read};
+use crate::wait::wakeup::EvictionReason;
+use crate::{AdmissionSlot, ApiError, App, Caller};
+
+/// The maximum number of store events scanned per acquisition of the state lock.
+const SCAN_LIMIT: usize = 2048;
+
+/// The parameters of [`wait`].
+#[derive(Debug)]
+pub struct V2WaitRequest {
+    pub path: Path,
+    pub recursive: bool,
+    /// The first index to report. `None` reports only future events.
+    pub from: Option<u64>,
+    /// Continue after the first event.
+    pub is_stream: bool,
+}
+
+/// A waiting v2 client. As in etcd, it keeps waiting while the node is cut off.
+pub struct V2Waiter {
+    app: App,
+    /// The newest index when the wait started.
+    pub index: u64,
+    interest: V2WatchFilter,
+    /// A watch on a key that is never written. It fires only when a snapshot has replaced the state, and before the
+    /// other watches.
+    replaced: Watch,
+    watches: Vec<Watch>,
+    /// Events that have not been returned yet.
+    found: VecDeque<Arc<Record>>,
+    /// Every event up to this revision has been returned or is in `found`.
+    after: Revision,
+    /// There are changes after `after` to scan.
+    is_behind: bool,
+    _slot: AdmissionSlot,
+}
+
+/// Starts waiting.
+///
+/// # Errors
+/// The event with that index is no longer kept, or this node is shutting down or has too many waiters or streams.
+pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2Waiter, V2RequestError> {
+    let V2WaitRequest { path, recursive, from, is_stream } = wait;
+    if app.is_draining() {
+        return Err(ApiError::from(EvictionReason::Draining).into());
+    }
+    let slot = if is_stream { app.admit_stream() } else { app.admit_waiter() }?;
+    prepare_read(app, caller, false).await?;
+    let mut interest = V2WatchFilter { path, recursive, from: from.unwrap_or_default() };
+    let replaced = app.node.watch(Selection::Key(Key::new(etcd_v2::RESOURCE_TYPE, &[])));
+    let watches = interest.selections().into_iter().map(|it| app.node.watch(it)).collect();
+    let (found, index, after) = app.node.read(|store| {
+        let index = etcd_v2::index(store.view());
+        interest.from = from.unwrap_or(index + 1);
+        (interest.past_events(store.view()), index, store.revision())
+    });
+    let found = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?.into();
+    app.v2.waiters.fetch_add(1, Relaxed);
+    Ok(V2Waiter {
+        app: app.clone(),
+        index,
+        interest,
+        replaced,
+        watches,
+        found,
+        after,
+        is_behind: false,
+        _slot: slot,
+    })
+}
+
+impl V2Waiter {
+    /// Returns the next event. `None` means that the node is shutting down or the next event is no longer kept. A new
+    /// request gets an error that says which.
+    pub async fn next(&mut self) -> Option<Event> {
+        let app = self.app.clone();
+        loop {
+            if let Some(record) = self.found.pop_front() {
+                let event = Event::of(&record);
+                self.interest.from = event.index + 1;
+                return Some(event);
+            }
+            if self.is_behind {
+                tokio::task::yield_now().await;
+            } else {
+                let first = tokio::select! {
+                    biased;
+                    () = app.drained() => return None,
+                    first = poll_fn(|context| self.poll_first(context)) => first,
+                };
+                if self.replaced.changed().now_or_never().is_none() {
+                    self.after = self.after.max(Revision(first.0 - 1));
+                }
+            }
+            app.node.read(|store| self.scan_history(store)).ok()?;
+        }
+    }
+
+    /// The earliest revision that one of the watches reports.
+    fn poll_first(&self, context: &mut Context<'_>) -> Poll<Revision> {
+        let mut first = || {
+            let told = |watch: &Watch| match watch.poll_changed(context) {
+                Poll::Ready(revision) => Some(revision),
+                Poll::Pending => None,
+            };
+            self.watches.iter().filter_map(told).min()
+        };
+        let Some(told) = first() else { return Poll::Pending };
+        // A watch that was polled earlier may have received an older change since.
+        Poll::Ready(first().map_or(told, |other| other.min(told)))
+    }
+
+    fn scan_history(&mut self, store: &Store) -> Result<(), Reason> {
+        if let Ok(changes) = store.changes_after(self.after) {
+            let mut seen = 0;
+            for change in changes {
+                self.found.extend(self.interest.events_in(change));
+                self.after = change.revision;
+                seen += change.events.len();
+                if seen >= SCAN_LIMIT {
+                    break;
+                }
+            }
+        } else {
+            self.found = self.interest.past_events(store.view())?.into();
+            self.after = store.revision();
+        }
+        self.is_behind = self.after < store.revision();
+        Ok(())
+    }
+}
+
+impl Drop for V2Waiter {
+    fn drop(&mut self) {
+        self.app.v2.waiters.fetch_sub(1, Relaxed);
+    }
+}

@@ -1,0 +1,131 @@
+//! Computes totals over all subscriptions, for metrics: their lag and their lost messages.
+//!
+//! Lag is counted message by message, so a scrape has a budget of work instead of a number of objects.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use coracle_recipes::topic::{self, Lag, LagCounter, Subscription, SubscriptionName};
+use coracle_store::{Timestamp, View};
+use tokio::time::Instant;
+
+use super::{FinishedCount, OBJECTS_PER_BATCH, ObjectCounts};
+use crate::App;
+
+/// Work per scrape, in rows. The topic that exceeds it is completed.
+const BUDGET: usize = 200_000;
+/// What a topic or a subscription costs.
+const OBJECT_COST: usize = 20;
+/// What one slice of messages costs, or the search for losses in the topics of a pattern.
+const SEARCH_COST: usize = 1_024;
+
+#[derive(Clone, Default)]
+pub struct SubscriptionTotals {
+    pub all: u64,
+    /// Messages that wait for their first or a repeated delivery.
+    pub lag: u64,
+    /// Age of the oldest message that waits for its first delivery.
+    pub oldest: Duration,
+    /// Messages that were given up after `max_deliveries`.
+    pub dead: u64,
+    /// Times that retention removed unconsumed messages, whether or not a consumer has been notified yet.
+    pub gaps: u64,
+    /// Subscriptions with a gap that has not been reported to a consumer.
+    pub behind_retention: u64,
+    /// The lag of the subscriptions with the oldest messages, keyed by that age, the topic and the name.
+    named: BTreeMap<(Duration, Box<str>, Box<str>), u64>,
+}
+
+impl SubscriptionTotals {
+    /// Topic, name, age of the oldest waiting message, and lag. The oldest comes first.
+    pub fn named(&self) -> impl Iterator<Item = (&str, &str, Duration, u64)> {
+        self.named.iter().rev().map(|((age, topic, name), lag)| (&**topic, &**name, *age, *lag))
+    }
+
+    fn add(
+        &mut self,
+        (name, subscription, lag): (SubscriptionName, Subscription, Lag),
+        now: Timestamp,
+        named_max: usize,
+    ) {
+        let age = Duration::from_millis(lag.oldest.map_or(0, |published| now.0.saturating_sub(published.0)));
+        let messages = lag.messages as u64 + subscription.returned;
+        self.all += 1;
+        self.lag += messages;
+        self.oldest = self.oldest.max(age);
+        self.dead += subscription.dead;
+        self.gaps += subscription.gaps;
+        if messages > 0 {
+            self.named.insert((age, name.subject, name.name), messages);
+        }
+        if self.named.len() > named_max {
+            self.named.pop_first();
+        }
+    }
+}
+
+impl ObjectCounts {
+    /// Totals over all subscriptions, with ages as of the log time `now`. `None` until the first count has finished.
+    pub async fn subscriptions(
+        &self,
+        app: &App,
+        now: Timestamp,
+    ) -> Option<FinishedCount<SubscriptionTotals>> {
+        let mut rounds = self.subscriptions.lock().await;
+        let mut spent = 0;
+        while spent < BUDGET {
+            let start =
+                || (FinishedCount { sum: SubscriptionTotals::default(), began: Instant::now() }, None);
+            let (count, after) = rounds.in_progress.get_or_insert_with(start);
+            let next = app.node.read(|store| topic::names(store.view(), "", after.as_deref(), 1).pop());
+            let Some(subject) = next else {
+                rounds.finished = rounds.in_progress.take().map(|(count, _)| count);
+                break;
+            };
+            // Nothing is added before the last await, so a scrape that is dropped counts nothing twice.
+            let (lags, behind_retention) = count_subject(app, &subject, &mut spent).await;
+            for counted in lags.finish() {
+                spent += counted.2.messages.min(SEARCH_COST);
+                count.sum.add(counted, now, app.config.metrics_queues);
+            }
+            count.sum.behind_retention += behind_retention;
+            count.sum.gaps += behind_retention;
+            *after = Some(subject);
+        }
+        rounds.finished.clone()
+    }
+}
+
+/// The lags of the subscriptions of a topic or pattern, and how many of them have an unreported gap.
+async fn count_subject(app: &App, subject: &str, spent: &mut usize) -> (LagCounter, u64) {
+    let (cost, batch) =
+        if topic::is_pattern(subject) { (SEARCH_COST, 1) } else { (OBJECT_COST, OBJECTS_PER_BATCH) };
+    let (mut all, mut behind_retention) = (Vec::<(SubscriptionName, Subscription)>::new(), 0);
+    loop {
+        let mut read = |view: View<'_>, name: String| {
+            let name = SubscriptionName { subject: subject.into(), name: name.into() };
+            let subscription = topic::subscription(view, &name)?;
+            behind_retention += u64::from(subscription.has_unreported_gap(view, &name));
+            Some((name, subscription))
+        };
+        let page: Vec<_> = app.node.read(|store| {
+            let after = all.last().map(|(name, _)| &*name.name);
+            let names = topic::subscriptions(store.view(), subject, after, batch);
+            names.into_iter().filter_map(|name| read(store.view(), name)).collect()
+        });
+        *spent += OBJECT_COST + cost * page.len();
+        let is_last = page.len() < batch;
+        all.extend(page);
+        tokio::task::consume_budget().await;
+        if is_last {
+            break;
+        }
+    }
+    let has_any = !all.is_empty();
+    let mut lags = LagCounter::of(subject, app.revision(), all);
+    while has_any && lags.count(app.node.read(|store| lags.scan(store.view(), false))) {
+        *spent += SEARCH_COST;
+        tokio::task::yield_now().await;
+    }
+    (lags, behind_retention)
+}

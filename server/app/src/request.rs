@@ -1,0 +1,14 @@
+//! The request path that all resource types share: the caller, name resolution, reads, writes, and undoing a write
+//! whose client has disconnected.
+
+pub(crate) mod backoff;
+pub mod body_budget;
+pub(crate) mod caller;
+mod delete_prefix;
+pub(crate) mod delivery;
+pub mod legacy_aliases;
+mod name_resolution;
+pub mod objects;
+pub mod read;
+pub(crate) mod undo;
+pub mod write;

@@ -1,0 +1,100 @@
+//! Defines [`Caller`], the protocol-independent context of a request.
+
+use std::sync::Arc;
+
+use coracle_store::auth::{CredentialId, Rights};
+use coracle_store::command::Condition;
+use coracle_store::{Action, ClaimId, Command, IdempotencyKey, Principal};
+use tokio::time::Instant;
+
+use crate::auth::dry_run::DryRunRequest;
+
+/// The principal, guards, idempotency key and deadline of a request.
+#[derive(Debug, Clone)]
+pub struct Caller {
+    pub principal: Principal,
+    /// The token or password with which the principal authenticated.
+    pub basis: Option<CredentialId>,
+    /// The principal's rights, if it may write something that it may not read. Replies are then redacted.
+    pub write_only_rights: Option<Arc<Rights>>,
+    /// The request's state in the dry run of authentication.
+    pub dry_run: Option<Arc<DryRunRequest>>,
+    /// Conditions that must hold for the write to be applied.
+    pub guards: Vec<Condition>,
+    /// The client's idempotency key, by which a retry gets the result of the first attempt.
+    pub idempotency: Option<IdempotencyKey>,
+    /// The request fingerprint including the wait time, if there is one. Below feature level 3, a retry had to use the
+    /// same wait time as the first attempt.
+    pub legacy_fingerprint: Option<u64>,
+    /// Which of its session's claims the request refers to.
+    pub claim: ClaimId,
+    /// When the request arrived. The TTL of a session that it opens can safely be counted from this time.
+    pub received: Instant,
+    pub deadline: Instant,
+}
+
+impl Caller {
+    /// A caller without guards, idempotency key or claim name.
+    #[must_use]
+    pub fn new(principal: Principal, received: Instant, deadline: Instant) -> Self {
+        let (guards, claim) = (Vec::new(), ClaimId::UNNAMED);
+        Self {
+            principal,
+            basis: None,
+            write_only_rights: None,
+            dry_run: None,
+            guards,
+            idempotency: None,
+            legacy_fingerprint: None,
+            claim,
+            received,
+            deadline,
+        }
+    }
+
+    /// Builds the command to propose for `action`.
+    #[must_use]
+    pub fn command(self, action: Action) -> Command {
+        let action = match self.basis {
+            Some(basis) if !matches!(action, Action::Cleanup(_)) => {
+                Action::WithCredential(basis, Box::new(action))
+            }
+            _ => action,
+        };
+        Command { principal: self.principal, idempotency: self.idempotency, guards: self.guards, action }
+    }
+
+    /// The same principal without guards, idempotency key or claim name, for undoing an operation.
+    #[must_use]
+    pub fn unconditional(&self) -> Self {
+        let (basis, write_only_rights) = (self.basis, self.write_only_rights.clone());
+        Self { basis, write_only_rights, ..Self::new(self.principal.clone(), self.received, self.deadline) }
+    }
+
+    /// The caller for part `n` of a write that needs several log entries. Part 0 uses the client's idempotency key, and
+    /// later parts use keys derived from it.
+    #[must_use]
+    pub fn part(&self, n: u64) -> Self {
+        let mut part = self.clone();
+        if n > 0
+            && let Some(idempotency) = &mut part.idempotency
+        {
+            let hash = xxhash_rust::xxh3::xxh3_128(idempotency.key.as_bytes());
+            idempotency.key = format!("{hash:032x}#{n}").into();
+        }
+        part
+    }
+
+    /// The caller for the part that undoes this request. Once its derived key is used, a retry can tell that the
+    /// request was undone.
+    #[must_use]
+    pub fn for_undo(&self) -> Self {
+        Self { guards: Vec::new(), ..self.part(u64::MAX) }
+    }
+
+    /// The same caller with a different deadline.
+    #[must_use]
+    pub fn with_deadline(self, deadline: Instant) -> Self {
+        Self { deadline, ..self }
+    }
+}

@@ -1,0 +1,71 @@
+//! Proposes entries that deliver something, such as messages. A delivery either reaches a connected client or is
+//! undone.
+//!
+//! With an idempotency key, two requests can know of one such entry: the first, whose client has disconnected, and its
+//! retry. The first undoes the delivery under a key derived from the entry's key, and the retry consumes that same
+//! derived key before it responds. A key is applied only once, so either the retry has the messages and nothing is
+//! undone, or it learns that they were returned.
+
+use coracle_raft::node::Unavailable;
+use coracle_raft::runtime;
+use coracle_raft::telemetry::request_trace;
+use coracle_recipes as recipes;
+use coracle_store::{Action, InjectedBug, Outcome};
+
+use crate::request::undo::{Undo, UndoGuard};
+use crate::{ApiError, App, AppReply, Caller};
+
+/// Builds the undo for what an entry has delivered, if it delivered anything.
+pub type DeliveryUndo = Box<dyn FnOnce(&recipes::Outcome) -> Option<Undo> + Send>;
+
+/// The result of [`App::deliver`].
+pub struct DeliveryReply {
+    pub done: AppReply<recipes::Outcome>,
+    /// Disarm this when the client gets the response.
+    pub undo_guard: UndoGuard,
+    /// The delivery went to an earlier request with this idempotency key, which undid it.
+    pub was_undone: bool,
+}
+
+impl App {
+    /// Proposes an operation that delivers something. If the reply is replayed, this node has caught up on return, so
+    /// the caller can check which parts of the delivery are still current.
+    ///
+    /// # Errors
+    /// As [`App::write`].
+    pub(crate) async fn deliver(
+        &self,
+        caller: Caller,
+        operation: &recipes::Operation,
+        give_back: DeliveryUndo,
+    ) -> Result<DeliveryReply, ApiError> {
+        let (app, operation) = (self.clone(), operation.encode());
+        // A separate task outlives a client that disconnects. Its result is then dropped, which undoes the delivery.
+        let task = runtime::spawn(request_trace::scope(request_trace::current(), async move {
+            let back = caller.for_undo();
+            let done = app.write(caller, operation).await?.any_recipe()?;
+            // Only the first request knows whether its client got the response, so a replay undoes nothing.
+            let stays = done.replayed || InjectedBug::GoneCallerKeepsMessage.is_on();
+            let undo = if stays { None } else { give_back(&done.outcome) };
+            Ok::<_, ApiError>(DeliveryReply {
+                done,
+                undo_guard: UndoGuard::new(&app, back, undo),
+                was_undone: false,
+            })
+        }));
+        let mut handed =
+            task.await.map_err(|_| ApiError::from(Unavailable::ShuttingDown).with_unknown_effect())??;
+        if handed.done.replayed && !InjectedBug::GivenBackDespiteRetry.is_on() {
+            Box::pin(self.take_over_delivery(&mut handed)).await.map_err(ApiError::with_unknown_effect)?;
+        }
+        Ok(handed)
+    }
+
+    async fn take_over_delivery(&self, handed: &mut DeliveryReply) -> Result<(), ApiError> {
+        let back = &mut handed.undo_guard.caller;
+        let reply = self.propose(back.clone(), Action::Noop).await?;
+        handed.was_undone = reply.result != Ok(Outcome::None);
+        *back = back.unconditional();
+        self.read_barrier(back.deadline).await
+    }
+}

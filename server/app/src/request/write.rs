@@ -1,0 +1,197 @@
+//! The write path: proposes one operation to the Raft log and decodes its outcome.
+
+use coracle_api::Code;
+use coracle_raft::node::Unavailable;
+use coracle_recipes::{self as recipes, RecipeOperation};
+use coracle_store::{Action, Operation, Outcome, Rejection, Reply, Revision};
+
+use crate::auth::Redactor;
+use crate::error::rejection::rejection_to_error;
+use crate::request::backoff::Backoff;
+use crate::{ApiError, App, Caller};
+
+/// The outcome of an operation, with its revision.
+#[derive(Debug, Clone)]
+pub struct AppReply<T> {
+    pub revision: Revision,
+    /// An earlier request with the same idempotency key had already applied the operation.
+    pub replayed: bool,
+    pub outcome: T,
+}
+
+impl<T> AppReply<T> {
+    pub fn map<U>(self, f: impl FnOnce(T) -> U) -> AppReply<U> {
+        let Self { revision, replayed, outcome } = self;
+        AppReply { revision, replayed, outcome: f(outcome) }
+    }
+
+    /// Transforms the outcome with a function that can fail.
+    ///
+    /// # Errors
+    /// Those of `f`.
+    pub fn and_then<U>(self, f: impl FnOnce(T) -> Result<U, ApiError>) -> Result<AppReply<U>, ApiError> {
+        let Self { revision, replayed, outcome } = self;
+        Ok(AppReply { revision, replayed, outcome: f(outcome)? })
+    }
+}
+
+impl AppReply<Outcome> {
+    /// Converts the state machine's reply.
+    ///
+    /// # Errors
+    /// The state machine rejected the command.
+    pub fn of(reply: Reply) -> Result<Self, ApiError> {
+        let Reply { revision, replayed, result, .. } = reply;
+        match result {
+            Ok(outcome) => Ok(Self { revision, replayed, outcome }),
+            Err(rejection) => Err(rejection_to_error(&rejection, revision)),
+        }
+    }
+
+    /// Decodes the outcome of any recipe.
+    pub(crate) fn any_recipe(self) -> Result<AppReply<recipes::Outcome>, ApiError> {
+        self.and_then(|outcome| {
+            let Outcome::Program(bytes) = &outcome else {
+                return Err(ApiError::unexpected_outcome(&outcome));
+            };
+            recipes::Outcome::decode(bytes).map_err(|_| ApiError::unexpected_outcome(&outcome))
+        })
+    }
+
+    /// Decodes the outcome of the recipe operation `V`.
+    ///
+    /// # Errors
+    /// The outcome belongs to another operation.
+    pub fn recipe<V: RecipeOperation>(self) -> Result<AppReply<V::Outcome>, ApiError> {
+        self.and_then(|outcome| {
+            let Outcome::Program(bytes) = &outcome else {
+                return Err(ApiError::unexpected_outcome(&outcome));
+            };
+            let decoded = recipes::Outcome::decode(bytes).ok().and_then(V::outcome);
+            decoded.ok_or_else(|| ApiError::unexpected_outcome(&outcome))
+        })
+    }
+}
+
+impl App {
+    /// Proposes an action. Every write of this crate goes through here or through [`App::propose_with`].
+    ///
+    /// # Errors
+    /// The entry is not known to be committed by the deadline.
+    pub(crate) fn propose(
+        &self,
+        caller: Caller,
+        action: Action,
+    ) -> impl Future<Output = Result<Reply, Unavailable>> {
+        self.propose_with(caller, action, Backoff::NONE)
+    }
+
+    /// As [`App::propose`]. While the leader has too many proposals, it retries as `backoff` allows.
+    pub(crate) async fn propose_with(
+        &self,
+        mut caller: Caller,
+        action: Action,
+        mut backoff: Backoff,
+    ) -> Result<Reply, Unavailable> {
+        let (deadline, mut legacy, write_only_rights) =
+            (caller.deadline, caller.legacy_fingerprint, caller.write_only_rights.take());
+        let dry_run = caller.dry_run.take();
+        let mut command = caller.command(action);
+        if let Some(dry_run) = dry_run {
+            dry_run.check_command(self, &command);
+        }
+        let mut is_legacy = legacy.is_some() && !self.tracks_claims();
+        loop {
+            if is_legacy && let Some((key, legacy)) = command.idempotency.as_mut().zip(legacy.take()) {
+                key.fingerprint = legacy;
+            }
+            let mut reply = match self.node.propose(&command, deadline).await {
+                Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
+                decided => {
+                    self.rejections.count_proposal(&decided);
+                    decided?
+                }
+            };
+            // The first request with this key may have been applied before the feature level increased.
+            is_legacy = legacy.is_some() && matches!(reply.result, Err(Rejection::IdempotencyKeyReused));
+            if !is_legacy {
+                if let Some(rights) = &write_only_rights {
+                    Redactor(rights).redact(&command.action, &mut reply);
+                }
+                return Ok(reply);
+            }
+        }
+    }
+
+    /// Proposes one store operation and returns its outcome.
+    ///
+    /// # Errors
+    /// The state machine rejects the operation, or the cluster is unavailable: no leader, a timeout, overload or a full
+    /// disk.
+    pub async fn write(&self, caller: Caller, operation: Operation) -> Result<AppReply<Outcome>, ApiError> {
+        AppReply::of(self.propose(caller, Action::One(operation)).await?)
+    }
+
+    /// Proposes one recipe operation and returns its decoded outcome.
+    ///
+    /// # Errors
+    /// As [`App::write`].
+    pub async fn run_recipe<V: RecipeOperation>(
+        &self,
+        caller: Caller,
+        operation: V,
+    ) -> Result<AppReply<V::Outcome>, ApiError> {
+        self.write(caller, operation.into().encode()).await?.recipe::<V>()
+    }
+
+    /// Whether the caller's idempotency key has been used, as far as this node knows.
+    pub(crate) fn has_idempotency_key(&self, caller: &Caller) -> bool {
+        let key = caller.idempotency.as_ref();
+        key.is_some_and(|key| self.node.read(|store| store.has_idempotency_key(&caller.principal, key)))
+    }
+
+    /// Waits until this node has applied a revision that is known to be committed.
+    ///
+    /// # Errors
+    /// The request timeout passes first. The write has been applied by the cluster nonetheless.
+    pub async fn catch_up(&self, revision: Revision) -> Result<(), ApiError> {
+        Ok(self.node.wait_revision(revision, self.deadline()).await?)
+    }
+}
+
+impl From<Unavailable> for ApiError {
+    fn from(unavailable: Unavailable) -> Self {
+        let error = match &unavailable {
+            Unavailable::NoLeader => Self::new(
+                Code::NoLeader,
+                "this node has no reachable leader, or has not caught up with it; the request was not applied, so retry it on another node",
+            ),
+            Unavailable::Overloaded => Self::new(
+                Code::Overloaded,
+                "too many requests are queued; this one was not applied, so retry it later",
+            ),
+            Unavailable::CommitTimeout => Self::new(
+                Code::CommitTimeout,
+                "the request was proposed, but its commit was not confirmed in time; retry with the same Idempotency-Key to get the result",
+            ),
+            Unavailable::Lost => Self::new(
+                Code::CommitTimeout,
+                "the connection to the leader was lost after the request was forwarded; retry with the same Idempotency-Key to get the result",
+            ),
+            Unavailable::Behind => Self::new(
+                Code::CommitTimeout,
+                "the request was committed, but this node did not catch up in time to respond; retry with the same Idempotency-Key to get the result",
+            ),
+            Unavailable::Full => Self::new(
+                Code::DiskFull,
+                "the leader's disk is full; only requests that free resources are accepted until it has space again",
+            ),
+            Unavailable::ShuttingDown => Self::new(Code::ShuttingDown, "the node is shutting down"),
+            Unavailable::Stopped(reason) => {
+                Self::new(Code::NotReady, format!("the node has stopped reason={reason}"))
+                    .with("reason", &**reason)
+            }
+        };
+        if unavailable.effect_unknown() { error.with_unknown_effect() } else { error }
+    }
+}

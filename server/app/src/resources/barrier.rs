@@ -1,0 +1,232 @@
+//! Barriers: gates that are opened explicitly, and cyclic and double barriers that trip when all parties have arrived.
+//! Entering and leaving are in [`entry`].
+
+mod entry;
+
+use coracle_api::{Code, Span};
+use coracle_recipes::barrier::{self, Barrier, BreakReason, Create, Kind, Operation, Outcome, Party};
+use coracle_store::{FeatureLevel, Millis, Revision, Selection, Store, View};
+
+use crate::request::objects::ObjectReader;
+use crate::request::write::AppReply;
+use crate::wait::deferred::Deferred;
+use crate::{ApiError, App, Caller};
+
+pub use entry::{BarrierClaim, BarrierEntered, BarrierLeft, BarrierWaiter, leave, leave_claim};
+
+/// Reads and lists barriers.
+pub static BARRIERS: ObjectReader<BarrierSnapshot> = ObjectReader {
+    recipe: barrier::NAME,
+    names: barrier::names,
+    read: |view, name, _| read_snapshot(view, name),
+    scans_all_keys: true,
+};
+
+/// The maximum number of parties, and of missing members, in one response.
+const MAX_LISTED: usize = 100;
+
+/// A barrier as clients see it.
+#[derive(Debug, Clone)]
+pub struct BarrierSnapshot {
+    pub barrier: Barrier,
+    /// The first of the parties that have arrived.
+    pub present: Vec<Party>,
+    /// The first of the declared members that have not arrived.
+    pub missing: Vec<String>,
+    /// How long the barrier is kept after its last use. `None` keeps it until it is deleted.
+    pub ttl: Option<Millis>,
+}
+
+/// The result of [`create`].
+pub struct BarrierCreated {
+    /// `None` if the barrier has already been deleted.
+    pub barrier: Option<BarrierSnapshot>,
+    /// No barrier had this name, or it had a different configuration.
+    pub is_new: bool,
+}
+
+fn read_snapshot(view: View<'_>, name: &str) -> Option<BarrierSnapshot> {
+    Some(BarrierSnapshot {
+        barrier: barrier::read(view, name)?,
+        present: barrier::parties(view, name, MAX_LISTED),
+        missing: barrier::missing(view, name, MAX_LISTED),
+        ttl: barrier::ttl(view, name),
+    })
+}
+
+/// The first of the declared members that have not arrived at the barrier.
+#[must_use]
+pub fn missing(app: &App, name: &str) -> Vec<String> {
+    app.node.read(|store| barrier::missing(store.view(), name, MAX_LISTED))
+}
+
+/// Creates a barrier, or reconfigures one that has no parties.
+///
+/// # Errors
+/// The barrier has a different configuration and is in use.
+pub async fn create(app: &App, caller: Caller, create: Create) -> Result<AppReply<BarrierCreated>, ApiError> {
+    if create.ttl.is_some() {
+        app.require_level(FeatureLevel::UNIQUE_TOKENS, caller.deadline).await?;
+    }
+    let name = create.barrier.clone();
+    let done = app.run_recipe(caller, Operation::Create(create)).await?;
+    app.catch_up(done.revision).await?;
+    done.and_then(|outcome| {
+        let Outcome::Barrier(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        Ok(BarrierCreated { barrier: app.node.read(|store| read_snapshot(store.view(), &name)), is_new })
+    })
+}
+
+/// Deletes a barrier, which breaks it for all waiters.
+///
+/// # Errors
+/// There is no such barrier.
+pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
+    Ok(app.run_recipe(caller, Operation::Delete(name.into())).await?.map(|_| 1))
+}
+
+/// Deletes all barriers whose names start with `prefix`, and returns their number.
+///
+/// # Errors
+/// The write fails (see [`App::write`]).
+pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<AppReply<u64>, ApiError> {
+    app.delete_prefix(caller, prefix, Operation::DeleteByPrefix, |outcome| match outcome {
+        Outcome::DeletedByPrefix(forgotten) => Some(forgotten),
+        _ => None,
+    })
+    .await
+}
+
+/// Opens or closes a gate, and creates it if it does not exist.
+///
+/// # Errors
+/// The barrier is not a gate.
+pub async fn set_open(app: &App, caller: Caller, name: &str, open: bool) -> Result<AppReply<bool>, ApiError> {
+    Ok(app.run_recipe(caller, Operation::SetGate(name.into(), open)).await?.map(|_| open))
+}
+
+/// Waits until a gate is open, or has been open at any time after the revision `after` (default: the current revision).
+/// Returns whether it was open.
+///
+/// There is no wait queue, so a client continues to wait by repeating the request on any node. `keep` only means that a
+/// gate that is still closed after `wait` is not an error.
+///
+/// # Errors
+/// There is no such gate, or it is closed.
+pub async fn wait(
+    app: &App,
+    caller: &Caller,
+    name: &str,
+    after: Option<Revision>,
+    wait: Span,
+    keep: bool,
+) -> Result<Deferred<(bool, Revision)>, ApiError> {
+    app.read_barrier(caller.deadline).await?;
+    let begin = after.unwrap_or_else(|| app.revision());
+    let (app, name, gate) = (app.clone(), name.to_owned(), barrier::gate_key(name));
+    let (selection, watched) = (Selection::Key(gate.clone()), name.clone());
+    let look = move |store: &Store| {
+        let is_open = barrier::read(store.view(), &watched).is_some_and(|it| it.open);
+        let mut since = store.key_history(&gate).take_while(|(revision, ..)| *revision > begin);
+        (is_open || since.any(|(.., event)| barrier::is_open_after(event))).then_some(())
+    };
+    let found = app.wait_until(selection, caller.received + wait.as_duration(), look).await;
+    found.and_then(move |(opened, revision)| {
+        if opened.is_some() {
+            return Ok((true, revision));
+        }
+        let error = match app.node.read(|store| barrier::read(store.view(), &name)) {
+            None => not_found(&name),
+            Some(it) if it.config.kind != Kind::Gate => {
+                rejection_error(&barrier::Rejection::OtherKind(it.config.kind)).with("barrier", &name)
+            }
+            Some(_) if keep => return Ok((false, revision)),
+            Some(_) => {
+                let detail = format!("the gate is closed barrier={name}");
+                ApiError::new(Code::BarrierWaiting, detail).with("barrier", &name)
+            }
+        };
+        Err(error.at_revision(revision))
+    })
+}
+
+/// The `barrier_not_found` error.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    ApiError::new(Code::BarrierNotFound, format!("no such barrier barrier={name}")).with("barrier", name)
+}
+
+/// Converts a barrier rejection into an API error.
+#[must_use]
+pub fn rejection_error(rejection: &barrier::Rejection) -> ApiError {
+    use coracle_recipes::barrier::Rejection;
+    match rejection {
+        Rejection::NotFound => ApiError::new(Code::BarrierNotFound, "no such barrier"),
+        Rejection::OtherKind(kind) => {
+            let detail = match kind {
+                Kind::Gate => "the barrier is a gate; open it, close it or wait for it",
+                Kind::Cyclic => "the barrier is a cyclic barrier; enter it instead",
+                Kind::Double => "the barrier is a double barrier; enter or leave it instead",
+            };
+            ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(*kind))
+        }
+        Rejection::InUse(config) => {
+            let detail = "the barrier exists with a different configuration and is in use; retry when no party is at it";
+            let error = ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(config.kind));
+            error.with("parties", config.parties)
+        }
+        Rejection::Waiting(waiting, parties) => {
+            let detail = format!("not all parties have arrived waiting={waiting} parties={parties}");
+            ApiError::new(Code::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
+        }
+        Rejection::Broken(generation, why) => broken(*generation, *why),
+        Rejection::NotMember(id) => ApiError::new(
+            Code::MemberNotFound,
+            format!("the id is not a declared member of the barrier id={id}"),
+        )
+        .with("id", id),
+        Rejection::NotInside => ApiError::new(
+            Code::NotHolder,
+            "the party is not at the barrier, or entered it with another session",
+        ),
+        Rejection::TooManyWaiters(limit) => ApiError::new(
+            Code::TooManyWaiters,
+            format!("the barrier has reached its limit of waiters; retry later max={limit}"),
+        )
+        .with("max", limit),
+        Rejection::NoSuchGeneration(current) => {
+            let detail = format!("the barrier has not reached that generation yet current={current}");
+            ApiError::invalid_argument("generation", detail).with("current", current)
+        }
+    }
+}
+
+/// The error for a generation that broke, or whose outcome is no longer known.
+fn broken(generation: u64, why: BreakReason) -> ApiError {
+    let reason = reason(why);
+    let what = match why {
+        BreakReason::Forgotten => "the outcome of the barrier's generation is no longer known",
+        _ => "the barrier broke before all parties arrived",
+    };
+    let detail = format!("{what} generation={generation} reason={reason}");
+    ApiError::new(Code::BarrierBroken, detail).with("generation", generation).with("reason", reason)
+}
+
+/// The API name of a kind of barrier.
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Gate => "gate",
+        Kind::Cyclic => "cyclic",
+        Kind::Double => "double",
+    }
+}
+
+fn reason(why: BreakReason) -> &'static str {
+    match why {
+        BreakReason::Lost => "lost",
+        BreakReason::GaveUp => "gave_up",
+        BreakReason::Timeout => "timeout",
+        BreakReason::Deleted => "deleted",
+        BreakReason::Forgotten => "forgotten",
+    }
+}

@@ -1,0 +1,308 @@
+//! Entering and leaving a barrier. An entry is a claim that is granted when all parties have arrived.
+
+use coracle_api::{Code, Span};
+use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Outcome, Rejection};
+use coracle_recipes::{self as recipes, ClaimState};
+use coracle_store::{Attach, Key, Selection, SessionId, Store, Timestamp};
+
+use super::{broken, missing};
+use crate::claim::{
+    Claim, ClaimConflict, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session,
+};
+use crate::error::rejection::session_expired;
+use crate::request::write::AppReply;
+use crate::wait::deferred::Deferred;
+use crate::{ApiError, App, Caller};
+
+/// The claim of an arriving party. With a session, it lasts as long as the session. Without one, it lasts until its
+/// generation is over or the client gives up.
+pub struct BarrierClaim {
+    enter: Enter,
+    /// The position that was last reported for this party.
+    last_position: Option<barrier::PartyPosition>,
+}
+
+/// The result of entering a barrier.
+pub struct BarrierEntered {
+    /// The generation that the party passed, or the error if the barrier broke.
+    pub passed: Result<BarrierPassage, ApiError>,
+    pub session: SessionId,
+}
+
+/// A party's position among the waiters at a barrier.
+pub struct BarrierWaiter {
+    pub barrier: Box<str>,
+    pub place: barrier::PartyPosition,
+}
+
+/// The result of [`leave`].
+#[derive(Debug, Clone, Copy)]
+pub struct BarrierLeft {
+    /// The generation that the party left. `None` if it was only waiting to enter.
+    pub generation: Option<u64>,
+    /// The number of parties that are still inside.
+    pub inside: u64,
+    pub all_left: bool,
+}
+
+impl BarrierClaim {
+    /// Builds the claim. Without an `id`, the party is identified by its session ID.
+    ///
+    /// # Errors
+    /// There is neither an ID nor a session.
+    pub fn new(
+        barrier: Box<str>,
+        id: Option<Box<str>>,
+        attach: Attach,
+        wait: bool,
+        generation: Option<u64>,
+    ) -> Result<Self, ApiError> {
+        let id = match (id, claiming_session(&attach)) {
+            (Some(id), _) => id,
+            (None, NO_SESSION) => {
+                return Err(ApiError::invalid_argument(
+                    "id",
+                    "required unless session, ttl or hold=true is given",
+                ));
+            }
+            (None, session) => session.to_string().into(),
+        };
+        Ok(Self { enter: Enter { barrier, id, attach, wait, generation }, last_position: None })
+    }
+
+    /// The session in the request. A retry may instead end up with the session of the first request.
+    fn session(&self) -> SessionId {
+        claiming_session(&self.enter.attach)
+    }
+
+    /// The entry as the state machine knows it. A retry may have the ID of the first request instead of its own.
+    fn entry(&self, session: SessionId) -> barrier::PartyRef {
+        let told = self.last_position.as_ref().filter(|_| session != self.session());
+        let id = told.map_or(&self.enter.id, |place| &place.id).clone();
+        let session = (session != NO_SESSION).then_some(session);
+        barrier::PartyRef { barrier: self.enter.barrier.clone(), id, session, generation: None }
+    }
+
+    fn record_status(&mut self, status: barrier::PartyState) -> ClaimStatusOf<Self> {
+        match status {
+            ClaimState::Granted(passed) => {
+                let of = |place: &barrier::PartyPosition| place.session;
+                let session = passed.as_ref().ok().and_then(|passed| passed.session);
+                let session = session.or(self.last_position.as_ref().and_then(of)).unwrap_or(self.session());
+                let passed = match passed {
+                    Ok(passed) => {
+                        self.last_position.get_or_insert_with(|| position_of_last_arrival(&passed));
+                        Ok(passed)
+                    }
+                    Err((generation, why)) => {
+                        Err(broken(generation, why).with("barrier", &self.enter.barrier))
+                    }
+                };
+                ClaimState::Granted(BarrierEntered { passed, session })
+            }
+            ClaimState::Waiting(place) => {
+                self.last_position = Some(place.clone());
+                ClaimState::Waiting(BarrierWaiter { barrier: self.enter.barrier.clone(), place })
+            }
+            ClaimState::Gone => ClaimState::Gone,
+        }
+    }
+}
+
+fn is_past(store: &Store, name: &str, generation: u64) -> bool {
+    barrier::read(store.view(), name).is_none_or(|it| it.generation > generation)
+}
+
+/// The position of the last party to arrive, which never actually waits.
+fn position_of_last_arrival(passed: &BarrierPassage) -> barrier::PartyPosition {
+    let BarrierPassage { id, session, generation, index } = passed.clone();
+    barrier::PartyPosition {
+        id,
+        session,
+        generation: Some(generation),
+        position: index.map_or(1, |index| index + 1),
+        waiting: 0,
+        parties: 0,
+        since: Timestamp(0),
+    }
+}
+
+impl Claim for BarrierClaim {
+    type Grant = BarrierEntered;
+    type Position = BarrierWaiter;
+
+    fn operation(&self) -> recipes::Operation {
+        Operation::Enter(self.enter.clone()).into()
+    }
+
+    fn withdraw_operation(&self, session: SessionId) -> recipes::Operation {
+        Operation::Withdraw(self.entry(session)).into()
+    }
+
+    fn claimed_resources(&self, session: SessionId) -> ClaimedResources {
+        let entry = self.entry(session);
+        vec![(
+            barrier::claimed_resource(&entry.barrier, &entry.id, entry.session),
+            Operation::Leave(entry).into(),
+        )]
+    }
+
+    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        let Ok(passed) = &grant.passed else { return false };
+        let resource = barrier::claimed_resource(&self.enter.barrier, &passed.id, passed.session);
+        store.has_resource(&resource) && !is_past(store, &self.enter.barrier, passed.generation)
+    }
+
+    fn queries_past_outcome(&self, store: &Store) -> bool {
+        self.enter.generation.is_some_and(|generation| is_past(store, &self.enter.barrier, generation))
+    }
+
+    fn status_from_outcome(&mut self, outcome: recipes::Outcome) -> Option<ClaimStatusOf<Self>> {
+        match outcome {
+            recipes::Outcome::Barrier(Outcome::Passed(passed)) => {
+                Some(self.record_status(ClaimState::Granted(Ok(passed))))
+            }
+            recipes::Outcome::Barrier(Outcome::Waiting(place)) => {
+                Some(self.record_status(ClaimState::Waiting(place)))
+            }
+            _ => None,
+        }
+    }
+
+    fn conflict_from_rejection(&self, rejection: recipes::Rejection) -> Option<ClaimConflict> {
+        match rejection {
+            // Without a session, an attempt that does not wait reports the state machine's rejection as it is.
+            _ if self.session() == NO_SESSION => None,
+            recipes::Rejection::Barrier(Rejection::Waiting(waiting, _)) => {
+                Some(ClaimConflict::immediate(waiting, Vec::new()))
+            }
+            _ => None,
+        }
+    }
+
+    fn watch_selections(&self, _: &Store, _: SessionId) -> Vec<Selection> {
+        let id = self.last_position.as_ref().map_or(&self.enter.id, |place| &place.id);
+        vec![Selection::Key(barrier::party_key(&self.enter.barrier, id))]
+    }
+
+    fn current_status(&mut self, store: &Store, _: SessionId, _: Option<&Key>) -> ClaimStatusOf<Self> {
+        let Some(told) = &self.last_position else { return ClaimState::Gone };
+        let status = barrier::poll(store.view(), &self.enter.barrier, &told.id, told);
+        self.record_status(status)
+    }
+
+    fn holder(&self, entered: &BarrierEntered) -> SessionId {
+        entered.session
+    }
+
+    /// A party that gives up breaks the generation itself, and that must not count as a grant.
+    fn is_success(&self, entered: &BarrierEntered) -> bool {
+        entered.passed.is_ok()
+    }
+
+    /// A cyclic barrier stores nothing about parties that have passed, and a broken generation has no party inside.
+    fn ends_on_grant(&self, app: &App, entered: &BarrierEntered) -> bool {
+        let is_cyclic = || {
+            let it = app.node.read(|store| barrier::read(store.view(), &self.enter.barrier));
+            it.is_none_or(|it| it.config.kind == Kind::Cyclic)
+        };
+        let keeps_nothing = |passed: &BarrierPassage| passed.index.is_none() || is_cyclic();
+        entered.session == NO_SESSION || entered.passed.as_ref().map_or(true, keeps_nothing)
+    }
+
+    fn wait_position(&self, BarrierWaiter { place, .. }: &BarrierWaiter) -> WaitPosition {
+        let session = place.session.unwrap_or(self.session());
+        WaitPosition { session, position: place.position, blockers: Vec::new(), closed_until: None }
+    }
+
+    fn not_granted_error(&self, app: &App, conflict: ClaimConflict) -> ApiError {
+        let name = &*self.enter.barrier;
+        let (waiting, parties) = if let Some(place) = &self.last_position {
+            // Count the other waiters, without this one.
+            (place.waiting.saturating_sub(1), place.parties)
+        } else {
+            let now = app.node.read(|store| barrier::read(store.view(), name));
+            (conflict.waiting, now.map_or(0, |it| it.config.parties))
+        };
+        let detail =
+            format!("not all parties have arrived barrier={name} waiting={waiting} parties={parties}");
+        let error = ApiError::new(Code::BarrierWaiting, detail)
+            .with("barrier", name)
+            .with("waiting", waiting)
+            .with("parties", parties);
+        let missing = missing(app, name);
+        if missing.is_empty() { error } else { error.with("missing", missing) }
+    }
+}
+
+/// Identifies the party that leaves. Without an `id`, the party is identified by its session ID.
+///
+/// # Errors
+/// There is neither an ID nor a session.
+pub fn leave_claim(
+    barrier: Box<str>,
+    id: Option<Box<str>>,
+    session: Option<SessionId>,
+    generation: Option<u64>,
+) -> Result<barrier::PartyRef, ApiError> {
+    let id = id.or_else(|| session.map(|session| session.to_string().into()));
+    let id = id.ok_or_else(|| ApiError::invalid_argument("id", "id or session is required"))?;
+    Ok(barrier::PartyRef { barrier, id, session, generation })
+}
+
+/// Leaves a double barrier and waits until all parties have left. A party that is still waiting to enter stops waiting.
+///
+/// # Errors
+/// The party is not at the barrier, or its session ends while it waits for the others.
+pub async fn leave(
+    app: &App,
+    caller: Caller,
+    claim: barrier::PartyRef,
+    wait: Span,
+) -> Result<Deferred<AppReply<BarrierLeft>>, ApiError> {
+    let (name, id, session) = (claim.barrier.clone(), claim.id.clone(), claim.session);
+    let end = caller.received + wait.as_duration();
+    let (resource, asked) = (barrier::claimed_resource(&name, &id, session), claim.generation);
+    let done = match (app.release_claim(caller, resource, Operation::Leave(claim)).await, asked) {
+        // The party has already left, and is checking again whether the others have.
+        (Err(error), Some(generation)) if error.code == Code::ClaimEnded => {
+            app.read_barrier(app.deadline()).await?;
+            let now = app.node.read(|store| barrier::read(store.view(), &name));
+            let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
+            if inside > 0 && app.node.read(|store| store.get(&barrier::exit_key(&name, &id)).is_none()) {
+                return Err(error);
+            }
+            AppReply { revision: app.revision(), replayed: false, outcome: Outcome::Left(generation, inside) }
+        }
+        (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
+    };
+    let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
+    let generation = match done.outcome {
+        Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
+        Outcome::Left(generation, 0) => return Ok(Deferred::Ready(done.map(|_| left(Some(generation), 0)))),
+        Outcome::Left(generation, _) => generation,
+        other => return Err(ApiError::unexpected_outcome(&other)),
+    };
+    // The party has left, however the wait for the others ends.
+    app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
+    let (app, replayed, way_out) = (app.clone(), done.replayed, barrier::exit_key(&name, &id));
+    let (selection, watched) = (Selection::Key(way_out.clone()), way_out.clone());
+    let look = move |store: &Store| store.get(&watched).is_none().then_some(());
+    let waited = app.wait_until(selection, end, look).await.with_unknown_effect();
+    waited.and_then(move |(_, revision)| {
+        let (now, is_gone) =
+            app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));
+        let outcome = match now.filter(|it| it.generation == generation) {
+            // If the barrier no longer exists, all parties have left.
+            None => left(Some(generation), 0),
+            Some(_) if is_gone => {
+                // The party did leave, but its session has ended since, or it has entered again.
+                let ended = session
+                    .map_or_else(|| session_expired(NO_SESSION), |session| app.grant_ended_error(session));
+                return Err(ended.at_revision(revision).with_unknown_effect());
+            }
+            Some(it) => BarrierLeft { generation: Some(generation), inside: it.inside, all_left: false },
+        };
+        Ok(AppReply { revision, replayed, outcome })
+    })
+}

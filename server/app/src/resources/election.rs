@@ -1,0 +1,224 @@
+//! Elections: one leader, the value that it proclaims, and a wait queue of candidates.
+
+use coracle_api::Code;
+use coracle_recipes::election::{
+    self, Candidacy, CandidateRef as Held, ElectionDetails, Leader, NAME, Operation, Outcome, Rejection,
+};
+use coracle_recipes::{self as recipes, ClaimState};
+use coracle_store::{ContentType, Key, Revision, Selection, SessionId, Store, Value};
+
+use crate::claim::{
+    Blocker, Claim, ClaimConflict, ClaimedResources, RenewedHold, WaitPosition, blocker_name, stale_token,
+    wait_queue_full, wait_queue_selection,
+};
+use crate::request::objects::ObjectReader;
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
+
+/// Reads and lists elections. An election without candidates reads as vacant.
+pub static ELECTIONS: ObjectReader<ElectionDetails> = ObjectReader {
+    recipe: NAME,
+    names: election::names,
+    read: |view, name, limit| Some(election::read(view, name, limit)),
+    scans_all_keys: true,
+};
+
+/// A candidate's claim to the leadership.
+pub struct ElectionClaim(pub election::Campaign);
+
+/// The leader's proclaimed value, and the revision at which it was set.
+///
+/// # Errors
+/// The election has no leader.
+pub fn proclaimed_value(app: &App, name: &str) -> Result<AppReply<(Candidacy, Revision)>, ApiError> {
+    let (said, revision) =
+        app.node.read(|store| (election::leader_value(store.view(), name), store.revision()));
+    let vacant = || {
+        let detail = format!("the election has no leader election={name}");
+        ApiError::new(Code::ElectionVacant, detail).with("election", name).at_revision(revision)
+    };
+    Ok(AppReply { revision, replayed: false, outcome: said.ok_or_else(vacant)? })
+}
+
+/// Changes the leader's proclaimed value.
+///
+/// # Errors
+/// The session is not the leader, or the fencing token does not match.
+pub async fn proclaim(
+    app: &App,
+    caller: Caller,
+    held: Held,
+    value: Value,
+    content_type: ContentType,
+) -> Result<AppReply<RenewedHold>, ApiError> {
+    run_for_leader(app, caller, Operation::Proclaim(held, value, content_type)).await
+}
+
+/// Makes another session the leader. Returns its fencing token and remaining TTL.
+///
+/// # Errors
+/// The session is not the leader, the fencing token does not match, or the other session cannot lead.
+pub async fn transfer(
+    app: &App,
+    caller: Caller,
+    held: Held,
+    to: SessionId,
+) -> Result<AppReply<RenewedHold>, ApiError> {
+    run_for_leader(app, caller, Operation::Transfer(held, to)).await
+}
+
+/// Runs an operation whose outcome is a leader, and returns that leader's fencing token and remaining TTL.
+async fn run_for_leader(
+    app: &App,
+    caller: Caller,
+    operation: Operation,
+) -> Result<AppReply<RenewedHold>, ApiError> {
+    let done = app.run_recipe(caller, operation).await?;
+    let Outcome::Elected(leader) = &done.outcome else {
+        return Err(ApiError::unexpected_outcome(&done.outcome));
+    };
+    let renewed = RenewedHold { token: leader.token, valid_for: app.remaining_ttl(leader.session).await };
+    Ok(done.map(|_| renewed))
+}
+
+/// Resigns the leadership or leaves the wait queue. With `again`, the session rejoins at the end of the queue. Returns
+/// the resulting leader.
+///
+/// # Errors
+/// The session is neither the leader nor a candidate, or the fencing token does not match.
+pub async fn resign(
+    app: &App,
+    caller: Caller,
+    held: Held,
+    again: bool,
+) -> Result<AppReply<Option<Leader>>, ApiError> {
+    let (resource, name) = (election::claimed_resource(&held.election, held.session), held.election.clone());
+    app.release_claim(caller, resource, Operation::Resign(held, again)).await?.and_then(|outcome| {
+        match outcome {
+            None => Ok(app.node.read(|store| election::leader(store.view(), &name))),
+            Some(Outcome::Resigned(leader)) => Ok(leader),
+            other => Err(ApiError::unexpected_outcome(&other)),
+        }
+    })
+}
+
+/// Renews the session if it is the leader.
+///
+/// # Errors
+/// The session is not the leader, or the fencing token does not match.
+pub async fn renew(app: &App, caller: &Caller, held: &Held) -> Result<AppReply<RenewedHold>, ApiError> {
+    let token = |store: &Store| {
+        let leader = election::leader(store.view(), &held.election);
+        leader.filter(|leader| leader.session == held.session).map(|leader| leader.token)
+    };
+    let otherwise = (Code::NotLeader, "the session is not the leader, or the fencing token does not match");
+    let resource = election::claimed_resource(&held.election, held.session);
+    app.renew_hold(caller, (held.session, resource), held.token, token, otherwise).await
+}
+
+impl Claim for ElectionClaim {
+    type Grant = Leader;
+    type Position = election::CandidatePosition;
+
+    fn operation(&self) -> recipes::Operation {
+        Operation::Campaign(self.0.clone()).into()
+    }
+
+    fn withdraw_operation(&self, session: SessionId) -> recipes::Operation {
+        Operation::Withdraw(Held { election: self.0.election.clone(), session, token: None }).into()
+    }
+
+    fn claimed_resources(&self, session: SessionId) -> ClaimedResources {
+        let held = Held { election: self.0.election.clone(), session, token: None };
+        vec![(election::claimed_resource(&held.election, session), Operation::Resign(held, false).into())]
+    }
+
+    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+        matches!(self.current_status(store, grant.session, None), ClaimState::Granted(now) if now.token == grant.token)
+    }
+
+    fn status_from_outcome(&mut self, outcome: recipes::Outcome) -> Option<election::CandidacyState> {
+        match outcome {
+            recipes::Outcome::Election(Outcome::Elected(leader)) => Some(ClaimState::Granted(leader)),
+            recipes::Outcome::Election(Outcome::Waiting(place)) => Some(ClaimState::Waiting(place)),
+            _ => None,
+        }
+    }
+
+    fn conflict_from_rejection(&self, rejection: recipes::Rejection) -> Option<ClaimConflict> {
+        let recipes::Rejection::Election(Rejection::NotElected(leader, waiting)) = rejection else {
+            return None;
+        };
+        Some(ClaimConflict::immediate(waiting, vec![blocker(&leader)]))
+    }
+
+    fn watch_selections(&self, store: &Store, session: SessionId) -> Vec<Selection> {
+        vec![wait_queue_selection(store, election::prefix(&self.0.election), session)]
+    }
+
+    fn current_status(
+        &mut self,
+        store: &Store,
+        session: SessionId,
+        _: Option<&Key>,
+    ) -> election::CandidacyState {
+        election::poll(store.view(), &self.0.election, session)
+    }
+
+    fn matches_request(&self, status: &election::CandidacyState) -> bool {
+        match status {
+            ClaimState::Granted(leader) => leader.candidacy.priority == self.0.candidacy.priority,
+            ClaimState::Waiting(place) => place.terms.priority == self.0.candidacy.priority,
+            ClaimState::Gone => true,
+        }
+    }
+
+    fn holder(&self, leader: &Leader) -> SessionId {
+        leader.session
+    }
+
+    fn wait_position(&self, place: &election::CandidatePosition) -> WaitPosition {
+        WaitPosition::of(place, Blocker::of)
+    }
+
+    fn not_granted_error(&self, _: &App, conflict: ClaimConflict) -> ApiError {
+        let election = &self.0.election;
+        conflict.into_error(Code::NotElected, &format!("election={election}")).with("election", election)
+    }
+}
+
+/// The `election_vacant` error. There is no "not found" for elections, because every name reads as an election.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    ApiError::new(Code::ElectionVacant, format!("the election has no leader election={name}"))
+        .with("election", name)
+}
+
+fn blocker(leader: &Leader) -> Blocker {
+    let Leader { session, owner, token, since, .. } = leader;
+    Blocker { owner: owner.clone(), ..Blocker::new(*session, *token, *since) }
+}
+
+/// Converts an election rejection into an API error.
+#[must_use]
+pub fn rejection_error(rejection: &Rejection) -> ApiError {
+    match rejection {
+        Rejection::NotElected(leader, waiting) => {
+            let blockers = vec![blocker(leader)];
+            let detail = format!("held by={} waiting={waiting}", blocker_name(&blockers));
+            ApiError::new(Code::NotElected, detail).with("blockers", blockers).with("waiting", waiting)
+        }
+        Rejection::NotLeader => ApiError::new(
+            Code::NotLeader,
+            "the session is not the leader, or the fencing token does not match",
+        ),
+        Rejection::FenceStale(current) => stale_token(*current),
+        Rejection::OtherClaim(priority) => {
+            let detail = format!(
+                "the session is already a candidate or the leader with a different priority; resign first priority={priority}"
+            );
+            ApiError::new(Code::WouldDeadlock, detail).with("priority", priority)
+        }
+        Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
+    }
+}

@@ -1,0 +1,257 @@
+//! Work queues, whose messages are processed once and in order, and barrier queues, whose items are released together.
+
+mod admin;
+mod consume;
+mod generation;
+mod item;
+mod messages;
+pub mod receive;
+
+use coracle_api::{Code, Span};
+use coracle_recipes::queue::{
+    self, BarrierProgress, Config, Kind, MessageId, Nack, Operation, Outcome, Receipts, Rejection, Send,
+    Sent, Statistics, WaitingReceiver,
+};
+use coracle_store::{Millis, Selection, View};
+
+use crate::request::objects::ObjectReader;
+use crate::request::write::AppReply;
+use crate::wait::wakeup::WaiterWatches;
+use crate::{ApiError, App, Caller};
+
+pub use admin::{
+    GenerationControlled, QueueConfigured, RedriveRequest, configure, control, delete, pause, purge, redrive,
+    transfer,
+};
+pub use consume::{ConsumeRequest, QueueConsumer, consume};
+pub use generation::{ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
+pub use item::{
+    AwaitedItem, HeldItem, HoldItemResult, ReleasedItem, SentMessage, hold_item, is_barrier, send_and_wait,
+    send_one,
+};
+pub use messages::{MessageRead, MessageSelector, dead_letters, read_message};
+pub use receive::{QueueReceived, receive};
+
+/// A queue as clients see it.
+pub struct QueueSnapshot {
+    pub statistics: Statistics,
+    /// Set for a barrier queue.
+    pub progress: Option<BarrierProgress>,
+    /// The first receivers in the wait queue. Set only when a single queue is read.
+    pub consumers: Option<Vec<WaitingReceiver>>,
+}
+
+/// Lists queues, without their waiting receivers.
+pub static QUEUES: ObjectReader<QueueSnapshot> = ObjectReader {
+    recipe: queue::NAME,
+    names: queue::list,
+    read: read_without_waiters,
+    scans_all_keys: false,
+};
+
+/// Reads one queue, with its waiting receivers.
+pub static QUEUE: ObjectReader<QueueSnapshot> =
+    ObjectReader { recipe: queue::NAME, names: queue::list, read: read_with_waiters, scans_all_keys: false };
+
+/// The maximum number of waiting receivers in a response.
+const MAX_CONSUMERS: usize = 100;
+
+fn read_without_waiters(view: View<'_>, name: &str, _: usize) -> Option<QueueSnapshot> {
+    let statistics = queue::read(view, name)?;
+    Some(QueueSnapshot { statistics, progress: queue::progress(view, name), consumers: None })
+}
+
+fn read_with_waiters(view: View<'_>, name: &str, most: usize) -> Option<QueueSnapshot> {
+    let consumers = Some(queue::waiting_receivers(view, name, MAX_CONSUMERS));
+    Some(QueueSnapshot { consumers, ..read_without_waiters(view, name, most)? })
+}
+
+/// Which receipts were current, in request order, and the new visibility timeout if the request set one.
+pub struct QueueSettled {
+    pub current: Vec<bool>,
+    pub visibility: Option<Millis>,
+}
+
+/// Sends messages atomically and in order.
+///
+/// # Errors
+/// The queue rejects the messages, for example because it is full.
+pub async fn send(app: &App, caller: Caller, request: Send) -> Result<AppReply<Vec<Sent>>, ApiError> {
+    app.run_recipe(caller, Operation::Send(request)).await?.and_then(|outcome| match outcome {
+        Outcome::Sent(sent) => Ok(sent),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// Acknowledges deliveries, which removes their messages.
+///
+/// # Errors
+/// A receipt is stale, and the request required all to be current.
+pub async fn ack(app: &App, caller: Caller, receipts: Receipts) -> Result<AppReply<QueueSettled>, ApiError> {
+    settle(app, caller, Operation::Ack(receipts)).await
+}
+
+/// Returns delivered messages to the queue.
+///
+/// # Errors
+/// As [`ack`].
+pub async fn nack(
+    app: &App,
+    caller: Caller,
+    receipts: Receipts,
+    nack: Nack,
+) -> Result<AppReply<QueueSettled>, ApiError> {
+    settle(app, caller, Operation::Nack(receipts, nack)).await
+}
+
+/// Restarts the visibility timeout of deliveries.
+///
+/// # Errors
+/// As [`ack`].
+pub async fn renew(
+    app: &App,
+    caller: Caller,
+    receipts: Receipts,
+    visibility: Option<Millis>,
+) -> Result<AppReply<QueueSettled>, ApiError> {
+    settle(app, caller, Operation::Renew(receipts, visibility)).await
+}
+
+async fn settle(app: &App, caller: Caller, operation: Operation) -> Result<AppReply<QueueSettled>, ApiError> {
+    app.run_recipe(caller, operation).await?.and_then(|outcome| match outcome {
+        Outcome::Settled(current, visibility) => Ok(QueueSettled { current, visibility }),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// Removes one message in any state. Returns the number removed.
+///
+/// # Errors
+/// There is no such message.
+pub async fn remove(
+    app: &App,
+    caller: Caller,
+    queue: &str,
+    id: MessageId,
+) -> Result<AppReply<u64>, ApiError> {
+    let done = app.run_recipe(caller, Operation::Remove(queue.into(), id)).await?;
+    Ok(moved(done)?.map(|(removed, _)| removed))
+}
+
+/// How many messages were moved or removed, and whether there may be more.
+fn moved(done: AppReply<Outcome>) -> Result<AppReply<(u64, bool)>, ApiError> {
+    done.and_then(|outcome| match outcome {
+        Outcome::Moved(count, more) => Ok((count, more)),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// The configuration in force, as this node knows it.
+fn config(app: &App, name: &str) -> Config {
+    app.node.read(|store| queue::config(store.view(), name))
+}
+
+/// Watches the selections that `what` returns. They can change during registration, so this repeats until they are
+/// stable.
+fn watch_stable(app: &App, what: impl Fn(View<'_>) -> Vec<Selection>) -> WaiterWatches {
+    let mut watches = WaiterWatches::default();
+    while watches.set(&app.node, app.node.read(|store| what(store.view()))) {}
+    watches
+}
+
+/// The `queue_not_found` error.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    ApiError::new(
+        Code::QueueNotFound,
+        format!("no such queue: it has no messages and no configuration queue={name}"),
+    )
+    .with("queue", name)
+}
+
+/// Converts a queue rejection into an API error. Receipts in a rejection do not name their queue, so they are reported
+/// as message IDs.
+#[must_use]
+pub fn rejection_error(rejection: &Rejection) -> ApiError {
+    match rejection {
+        // The counts were redacted for a principal without read permission.
+        Rejection::Full(0, 0) => ApiError::new(Code::QueueFull, "the queue is full"),
+        Rejection::Full(length, max) => {
+            let detail = format!("the queue is full length={length} max={max}");
+            ApiError::new(Code::QueueFull, detail).with("length", length).with("max", max)
+        }
+        Rejection::ReceiptStale(receipt) => {
+            let detail = format!(
+                "the receipt is stale: its delivery was already settled, timed out or never existed id={}",
+                receipt.id
+            );
+            ApiError::new(Code::ReceiptStale, detail)
+                .with("id", receipt.id.to_string())
+                .with("delivery", receipt.delivery.0)
+        }
+        Rejection::MessageNotFound(id) => {
+            ApiError::new(Code::MessageNotFound, format!("the queue has no such message id={id}"))
+                .with("id", id.to_string())
+        }
+        Rejection::WrongKind(kind, what) => {
+            let kind = kind_name(*kind);
+            let detail = format!("{what} is not supported by this kind of queue kind={kind}");
+            ApiError::new(Code::QueueKindMismatch, detail).with("kind", kind).with("what", what)
+        }
+        Rejection::SessionRequired => ApiError::new(
+            Code::SessionRequired,
+            "the queue is single_active and identifies its consumer by session; give session, ttl or hold=true",
+        ),
+        Rejection::TooManyWaiters(max) => {
+            ApiError::new(Code::TooManyWaiters, format!("the wait queue is full; retry later max={max}"))
+                .with("max", max)
+        }
+        Rejection::NotEmpty(length) => {
+            let detail = format!("the kind of a queue can be changed only while it is empty length={length}");
+            ApiError::new(Code::QueueNotEmpty, detail).with("length", length)
+        }
+        Rejection::TicketGone => ApiError::new(
+            Code::SessionExpired,
+            "the receiver is no longer in the wait queue: it left, or its session ended",
+        ),
+        Rejection::NotActive(active) => {
+            let active = active.map(|session| session.to_string());
+            let shown = active.as_deref().unwrap_or("none");
+            ApiError::new(
+                Code::NotConsumer,
+                format!("the session is not the queue's active consumer consumer={shown}"),
+            )
+            .with("consumer", active)
+        }
+        Rejection::SignalUnknown(name) => ApiError::invalid_argument(
+            "signal",
+            format!("the queue does not wait for this signal signal={name}"),
+        ),
+        Rejection::NotInCharge(claim) => {
+            let detail =
+                format!("only the holder of the configured claim can control the queue claim={claim}");
+            ApiError::new(Code::FenceStale, detail).with("claim", claim)
+        }
+        Rejection::DelayPastRetention(delay, most) => delay_too_long(*delay, "retention", *most),
+        Rejection::DelayPastTtl(delay, most) => delay_too_long(*delay, "ttl", *most),
+        Rejection::NotFound => ApiError::new(Code::QueueNotFound, "no such queue"),
+    }
+}
+
+fn delay_too_long(delay: Millis, bound: &str, most: Millis) -> ApiError {
+    let [delay, most] = [delay, most].map(|span| Span::from_millis_saturating(span.0));
+    let advice = format!("shorten the delay, or raise the {bound}, which starts when the message is sent");
+    ApiError::invalid_argument(
+        "delay",
+        format!("the message would be dropped before it is due: {advice} delay={delay} {bound}={most}"),
+    )
+}
+
+/// The API name of a kind of queue.
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Fifo => "fifo",
+        Kind::Priority => "priority",
+        Kind::Barrier => "barrier",
+    }
+}

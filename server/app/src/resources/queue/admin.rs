@@ -1,0 +1,219 @@
+//! Administrative operations on queues: configure, pause, control, delete, purge, redrive and transfer.
+
+use std::time::Duration;
+
+use coracle_api::Span;
+use coracle_recipes::queue::barrier::Control;
+use coracle_recipes::queue::{
+    self, Config, MAX_MESSAGES_PER_ENTRY, Operation, Outcome, Rejection, Statistics,
+};
+use coracle_store::{FeatureLevel, Revision, SessionId, Store};
+use tokio::time::Instant;
+
+use super::{QUEUES, QueueSnapshot, moved, rejection_error};
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
+
+/// The result of [`configure`].
+pub struct QueueConfigured {
+    /// The queue had no configuration before.
+    pub is_new: bool,
+    pub queue: QueueSnapshot,
+}
+
+/// The result of [`control`]: the generation that was signaled, opened or broken.
+pub struct GenerationControlled {
+    pub generation: u64,
+    /// This request released the generation.
+    pub is_released: bool,
+    /// The number of items in the generation.
+    pub count: u64,
+    /// The queue is paused, so nothing is delivered even if the generation is released.
+    pub is_paused: bool,
+}
+
+/// Which dead letters to requeue, and how fast.
+pub struct RedriveRequest {
+    pub queue: Box<str>,
+    /// Send them to this queue instead of the queues that they came from.
+    pub to: Option<Box<str>>,
+    /// Messages per second.
+    pub rate: Option<u64>,
+    pub max: u64,
+}
+
+/// Configures a queue.
+///
+/// # Errors
+/// The change is not possible while the queue has messages.
+pub async fn configure(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    config: Config,
+) -> Result<AppReply<QueueConfigured>, ApiError> {
+    let done = app.run_recipe(caller, Operation::Configure(name.into(), Some(config.clone()))).await?;
+    app.catch_up(done.revision).await?;
+    done.and_then(|outcome| {
+        let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        // The queue may have been deleted since. The response still describes what this request did.
+        let fresh =
+            || QueueSnapshot { statistics: Statistics::fresh(name, config), progress: None, consumers: None };
+        let queue = app.node.read(|store| QUEUES.read_for_list(store.view(), name));
+        Ok(QueueConfigured { is_new, queue: queue.unwrap_or_else(fresh) })
+    })
+}
+
+/// Pauses or resumes a queue. A paused queue accepts messages but delivers none.
+///
+/// # Errors
+/// The write fails (see [`App::write`]).
+pub async fn pause(app: &App, caller: Caller, name: &str, paused: bool) -> Result<AppReply<()>, ApiError> {
+    app.run_recipe(caller, Operation::Pause(name.into(), paused)).await?.and_then(expect_done)
+}
+
+fn expect_done(outcome: Outcome) -> Result<(), ApiError> {
+    match outcome {
+        Outcome::Done => Ok(()),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    }
+}
+
+/// Signals, opens or breaks the current generation of a barrier queue.
+///
+/// # Errors
+/// The queue is not a barrier queue, or the caller does not hold the claim that controls it.
+pub async fn control(
+    app: &App,
+    caller: Caller,
+    control: Control,
+) -> Result<AppReply<GenerationControlled>, ApiError> {
+    let name = control.queue.clone();
+    let done = app.run_recipe(caller, Operation::Control(control)).await?;
+    app.catch_up(done.revision).await?;
+    done.and_then(|outcome| {
+        let Outcome::Controlled(generation, is_released, count) = outcome else {
+            return Err(ApiError::unexpected_outcome(&outcome));
+        };
+        Ok(GenerationControlled {
+            generation,
+            is_released,
+            count,
+            is_paused: super::config(app, &name).paused,
+        })
+    })
+}
+
+/// Makes another session the active consumer. Returns that session's remaining TTL.
+///
+/// # Errors
+/// The session `from` is not the active consumer.
+pub async fn transfer(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    (from, to): (SessionId, SessionId),
+) -> Result<AppReply<Span>, ApiError> {
+    let done =
+        app.run_recipe(caller, Operation::Transfer(name.into(), from, to)).await?.and_then(expect_done)?;
+    let valid_for = app.remaining_ttl(to).await;
+    Ok(done.map(|()| valid_for))
+}
+
+/// Deletes a queue with its configuration and all messages, including those in flight. Returns the number of messages.
+///
+/// # Errors
+/// There is no such queue.
+pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
+    if app.node.read(Store::level) < FeatureLevel::UNIQUE_TOKENS {
+        return delete_in_parts(app, caller, name).await;
+    }
+    let done = app.run_recipe(caller, Operation::Delete(name.into())).await?;
+    Ok(moved(done)?.map(|(deleted, _)| deleted))
+}
+
+/// Deletes a queue at feature level 1, which has no single operation for it. The configuration is deleted first, so
+/// that a rejection leaves everything in place.
+async fn delete_in_parts(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
+    app.read_barrier(caller.deadline).await?;
+    let known = app.node.read(|store| queue::read(store.view(), name));
+    let Some(known) = known else { return Err(rejection_error(&Rejection::NotFound)) };
+    if known.configured {
+        app.run_recipe(caller.clone(), Operation::Configure(name.into(), None)).await?;
+    }
+    purge_in_batches(app, &caller, 1, name, true).await
+}
+
+/// Removes all messages sent before now. Messages in flight are included only with `in_flight`. Returns their number.
+///
+/// # Errors
+/// The write fails (see [`App::write`]).
+pub async fn purge(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    in_flight: bool,
+) -> Result<AppReply<u64>, ApiError> {
+    app.read_barrier(caller.deadline).await?;
+    purge_in_batches(app, &caller, 0, name, in_flight).await
+}
+
+/// Purges one batch per log entry. The first entry uses part number `first` of the client's idempotency key.
+async fn purge_in_batches(
+    app: &App,
+    caller: &Caller,
+    first: u64,
+    name: &str,
+    in_flight: bool,
+) -> Result<AppReply<u64>, ApiError> {
+    let until = app.revision();
+    let mut all = AppReply { revision: until, replayed: false, outcome: 0 };
+    for part in first.. {
+        let purge = Operation::Purge(name.into(), until, in_flight);
+        let done = moved(app.run_recipe(caller.part(part).with_deadline(app.deadline()), purge).await?)?;
+        let (count, more) = done.outcome;
+        all.outcome += count;
+        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
+        if !more {
+            break;
+        }
+    }
+    Ok(all)
+}
+
+/// Requeues dead letters. Returns their number.
+///
+/// # Errors
+/// There is no such queue.
+pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Result<AppReply<u64>, ApiError> {
+    let RedriveRequest { queue, to, rate, max: most } = request;
+    let mut all = AppReply { revision: Revision(0), replayed: false, outcome: 0 };
+    let (begun, mut after) = (Instant::now(), None);
+    for part in 0.. {
+        // With a rate, use ten batches per second. Otherwise use the largest batches.
+        let slice = rate.map_or(MAX_MESSAGES_PER_ENTRY as u64, |rate| rate.div_ceil(10));
+        let slice = slice.min(MAX_MESSAGES_PER_ENTRY as u64).min(most - all.outcome);
+        let slice = u32::try_from(slice).unwrap_or(1);
+        let redrive = Operation::Redrive(queue.clone(), to.clone(), slice, after);
+        let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
+        let (count, more) = match done.outcome {
+            Outcome::Redriven(count, next) => {
+                after = next;
+                (count, next.is_some())
+            }
+            // The outcome at feature level 1.
+            Outcome::Moved(count, more) => (count, more),
+            other => return Err(ApiError::unexpected_outcome(&other)),
+        };
+        all.outcome += count;
+        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
+        if !more || all.outcome >= most {
+            break;
+        }
+        if let Some(rate) = rate {
+            let due = begun + Duration::from_millis(all.outcome.saturating_mul(1_000) / rate);
+            tokio::time::sleep_until(due).await;
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,210 @@
+//! Service discovery: registers the instances of a service and picks one to call. Reads are in [`read`].
+
+mod heartbeat;
+mod pools;
+mod read;
+
+use coracle_api::{Code, Span};
+use coracle_raft::runtime;
+use coracle_recipes::service::{
+    self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, Register, Settings,
+};
+use coracle_store::{Attach, IdempotencyKey, Millis, SessionId, View};
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::claim::NO_SESSION;
+use crate::request::objects::ObjectReader;
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller, UndoGuard};
+
+pub use heartbeat::{renew, report};
+pub use pools::PoolCache;
+pub use read::{
+    MatchingInstances, all, instance, instance_selection, instances, not_found, pick, read, wait,
+};
+
+/// Lists services. Every name reads as a service, even one without instances or settings.
+pub static SERVICES: ObjectReader<ServiceOverview> = ObjectReader {
+    recipe: service::NAME,
+    names: service::names,
+    read: |view, name, _| Some(ServiceOverview::read(view, name)),
+    scans_all_keys: false,
+};
+
+/// A service without its instances.
+#[derive(Debug, Clone)]
+pub struct ServiceOverview {
+    pub counts: InstanceCounts,
+    /// `None` if the service uses the default settings.
+    pub settings: Option<Settings>,
+}
+
+/// The default time for which an instance drains.
+const DEFAULT_DRAIN: Millis = Millis(30_000);
+
+/// An instance, and the remaining TTL of its session if it has one.
+#[derive(Debug, Clone)]
+pub struct InstanceSnapshot {
+    pub instance: Instance,
+    pub valid_for: Option<Span>,
+}
+
+/// The result of [`register`].
+#[derive(Debug)]
+pub struct InstanceRegistered {
+    pub snapshot: InstanceSnapshot,
+    /// No instance had this ID before.
+    pub is_new: bool,
+}
+
+/// The result of [`configure`].
+#[derive(Debug)]
+pub struct ServiceConfigured {
+    pub service: ServiceOverview,
+    /// The service had no settings before.
+    pub is_new: bool,
+}
+
+impl ServiceOverview {
+    fn read(view: View<'_>, name: &str) -> Self {
+        let census =
+            InstanceCounts { permanent: Some(service::permanent(view, name)), ..service::read(view, name) };
+        Self { counts: census, settings: service::settings(view, name) }
+    }
+}
+
+/// Generates a random instance ID. A retry with the same idempotency key gets the same ID.
+#[must_use]
+pub fn generate_instance_id(caller: &Caller) -> Box<str> {
+    let named = |call: &IdempotencyKey| {
+        xxh3_64_with_seed(format!("{}\n{}", caller.principal.0, call.key).as_bytes(), call.fingerprint)
+    };
+    format!("{:016x}", caller.idempotency.as_ref().map_or_else(runtime::random, named)).into()
+}
+
+/// Registers an instance, or replaces its description. The code that responds to the client must disarm the returned
+/// guard.
+///
+/// # Errors
+/// The instance was replaced by a newer registration, or the service has too many instances.
+pub async fn register(
+    app: &App,
+    caller: Caller,
+    register: Register,
+) -> Result<(AppReply<InstanceRegistered>, UndoGuard), ApiError> {
+    let received = caller.received;
+    let named = InstanceRef { generation: None, ..register.named.clone() };
+    let resource = |session| service::claimed_resource(&named.service, &named.id, session);
+    let shared = match register.attach {
+        Attach::Session(session) => Some((resource(session), Operation::Deregister(named.clone()))),
+        Attach::None | Attach::Keep | Attach::Private(_) => None,
+    };
+    let (done, undo_guard) =
+        app.claim_immediately(caller, shared, Operation::Register(register.into())).await?;
+    let AppReply { revision, replayed, outcome: Outcome::Registered(instance, is_new) } = done else {
+        return Err(ApiError::unexpected_outcome(&done.outcome));
+    };
+    if replayed && let Some(session) = instance.session() {
+        app.ensure_still_held(session, &resource(session)).await?;
+    }
+    // This registration opened the session, unless it kept an existing one or is a replay.
+    if let Liveness::Ttl(session, ttl) = instance.liveness
+        && instance.generation == revision
+        && !replayed
+    {
+        app.renewals.record(session, received, Span::from_millis_saturating(ttl.0).as_duration());
+    }
+    let valid_for = match instance.session() {
+        Some(session) => Some(app.remaining_ttl(session).await),
+        None => None,
+    };
+    let shown = InstanceSnapshot { instance: *instance, valid_for };
+    Ok((AppReply { revision, replayed, outcome: InstanceRegistered { snapshot: shown, is_new } }, undo_guard))
+}
+
+/// Deregisters an instance. With a named claim, the instance is removed only if no other claim of that session needs
+/// it.
+///
+/// # Errors
+/// There is no such instance, or it was replaced by a newer registration.
+pub async fn deregister(
+    app: &App,
+    caller: Caller,
+    named: InstanceRef,
+    session: Option<SessionId>,
+) -> Result<AppReply<u64>, ApiError> {
+    let resource = service::claimed_resource(&named.service, &named.id, session.unwrap_or(NO_SESSION));
+    Ok(app
+        .release_claim(caller, resource, Operation::Deregister(named))
+        .await?
+        .map(|gone| gone.is_some().into()))
+}
+
+/// Stops picking an instance, and removes it after `remove_after`.
+///
+/// # Errors
+/// There is no such instance, or it was replaced by a newer registration.
+pub async fn drain(
+    app: &App,
+    caller: Caller,
+    named: InstanceRef,
+    remove_after: Option<Millis>,
+) -> Result<AppReply<Instance>, ApiError> {
+    let drain = Operation::Drain(named, remove_after.unwrap_or(DEFAULT_DRAIN));
+    app.run_recipe(caller, drain).await?.and_then(|outcome| match outcome {
+        Outcome::Changed(instance) | Outcome::Deregistered(instance) => Ok(*instance),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// Stores the settings of a service.
+///
+/// # Errors
+/// The write fails (see [`App::write`]).
+pub async fn configure(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    settings: Settings,
+) -> Result<AppReply<ServiceConfigured>, ApiError> {
+    let done = app.run_recipe(caller, Operation::Configure(name.into(), settings)).await?;
+    app.catch_up(done.revision).await?;
+    done.and_then(|outcome| {
+        let Outcome::Configured(is_new) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        let service = app.node.read(|store| ServiceOverview::read(store.view(), name));
+        Ok(ServiceConfigured { service, is_new })
+    })
+}
+
+/// Deletes the settings of a service. Its instances stay.
+///
+/// # Errors
+/// The service has no settings.
+pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
+    Ok(app.run_recipe(caller, Operation::Reset(name.into())).await?.map(|_| 1))
+}
+
+/// Converts a service rejection into an API error.
+#[must_use]
+pub fn rejection_error(rejection: &service::Rejection) -> ApiError {
+    use coracle_recipes::service::Rejection;
+    match rejection {
+        Rejection::NotFound => ApiError::new(Code::InstanceNotFound, "no such instance"),
+        Rejection::Replaced(generation) => {
+            let detail = format!("the instance was replaced by a newer registration generation={generation}");
+            ApiError::new(Code::InstanceReplaced, detail).with("generation", generation.0)
+        }
+        Rejection::Lost(session) => {
+            let detail = format!(
+                "the instance's session has ended; register it again with a new session session={session}"
+            );
+            ApiError::new(Code::SessionExpired, detail).with("session", session.to_string())
+        }
+        Rejection::TooManyInstances(limit) => {
+            let detail =
+                format!("the service has too many instances limit=instances_per_service max={limit}");
+            ApiError::new(Code::TooLarge, detail).with("limit", "instances_per_service").with("max", limit)
+        }
+        Rejection::NoSettings => ApiError::new(Code::ServiceNotFound, "the service has no stored settings"),
+    }
+}

@@ -1,0 +1,263 @@
+//! Caches the pools from which instances are picked: one per requested service and filter, updated from the history.
+//!
+//! A pool is built once, and then only reads changes. Round-robin cursors are stored here, so each node has its own.
+//! Only requests that pick from a pool wait for it: a large service is read from the state in batches, and its pool is
+//! built on another thread.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use coracle_raft::node::{Node, Watch};
+use coracle_raft::runtime;
+use coracle_recipes::service::{
+    self, Filter, PickContext, PickRequest, PickResult, Pool, Settings, StoredInstance,
+};
+use coracle_store::{Change, HistoryError, Millis, Revision, Selection, Store, Timestamp};
+use futures::FutureExt;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::Instant;
+
+/// The maximum number of cached pools. The least recently used one is evicted.
+const MAX_POOLS: usize = 256;
+/// Reading an instance costs as much as reading this many changes.
+const CHANGES_PER_INSTANCE: u64 = 16;
+/// A pool that is at most this many changes behind is always updated instead of rebuilt.
+const MIN_CATCH_UP: u64 = 4096;
+/// The number of instances or changes read per acquisition of the state lock.
+const BATCH_SIZE: usize = 1024;
+
+/// The cached pools, by service and filter.
+#[derive(Default)]
+pub struct PoolCache(Mutex<BTreeMap<(String, Filter), PoolCacheEntry>>);
+
+struct PoolCacheEntry {
+    pool: Arc<tokio::sync::Mutex<TrackedPool>>,
+    used: Instant,
+}
+
+/// A pool, and the revision that it reflects.
+struct TrackedPool {
+    service: String,
+    filter: Filter,
+    pool: Pool,
+    prefix: Vec<u8>,
+    watch: Watch,
+    revision: Revision,
+    /// The pool must read the history up to here, whatever the watch reports. A canceled request can interrupt that.
+    target_revision: Revision,
+    cursor: u64,
+    clock: LogTimeEstimate,
+}
+
+/// Estimates the log time between entries, precisely enough for slow start.
+struct LogTimeEstimate {
+    seen: Timestamp,
+    at: Instant,
+}
+
+impl LogTimeEstimate {
+    fn now(&mut self, log: Timestamp) -> Timestamp {
+        let passed = u64::try_from(self.at.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = self.seen.after(Millis(passed));
+        if log > now {
+            *self = Self { seen: log, at: Instant::now() };
+            return log;
+        }
+        now
+    }
+}
+
+impl PoolCache {
+    /// Picks instances from this node's state. Also returns the revision that the pool reflects.
+    pub async fn pick(
+        &self,
+        node: &Node,
+        service: &str,
+        filter: &Filter,
+        wish: &Arc<PickRequest>,
+    ) -> (PickResult, Revision) {
+        let mut followed = self.current_pool(node, service, filter).await;
+        let log = node.read(Store::now);
+        let draw =
+            PickContext { cursor: followed.cursor, random: runtime::random(), now: followed.clock.now(log) };
+        let (picked, mut followed) = if followed.pool.is_indexed(wish) {
+            (followed.pool.pick(wish, draw), followed)
+        } else {
+            let wish = wish.clone();
+            runtime::run_blocking(move || (followed.pool.pick(&wish, draw), followed)).await
+        };
+        followed.cursor = picked.cursor;
+        (picked, followed.revision)
+    }
+
+    /// Counts the healthy instances that match the filter. Also returns the revision that the pool reflects.
+    pub async fn healthy(&self, node: &Node, service: &str, filter: &Filter) -> (u64, Revision) {
+        let followed = self.current_pool(node, service, filter).await;
+        (followed.pool.healthy() as u64, followed.revision)
+    }
+
+    /// Locks the pool and brings it up to date.
+    async fn current_pool(
+        &self,
+        node: &Node,
+        service: &str,
+        filter: &Filter,
+    ) -> OwnedMutexGuard<TrackedPool> {
+        let key = (service.to_owned(), filter.clone());
+        let known = {
+            let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            pools.get_mut(&key).map(|kept| {
+                kept.used = Instant::now();
+                kept.pool.clone()
+            })
+        };
+        if let Some(known) = known {
+            let mut followed = known.lock_owned().await;
+            followed.catch_up(node).await;
+            return followed;
+        }
+        let followed = TrackedPool::new(node, service, filter).await;
+        let absent = followed.pool.is_empty();
+        let followed = Arc::new(tokio::sync::Mutex::new(followed));
+        // Empty pools are not cached, so unregistered names cannot fill the cache.
+        if !absent {
+            self.insert(key, followed.clone());
+        }
+        followed.lock_owned().await
+    }
+
+    fn insert(&self, key: (String, Filter), followed: Arc<tokio::sync::Mutex<TrackedPool>>) {
+        let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if pools.len() >= MAX_POOLS
+            && let Some(oldest) = pools.iter().min_by_key(|(_, kept)| kept.used).map(|(key, _)| key.clone())
+        {
+            pools.remove(&oldest);
+        }
+        pools.insert(key, PoolCacheEntry { pool: followed, used: Instant::now() });
+    }
+}
+
+impl TrackedPool {
+    async fn new(node: &Node, service: &str, filter: &Filter) -> Self {
+        let prefix = service::prefix(service);
+        let watch = node.watch(Selection::Prefix(prefix.clone()));
+        let (pool, taken) = build_pool(node, service, filter).await;
+        let (service, filter) = (service.to_owned(), filter.clone());
+        let clock = LogTimeEstimate { seen: taken.log_time, at: Instant::now() };
+        // Start at a random instance, so that nodes do not all pick the same one first.
+        let cursor = runtime::random();
+        let revision = taken.revision;
+        Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursor, clock }
+    }
+
+    /// Brings the pool up to this node's revision.
+    async fn catch_up(&mut self, node: &Node) {
+        let revision = node.read(Store::revision);
+        // Watchers are notified one by one, and then the revision is announced. Only after that does a silent watch
+        // mean that nothing has changed: this request's client may have been notified first.
+        let is_announced =
+            node.wait_revision(revision, Instant::now()).now_or_never().is_some_and(|it| it.is_ok());
+        let is_silent = self.watch.changed().now_or_never().is_none();
+        if is_silent && is_announced && self.revision >= self.target_revision {
+            self.revision = self.revision.max(revision);
+            return;
+        }
+        // The watch reports a change only once, and that change may be newer than the revision above.
+        self.target_revision = node.read(Store::revision);
+        while self.revision < self.target_revision {
+            let Some(changes) = self.changes(node) else {
+                let (pool, taken) = build_pool(node, &self.service, &self.filter).await;
+                (self.pool, self.revision) = (pool, taken.revision);
+                return;
+            };
+            for change in changes {
+                self.apply(node, &change);
+            }
+            if self.revision < self.target_revision {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    /// The next batch of changes. `None` if rebuilding is cheaper, or the changes are compacted.
+    fn changes(&self, node: &Node) -> Option<Vec<Arc<Change>>> {
+        let few = MIN_CATCH_UP + CHANGES_PER_INSTANCE * self.pool.len() as u64;
+        node.read(|store| {
+            let behind = store.revision().0.saturating_sub(self.revision.0);
+            let changes = store.changes_after(self.revision).ok().filter(|_| behind <= few)?;
+            Some(changes.take(BATCH_SIZE).cloned().collect())
+        })
+    }
+
+    fn apply(&mut self, node: &Node, change: &Change) {
+        for event in change.events.iter().filter(|event| event.key.as_bytes().starts_with(&self.prefix)) {
+            if let Some((id, _, is)) = service::instance_change(event) {
+                match is {
+                    Some(instance) => self.pool.put(&id, instance),
+                    None => self.pool.remove(&id),
+                }
+            } else if service::changes_settings(event) {
+                let settings = node.read(|store| service::settings(store.view(), &self.service));
+                self.pool.configure(settings.unwrap_or_default());
+            }
+        }
+        self.revision = change.revision;
+    }
+}
+
+/// The undecoded instances of a service at one revision.
+pub struct InstanceRows {
+    pub rows: Vec<StoredInstance>,
+    /// `None` if the service uses the default settings.
+    pub settings: Option<Settings>,
+    pub revision: Revision,
+    /// The log time at that revision.
+    log_time: Timestamp,
+}
+
+/// Reads all instances of a service, in batches.
+pub async fn read_rows(node: &Node, service: &str) -> InstanceRows {
+    match read_rows_in_batches(node, service, BATCH_SIZE).await {
+        Ok(taken) => taken,
+        // The revision was compacted between two batches, so read everything at once.
+        Err(_) => loop {
+            if let Ok(taken) = read_rows_in_batches(node, service, usize::MAX).await {
+                return taken;
+            }
+        },
+    }
+}
+
+async fn read_rows_in_batches(
+    node: &Node,
+    service: &str,
+    slice: usize,
+) -> Result<InstanceRows, HistoryError> {
+    let mut taken = node.read(|store| InstanceRows {
+        rows: service::instances(store.view(), service, None).take(slice).collect(),
+        settings: service::settings(store.view(), service),
+        revision: store.revision(),
+        log_time: store.now(),
+    });
+    let mut whole = taken.rows.len() == slice;
+    while whole {
+        tokio::task::yield_now().await;
+        let last = taken.rows.last().map(StoredInstance::id);
+        let more: Vec<_> = node.read(|store| {
+            let view = store.view_at(taken.revision)?;
+            Ok(service::instances(view, service, last.as_deref()).take(slice).collect())
+        })?;
+        whole = more.len() == slice;
+        taken.rows.extend(more);
+    }
+    Ok(taken)
+}
+
+/// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.
+async fn build_pool(node: &Node, service: &str, filter: &Filter) -> (Pool, InstanceRows) {
+    let mut taken = read_rows(node, service).await;
+    let (rows, filter) = (std::mem::take(&mut taken.rows), filter.clone());
+    let settings = taken.settings.clone().unwrap_or_default();
+    let lay_out = move || Pool::new(settings, rows, filter);
+    (runtime::run_blocking(lay_out).await, taken)
+}

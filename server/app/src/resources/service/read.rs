@@ -1,0 +1,234 @@
+//! Reads services: lists and filters instances, waits until enough are healthy, and picks one to call.
+
+use std::sync::Arc;
+
+use coracle_api::{Code, Span};
+use coracle_raft::runtime::run_blocking;
+use coracle_recipes::service::{
+    self, Filter, PickRequest, PickResult, Settings, StoredInstance, is_protection_active,
+};
+use coracle_store::{Revision, Selection, Store, View};
+use tokio::time::Instant;
+
+use super::pools::{InstanceRows, read_rows};
+use super::{InstanceSnapshot, SERVICES};
+use crate::request::objects::{ListNames, ObjectAtRevision, ObjectLister, ReadObject, one_or};
+use crate::wait::deferred::Deferred;
+use crate::{ApiError, App};
+
+/// The number of services read per batch, and the most instances that are decoded on the serving thread.
+const BATCH_SIZE: usize = 64;
+
+/// The instances of a service that match a request's filter.
+pub struct MatchingInstances {
+    /// Not decoded: a decoded instance with many labels takes twenty times the memory.
+    rows: Vec<StoredInstance>,
+    /// Whether one of them has no session.
+    pub has_permanent: bool,
+    /// How many of them are healthy.
+    pub healthy: usize,
+    /// Fewer instances are healthy than `protect` requires, so unhealthy ones are included.
+    pub degraded: bool,
+    /// `None` if the service uses the default settings.
+    pub settings: Option<Settings>,
+}
+
+/// An instance that passes a filter, apart from its health.
+struct InstanceMatch {
+    row: StoredInstance,
+    is_healthy: bool,
+    is_wanted: bool,
+    is_permanent: bool,
+}
+
+impl MatchingInstances {
+    fn of(taken: InstanceRows, filter: &Filter) -> Self {
+        let any = Filter { healthy: false, ..filter.clone() };
+        let admitted = |row: StoredInstance| {
+            let (_, it) = row.read();
+            let (is_healthy, is_wanted, is_permanent) =
+                (it.is_healthy(), it.is_expected_up(), it.session().is_none());
+            any.admits(&it).then_some(InstanceMatch { row, is_healthy, is_wanted, is_permanent })
+        };
+        let mut matches: Vec<_> = taken.rows.into_iter().filter_map(admitted).collect();
+        let healthy = matches.iter().filter(|it| it.is_healthy).count();
+        let request = matches.iter().filter(|it| it.is_wanted).count();
+        let settings = taken.settings;
+        let degraded = is_protection_active(&settings.clone().unwrap_or_default(), healthy, request);
+        if filter.healthy {
+            matches.retain(|it| if degraded { it.is_wanted } else { it.is_healthy });
+        }
+        let has_permanent = matches.iter().any(|it| it.is_permanent);
+        Self {
+            rows: matches.into_iter().map(|it| it.row).collect(),
+            has_permanent,
+            healthy,
+            degraded,
+            settings,
+        }
+    }
+
+    /// The instances with their ids, decoded one at a time.
+    pub fn items(&self) -> impl Iterator<Item = (String, service::Instance)> {
+        self.rows.iter().map(StoredInstance::read)
+    }
+}
+
+/// Reads the instances of a service that match a filter. `None` if there is no such service.
+pub async fn read(app: &App, name: &str, filter: Filter) -> ObjectAtRevision<Option<MatchingInstances>> {
+    let taken = read_rows(&app.node, name).await;
+    let (revision, is_large) = (taken.revision, taken.rows.len() > BATCH_SIZE);
+    let shown = if taken.rows.is_empty() && taken.settings.is_none() {
+        None
+    } else if is_large {
+        Some(run_blocking(move || MatchingInstances::of(taken, &filter)).await)
+    } else {
+        Some(MatchingInstances::of(taken, &filter))
+    };
+    ObjectAtRevision { value: shown, revision, is_large }
+}
+
+/// Like [`read`], for all services whose names start with `prefix`. Each result is at least as new as the returned
+/// revision.
+pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, MatchingInstances)>, Revision) {
+    let revision = app.revision();
+    let (mut found, mut last) = (Vec::new(), None::<String>);
+    loop {
+        let names = app.node.read(|store| service::names(store.view(), prefix, last.as_deref(), BATCH_SIZE));
+        let mut services = Vec::with_capacity(names.len());
+        for name in &names {
+            services.push((name.clone(), read_rows(&app.node, name).await));
+        }
+        let filter = filter.clone();
+        let filtered = move || {
+            let filtered =
+                |(name, taken): (String, InstanceRows)| (name, MatchingInstances::of(taken, &filter));
+            services.into_iter().map(filtered).collect::<Vec<_>>()
+        };
+        found.extend(run_blocking(filtered).await);
+        if names.len() < BATCH_SIZE {
+            return (found, revision);
+        }
+        last = names.into_iter().next_back();
+    }
+}
+
+/// A lister for the instances of a service that match a filter, or only for the instance `id`. `say` converts each one.
+pub fn instances<B>(
+    name: String,
+    id: Option<String>,
+    filter: Filter,
+    say: fn(&str, &service::Instance) -> B,
+) -> ObjectLister<impl ListNames, impl ReadObject<B>> {
+    let of = name.clone();
+    let ids = move |view: View<'_>, after: Option<&str>, limit| service::ids(view, &of, after, limit);
+    let show = move |view: View<'_>, id: &str| {
+        let instance = service::instance(view, &name, id)?;
+        filter.admits(&instance).then(|| say(id, &instance))
+    };
+    ObjectLister { names: one_or(id, ids), read: show, scanned_recipe: None }
+}
+
+/// Reads one instance.
+///
+/// # Errors
+/// There is no such instance.
+pub async fn instance(app: &App, name: &str, id: &str) -> Result<(InstanceSnapshot, Revision), ApiError> {
+    let (found, revision) =
+        app.node.read(|store| (service::instance(store.view(), name, id), store.revision()));
+    let Some(instance) = found else {
+        let error = ApiError::new(Code::InstanceNotFound, format!("no such instance service={name} id={id}"));
+        return Err(error.with("service", name).with("id", id).at_revision(revision));
+    };
+    let valid_for = match (instance.session(), instance.lost) {
+        (Some(session), None) => app.remaining_ttls(&[session]).await.first().copied().flatten(),
+        _ => None,
+    };
+    Ok((InstanceSnapshot { instance, valid_for: valid_for.map(Span::from) }, revision))
+}
+
+/// Waits until at least `min` healthy instances match a filter. `None` if that has not happened by `end`.
+///
+/// # Errors
+/// The node is shutting down, or has too many waiters.
+pub async fn wait(
+    app: &App,
+    name: &str,
+    filter: &Filter,
+    min: u64,
+    end: Instant,
+) -> Result<Deferred<(Option<()>, Revision)>, ApiError> {
+    let selection = SERVICES.selection(name)?;
+    if (Filter { healthy: false, ..filter.clone() }).is_empty() {
+        // The state already has the count for an empty filter.
+        let name = name.to_owned();
+        let enough = move |store: &Store| {
+            let census = service::read(store.view(), &name);
+            (census.up - census.ejected >= min).then_some(())
+        };
+        return Ok(app.wait_until(selection, end, enough).await);
+    }
+    let asked = Arc::new((app.clone(), name.to_owned(), filter.clone()));
+    let enough = move || {
+        let asked = asked.clone();
+        async move {
+            let (app, name, filter) = &*asked;
+            let (healthy, revision) = app.pools.healthy(&app.node, name, filter).await;
+            ((healthy >= min).then_some(()), revision)
+        }
+    };
+    Ok(app.wait_until_async(selection, end, enough).await)
+}
+
+/// Picks the instances to call. If there is none and `end` is set, it waits for one until then.
+///
+/// # Errors
+/// There is no healthy instance.
+pub async fn pick(
+    app: &App,
+    name: &str,
+    filter: &Filter,
+    wish: PickRequest,
+    end: Option<Instant>,
+) -> Result<Deferred<(PickResult, Revision)>, ApiError> {
+    let wish = Arc::new(wish);
+    let picked = app.pools.pick(&app.node, name, filter, &wish).await;
+    let Some(end) = end.filter(|_| picked.0.candidates.is_empty()) else {
+        return Ok(Deferred::Ready(require_candidate(name, picked)?));
+    };
+    let waited = Box::pin(wait(app, name, filter, 1, end)).await?;
+    let (app, name, filter) = (app.clone(), name.to_owned(), filter.clone());
+    let again = async move {
+        if let Deferred::Pending(waited) = waited {
+            waited.await?;
+        }
+        require_candidate(&name, app.pools.pick(&app.node, &name, &filter, &wish).await)
+    };
+    Ok(Deferred::Pending(Box::pin(again)))
+}
+
+fn require_candidate(
+    name: &str,
+    (picked, revision): (PickResult, Revision),
+) -> Result<(PickResult, Revision), ApiError> {
+    if picked.candidates.is_empty() {
+        let error = ApiError::new(
+            Code::NoHealthyInstance,
+            format!("the service has no healthy instance that matches the request service={name}"),
+        );
+        return Err(error.with("service", name).at_revision(revision));
+    }
+    Ok((picked, revision))
+}
+
+/// The `service_not_found` error.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    ApiError::new(Code::ServiceNotFound, format!("no such service service={name}")).with("service", name)
+}
+
+/// What to watch for one instance.
+#[must_use]
+pub fn instance_selection(name: &str, id: &str) -> Selection {
+    Selection::Key(service::key(name, id))
+}

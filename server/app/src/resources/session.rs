@@ -1,0 +1,284 @@
+//! Sessions: lifetimes for keys and claims. A session lives as long as it is renewed, and everything attached to it
+//! ends with it.
+
+mod attached;
+mod keep_alive;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_api::{Code, Span};
+use coracle_raft::node::RenewError;
+use coracle_recipes::EventDescription;
+use coracle_store::command::{OpenSession, UpdateSession};
+use coracle_store::{
+    Attach, Cause, ClaimedResource, Epoch, Event, Key, Millis, Operation, Outcome, Revision, Session,
+    SessionId, View, session,
+};
+
+use crate::auth::ReadFilter;
+use crate::claim::change_at;
+use crate::error::rejection::{rejection_to_error, session_expired};
+use crate::request::write::AppReply;
+use crate::stream::hold::{self, HoldSession, HoldStream};
+use crate::{AdmissionSlot, ApiError, App, Caller, generate_session_id};
+
+pub use attached::{AttachedHold, AttachedWait, SessionAttachments, SessionLoss, SessionLosses};
+pub use keep_alive::HeldSession;
+
+/// The default TTL of a session.
+pub const TTL_DEFAULT: Span = match Span::from_secs(15) {
+    Some(span) => span,
+    None => panic!("15 seconds is a valid span"),
+};
+
+/// Prepares a private session for a single key or claim. Returns the attachment, and the session's ID and TTL.
+#[must_use]
+pub fn private(epoch: Epoch, ttl: Span) -> (Attach, (SessionId, Span)) {
+    let id = generate_session_id(epoch);
+    (Attach::Private(OpenSession::new(id, Millis(ttl.as_millis()))), (id, ttl))
+}
+
+impl App {
+    /// The error for a session that is not alive: it dates from before a restore, or has ended.
+    pub(crate) fn session_gone_error(&self, id: SessionId) -> ApiError {
+        self.previous_epoch_error(id).unwrap_or_else(|| session_expired(id))
+    }
+
+    fn previous_epoch_error(&self, id: SessionId) -> Option<ApiError> {
+        self.node
+            .read(|store| Some(rejection_to_error(&store.view().check_epoch(id).err()?, store.revision())))
+    }
+}
+
+/// A session and everything attached to it.
+pub struct SessionSnapshot {
+    pub session: Arc<Session>,
+    pub create_revision: Revision,
+    pub attached: SessionAttachments,
+    /// The remaining TTL according to the leader. `None` if it was not requested or is unknown.
+    pub valid_for: Option<Duration>,
+}
+
+/// The result of [`renew`].
+pub struct RenewedSession {
+    pub valid_for: Duration,
+    pub holds: Vec<AttachedHold>,
+    pub is_stalled: bool,
+    pub lost: SessionLosses,
+}
+
+/// Opens a session. Returns its ID and remaining TTL.
+///
+/// # Errors
+/// An earlier request with this idempotency key opened the session and it has ended, or the write fails.
+pub async fn open(
+    app: &App,
+    caller: Caller,
+    open: OpenSession,
+) -> Result<AppReply<(SessionId, Span)>, ApiError> {
+    let (received, drawn) = (caller.received, (open.id, Span::from_millis_saturating(open.ttl.0)));
+    let done = app.write(caller, Operation::OpenSession(open)).await?.and_then(|outcome| match outcome {
+        Outcome::Session(id) => Ok(id),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })?;
+    if done.replayed {
+        app.ensure_still_held(done.outcome, &ClaimedResource::session(done.outcome)).await?;
+    }
+    let valid_for = app.initial_ttl(Some(drawn), done.outcome, received).await;
+    Ok(done.map(|id| (id, valid_for)))
+}
+
+/// Renews a session, and updates its progress or metadata. Returns its holds, and what it has lost since the revision
+/// `after`.
+///
+/// # Errors
+/// The session has ended, or the update is rejected. In the second case the session may still have been renewed.
+pub async fn renew(
+    app: &App,
+    caller: Caller,
+    update: UpdateSession,
+    after: Revision,
+) -> Result<RenewedSession, ApiError> {
+    let (id, received, deadline) = (update.id, caller.received, caller.deadline);
+    let who = caller.principal.clone();
+    // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
+    let guarded = !caller.guards.is_empty();
+    let says = update.progress.is_some() || update.meta.is_some();
+    let mut update = (says || guarded).then_some((caller, Operation::UpdateSession(update)));
+    if guarded && let Some((caller, update)) = update.take() {
+        app.write(caller, update).await?;
+    }
+    // Without guards, renew first, because the update may fail if the log is full or slow. The reported holds must be
+    // current even on a lagging node, so it catches up. A leader that renews has already caught up.
+    let leads = || app.node.leader() == Some(app.node.id());
+    let led = leads();
+    let caught_up =
+        async { if led { Ok(()) } else { app.node.unless_cut_off(app.read_barrier(deadline)).await } };
+    let (renewal, mut caught_up) = tokio::join!(app.node.renew(id, deadline), caught_up);
+    if renewal.is_ok() && led && !leads() {
+        // Leadership changed, so another node handled the renewal.
+        caught_up = app.read_barrier(deadline).await;
+    }
+    let valid_for = match renewal {
+        Ok(valid_for) => valid_for,
+        Err(RenewError::Expired) => {
+            app.renewals.forget(id);
+            return Err(app.session_gone_error(id));
+        }
+        Err(error) if guarded => return Err(ApiError::from(error).with_unknown_effect()),
+        Err(error) => return Err(error.into()),
+    };
+    caught_up?;
+    if let Some((caller, update)) = update {
+        let AppReply { revision, .. } = app.write(caller, update).await?;
+        app.node.wait_revision(revision, deadline).await?;
+    }
+    app.renewals.record(id, received, valid_for);
+    Ok(app.node.read(|store| RenewedSession {
+        valid_for,
+        holds: attached::holds(store.view(), id),
+        is_stalled: store.session(id).is_some_and(|session| session.stalled.is_some()),
+        lost: attached::lost(store, &who, id, after),
+    }))
+}
+
+/// Keeps a session alive as long as the client stays connected, and reports what it has lost since the revision
+/// `after`.
+///
+/// # Errors
+/// The session has ended, or the leader cannot be reached.
+pub async fn hold(
+    app: &App,
+    caller: Caller,
+    id: SessionId,
+    after: Option<Revision>,
+    expire_at_once: bool,
+    slot: AdmissionSlot,
+) -> Result<AppReply<HoldStream<HeldSession>>, ApiError> {
+    // The session may have been opened through another node a moment ago.
+    app.node.unless_cut_off(app.read_barrier(caller.deadline)).await?;
+    let known = app.node.read(|store| store.session(id).map(|session| session.ttl.0));
+    let valid_for = app.node.renew(id, caller.deadline).await.map_err(|error| match error {
+        RenewError::Expired => app.session_gone_error(id),
+        error @ RenewError::Unavailable(_) => error.into(),
+    })?;
+    app.renewals.record(id, caller.received, valid_for);
+    let now = app.revision();
+    let revision = after.map_or(now, |after| after.min(now));
+    let ttl = known.map_or(TTL_DEFAULT, Span::from_millis_saturating);
+    let opened = HoldSession { session: id, replayed: false, wait: None };
+    let kept = HeldSession::session(app, id, revision);
+    let stream =
+        HoldStream::open(app, &caller, hold::HoldOptions { ttl, expire_at_once }, opened, slot, kept).await?;
+    Ok(AppReply { revision, replayed: false, outcome: stream })
+}
+
+/// Closes a session. Returns what it released.
+///
+/// # Errors
+/// There is no such session.
+pub async fn close(
+    app: &App,
+    caller: Caller,
+    id: SessionId,
+) -> Result<AppReply<Vec<EventDescription>>, ApiError> {
+    let deadline = caller.deadline;
+    let done = match app.write(caller, Operation::CloseSession(id)).await {
+        Err(error) if error.code == Code::SessionExpired => return Err(not_found(&id.to_string())),
+        done => done?,
+    };
+    app.renewals.forget(id);
+    let revision = done.revision;
+    // The names are in the entry's events, which this node may not have applied yet.
+    let known = app.node.wait_revision(revision, deadline).await.is_ok();
+    let change = if known { app.node.read(|store| change_at(store, revision)) } else { None };
+    done.and_then(|outcome| {
+        let Outcome::Closed(keys) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
+        Ok(match change {
+            Some(change) => {
+                let own = change.events.iter().filter(|event| keys.contains(&event.key));
+                own.filter_map(attached::released).collect()
+            }
+            None => keys.iter().filter_map(|key| attached::released(&deletion_event(key))).collect(),
+        })
+    })
+}
+
+fn deletion_event(key: &Key) -> Event {
+    Event { key: key.clone(), record: None, previous: None, cause: Cause::SessionClosed }
+}
+
+/// Reads a session.
+///
+/// # Errors
+/// `session_expired` if the history shows that it has ended, otherwise `session_not_found` or `epoch_changed`.
+pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision), ApiError> {
+    let (shown, revision, was) = app.node.read(|store| {
+        let shown = store.session(id).map(|session| SessionSnapshot::of(store.view(), session));
+        let was = shown.is_some() || store.key_history(&session::key(id)).next().is_some();
+        (shown, store.revision(), was)
+    });
+    match shown {
+        Some(mut shown) => {
+            fill_in(app, std::slice::from_mut(&mut shown), revision).await;
+            Ok((shown, revision))
+        }
+        // The history shows that the session existed, which is more precise than "not found".
+        None if was => Err(session_expired(id).at_revision(revision)),
+        None => Err(app.previous_epoch_error(id).unwrap_or_else(|| not_found(&id.to_string()))),
+    }
+}
+
+/// Adds what listings omit while they hold the state lock: wait queue positions, and each session's remaining TTL.
+pub async fn fill_in(app: &App, sessions: &mut [SessionSnapshot], at: Revision) {
+    app.count_positions(at, sessions.iter_mut().flat_map(|shown| &mut shown.attached.waits).collect()).await;
+    let ids: Vec<_> = sessions.iter().map(|shown| shown.session.id).collect();
+    for (shown, left) in sessions.iter_mut().zip(app.remaining_ttls(&ids).await) {
+        shown.valid_for = left;
+    }
+}
+
+/// Lists up to `limit` visible session IDs that start with `prefix` and sort after `after`. IDs sort the same as text
+/// and as numbers.
+#[must_use]
+pub fn ids(
+    view: View<'_>,
+    filter: &ReadFilter,
+    prefix: &str,
+    after: Option<&str>,
+    limit: usize,
+) -> Vec<String> {
+    let least = u64::from_str_radix(&format!("{prefix:0<16}"), 16);
+    let Some(before) = least.ok().filter(|_| prefix.len() <= 16) else { return Vec::new() };
+    let after = after.and_then(|after| after.parse().ok());
+    let start = after.max(before.checked_sub(1).map(SessionId));
+    let Ok(end) = u64::from_str_radix(&format!("{prefix:f<16}"), 16) else { return Vec::new() };
+    let found =
+        view.sessions(start).take_while(|it| it.id.0 <= end).filter(|it| filter.allows_session(view, it));
+    found.map(|it| it.id.to_string()).take_while(|id| id.starts_with(prefix)).take(limit).collect()
+}
+
+impl SessionSnapshot {
+    fn of(view: View<'_>, session: &Arc<Session>) -> Self {
+        let record = view.get(&session::key(session.id));
+        Self {
+            session: session.clone(),
+            create_revision: record.map_or(Revision(0), |record| record.create_revision),
+            attached: attached::attached(view, session.id),
+            valid_for: None,
+        }
+    }
+
+    /// Reads a session by its hexadecimal ID, without the fields that [`fill_in`] adds.
+    #[must_use]
+    pub fn by_id(view: View<'_>, id: &str) -> Option<Self> {
+        Some(Self::of(view, &*view.session(SessionId(u64::from_str_radix(id, 16).ok()?))?))
+    }
+}
+
+/// The `session_not_found` error.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    ApiError::new(Code::SessionNotFound, format!("no such session session={name}")).with("session", name)
+}

@@ -1,0 +1,178 @@
+//! Topics: logs of messages that every reader can follow, and their durable subscriptions.
+
+mod consume;
+mod messages;
+mod receive;
+mod subscription;
+mod watch;
+
+use coracle_api::Code;
+use coracle_recipes::topic::{self, Operation, Outcome, Publish, Retention, TopicDetails};
+use coracle_store::Revision;
+
+use crate::request::objects::ObjectReader;
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
+
+pub use consume::{SubscriptionConsumer, hold};
+pub use messages::{TopicMessagePage, TopicReadRequest, TopicStart, message, position, read};
+pub use receive::{SubscriptionReceived, receive};
+pub use subscription::{
+    ListedSubscription, Subscribed, SubscriptionSettled, SubscriptionSnapshot, count_lag, list,
+    read as read_subscription, seek, settle, subscribe, unsubscribe,
+};
+pub use watch::{TopicSource, watch_messages};
+
+/// Reads and lists topics.
+pub static TOPICS: ObjectReader<TopicDetails> = ObjectReader {
+    recipe: topic::NAME,
+    names: topic::names,
+    read: |view, name, _| topic::read(view, name),
+    scans_all_keys: false,
+};
+
+/// The maximum number of log entries for one delete. It covers more messages than a topic is likely to keep.
+const DELETE_ENTRIES: u64 = 100_000;
+
+/// The seqs of the first and the last published message.
+#[derive(Debug, Clone, Copy)]
+pub struct PublishedRange {
+    pub first: u64,
+    pub last: u64,
+}
+
+/// The result of [`configure`].
+#[derive(Debug)]
+pub struct TopicConfigured {
+    /// The topic had no retention settings before.
+    pub is_new: bool,
+    pub topic: TopicDetails,
+}
+
+/// How many messages and subscriptions were deleted with a topic.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct TopicDeletion {
+    pub messages: u64,
+    pub subscriptions: u64,
+}
+
+/// Publishes messages atomically and in order.
+///
+/// # Errors
+/// The topic's last seq is not the expected one, or the topic is full.
+pub async fn publish(
+    app: &App,
+    caller: Caller,
+    publish: Publish,
+) -> Result<AppReply<PublishedRange>, ApiError> {
+    app.run_recipe(caller, Operation::Publish(publish)).await?.and_then(|outcome| match outcome {
+        Outcome::Published(first, last) => Ok(PublishedRange { first, last }),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// Sets the retention of a topic.
+///
+/// # Errors
+/// The write fails (see [`App::write`]).
+pub async fn configure(
+    app: &App,
+    caller: Caller,
+    name: &str,
+    retention: Retention,
+) -> Result<AppReply<TopicConfigured>, ApiError> {
+    let done = app.run_recipe(caller, Operation::Configure(name.into(), Some(retention))).await?;
+    app.catch_up(done.revision).await?;
+    done.and_then(|outcome| {
+        let Outcome::Configured(is_new, _) = outcome else {
+            return Err(ApiError::unexpected_outcome(&outcome));
+        };
+        let topic = app.node.read(|store| topic::read(store.view(), name));
+        Ok(TopicConfigured { is_new, topic: topic.ok_or_else(|| not_found(name))? })
+    })
+}
+
+/// Deletes a topic, in as many log entries as needed.
+///
+/// # Errors
+/// There is no such topic.
+pub async fn delete(app: &App, caller: &Caller, name: &str) -> Result<AppReply<TopicDeletion>, ApiError> {
+    let mut deleted = AppReply { revision: Revision(0), replayed: false, outcome: TopicDeletion::default() };
+    for part in 0..DELETE_ENTRIES {
+        let caller = caller.part(part).with_deadline(app.deadline());
+        let done = match app.run_recipe(caller, Operation::Delete(name.into())).await {
+            // A concurrent request deleted the rest.
+            Err(error) if part > 0 && error.code == Code::TopicNotFound => break,
+            done => done?,
+        };
+        let Outcome::Deleted(messages, subscriptions, more) = done.outcome else {
+            return Err(ApiError::unexpected_outcome(&done.outcome));
+        };
+        deleted.replayed |= done.replayed && part == 0;
+        deleted.revision = done.revision;
+        deleted.outcome.messages += messages;
+        deleted.outcome.subscriptions += subscriptions;
+        if !more {
+            break;
+        }
+    }
+    Ok(deleted)
+}
+
+/// The `topic_not_found` error.
+#[must_use]
+pub fn not_found(name: &str) -> ApiError {
+    let detail = format!("no such topic: it has no messages, settings or subscriptions topic={name}");
+    ApiError::new(Code::TopicNotFound, detail).with("topic", name)
+}
+
+/// Converts a topic or subscription rejection into an API error.
+#[must_use]
+pub fn rejection_error(rejection: &topic::Rejection) -> ApiError {
+    use coracle_recipes::topic::Rejection;
+    match rejection {
+        Rejection::NoSubject(text) => {
+            let detail = format!("invalid topic name or pattern: use parts separated by dots; in a pattern, * and > replace whole parts actual={text:?}");
+            ApiError::invalid_argument("name", detail)
+        }
+        Rejection::Stale => ApiError::new(Code::ReceiptStale, "the receipt is stale: its message was already settled, or has been redelivered"),
+        Rejection::LastSeq(actual) => {
+            let detail = format!("precondition failed: the topic has a different last seq last_seq={actual}");
+            ApiError::new(Code::SeqMismatch, detail).with("last_seq", actual)
+        }
+        // The counts were redacted for a principal without read permission.
+        Rejection::Full(0, 0) => ApiError::new(Code::TopicFull, "the topic is full: the publish would exceed its retention limits"),
+        Rejection::Full(messages, bytes) => {
+            let detail = format!("the topic is full: the publish would exceed its retention limits messages={messages} bytes={bytes}");
+            ApiError::new(Code::TopicFull, detail).with("messages", messages).with("bytes", bytes)
+        }
+        Rejection::TooLarge => {
+            ApiError::new(Code::TooLarge, "the publish is larger than the topic's whole retention; publish less at once, or raise the retention limit=retention")
+                .with("limit", "retention")
+        }
+        Rejection::NoTopic => {
+            ApiError::new(Code::TopicNotFound, "no such topic: it has no messages, settings or subscriptions")
+        }
+        Rejection::NoSubscription => ApiError::new(Code::SubscriptionNotFound, "no such subscription"),
+        Rejection::Consumed(session, since) => {
+            let detail = format!("the subscription is exclusive, and another session is its consumer session={session} since={since}");
+            ApiError::new(Code::SubscriptionBusy, detail)
+                .with("session", session.to_string())
+                .with("since", since.0)
+        }
+        Rejection::NeedsSession => ApiError::new(
+            Code::SessionRequired,
+            "an exclusive subscription identifies its consumer by session; give session or ttl",
+        ),
+        Rejection::TooManyInFlight(most) => {
+            let detail = format!("too many deliveries are in flight; ack or nack some first max={most}");
+            ApiError::new(Code::TooManyInFlight, detail).with("max", most)
+        }
+        Rejection::TooManySubscriptions(most) => {
+            let detail = format!(
+                "the topic has too many subscriptions; delete unused ones (see their last_read), or share one between consumers limit=subscriptions_per_topic max={most}"
+            );
+            ApiError::new(Code::TooLarge, detail).with("limit", "subscriptions_per_topic").with("max", most)
+        }
+    }
+}

@@ -1,0 +1,372 @@
+//! Receives from a durable subscription, immediately or after waiting for a message.
+//!
+//! A waiting receiver stores no key. It only watches for new and requeued messages, so the cost of a publish does not
+//! depend on the number of waiters. On each node, only the first receiver in the local queue reads and proposes, and
+//! the next is woken once it has its result. An entry is proposed only if there is something to deliver, and each entry
+//! delivers to one receiver.
+
+use std::time::Duration;
+
+use coracle_api::{Code, Span};
+use coracle_recipes as recipes;
+use coracle_recipes::topic::{
+    self, MessagePosition, Nack, Operation, Outcome, Receipt, Receive, Received, Settle, Subscription,
+    SubscriptionName,
+};
+use coracle_store::command::OpenSession;
+use coracle_store::{Attach, Revision, SessionId, View};
+use tokio::time::Instant;
+
+use crate::app::generate_session_id;
+use crate::error::rejection::session_expired;
+use crate::request::delivery::DeliveryReply;
+use crate::request::undo::{Undo, UndoGuard};
+use crate::request::write::AppReply;
+use crate::wait::deferred::Deferred;
+use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
+use crate::wait::wakeup::{WaiterWatches, WakeReason};
+use crate::{ApiError, App, Caller};
+
+/// The number of messages scanned before the cursor is advanced past those that do not match.
+const SKIP_LIMIT: usize = 1_024;
+
+/// The result of [`receive`].
+#[derive(Debug)]
+pub struct SubscriptionReceived {
+    pub received: Received,
+    /// Which of the receipts that the request acknowledged were current.
+    pub acks: Vec<bool>,
+    /// The session that holds the deliveries or the exclusive consumer's role, and its remaining TTL.
+    pub session: Option<(SessionId, Span)>,
+    /// A lower bound on the time between the request's arrival and the start of the visibility timeout.
+    pub waited: Duration,
+}
+
+/// Receives messages, waiting up to `wait`. The result may be empty.
+///
+/// # Errors
+/// Another session is the exclusive consumer, too many messages are in flight, or there is no such subscription.
+pub async fn receive(
+    app: &App,
+    caller: Caller,
+    receive: Receive,
+    wait: Span,
+) -> Result<Deferred<AppReply<SubscriptionReceived>>, ApiError> {
+    let received = caller.received;
+    let mut receiving = SubscriptionReceiver::new(app, caller, receive);
+    let mut answered = receiving.propose().await?;
+    while answered.should_continue(wait, received) || (receiving.is_behind && !answered.is_final()) {
+        answered = receiving.propose().await?;
+    }
+    if answered.is_final() || wait.is_zero() {
+        return receiving.finish(answered).await.map(Deferred::Ready);
+    }
+    // The request may already have had an effect: acknowledgments, or a session as the exclusive consumer.
+    let is_changed = !receiving.settled.is_empty() || !matches!(receiving.receive.attach, Attach::None);
+    let told = move |error: ApiError| if is_changed { error.with_unknown_effect() } else { error };
+    let (slot, end) = (app.admit_waiter().map_err(told)?, received + wait.as_duration());
+    Ok(Deferred::Pending(Box::pin(async move {
+        let _place = slot;
+        receiving.wait(answered, end).await.map_err(told)
+    })))
+}
+
+/// The state of one receive request.
+pub(super) struct SubscriptionReceiver {
+    pub app: App,
+    pub receive: Receive,
+    caller: Caller,
+    /// The number of entries proposed. Each uses a key derived from the request's idempotency key, so that a retry
+    /// finds what the request received.
+    part: u64,
+    settled: Vec<bool>,
+    private: Option<ReceiverSession>,
+    replayed: bool,
+    /// An earlier request with this key continued past the last entry, or undid its delivery.
+    is_behind: bool,
+    waited: Duration,
+    /// Undoes the last entry's delivery unless the client gets the response.
+    undo_guard: Option<UndoGuard>,
+}
+
+/// The private session of a receive.
+struct ReceiverSession {
+    open: OpenSession,
+    /// Set once something is attached to the session.
+    renewal: Option<SessionRenewer>,
+}
+
+/// The result of one proposed receive.
+pub(super) enum ReceiveAttempt {
+    Received(Revision, Received),
+    /// Another session is the exclusive consumer.
+    Busy(ApiError),
+}
+
+impl ReceiveAttempt {
+    /// Whether there are deliveries or a gap to respond with.
+    fn is_final(&self) -> bool {
+        matches!(self, Self::Received(_, got) if !got.deliveries.is_empty() || got.gap.is_some())
+    }
+
+    /// Whether another entry should be proposed, because there are more messages to scan.
+    fn should_continue(&self, wait: Span, received: Instant) -> bool {
+        matches!(self, Self::Received(_, got) if got.more && got.gap.is_none())
+            && (wait.is_zero() || received.elapsed() < wait.as_duration())
+    }
+}
+
+impl SubscriptionReceiver {
+    pub fn new(app: &App, caller: Caller, receive: Receive) -> Self {
+        let private = match &receive.attach {
+            Attach::Private(open) => Some(ReceiverSession { open: open.clone(), renewal: None }),
+            Attach::None | Attach::Session(_) | Attach::Keep => None,
+        };
+        Self {
+            app: app.clone(),
+            receive,
+            caller,
+            part: 0,
+            settled: Vec::new(),
+            private,
+            replayed: false,
+            is_behind: false,
+            waited: Duration::ZERO,
+            undo_guard: None,
+        }
+    }
+
+    /// Proposes the receive.
+    pub async fn propose(&mut self) -> Result<ReceiveAttempt, ApiError> {
+        let caller = self.caller.part(self.part).with_deadline(self.app.deadline());
+        self.is_behind = false;
+        // Messages that are acknowledged on delivery cannot be requeued.
+        let from = (!self.receive.ack).then(|| self.receive.from.clone());
+        let undo = Box::new(move |outcome: &recipes::Outcome| undo_receive(from?, outcome));
+        let operation = Operation::Receive(self.receive.clone()).into();
+        let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
+            match self.app.deliver(caller, &operation, undo).await {
+                Err(error) if error.code == Code::SubscriptionBusy => return Ok(ReceiveAttempt::Busy(error)),
+                handed => handed?,
+            };
+        // A rejection is not stored, so its idempotency key is still unused and only a success advances the part.
+        self.part += 1;
+        self.undo_guard = Some(undo_guard);
+        let recipes::Outcome::Topic(Outcome::Received(mut got)) = done.outcome else {
+            return Err(ApiError::unexpected_outcome(&done.outcome));
+        };
+        if done.replayed {
+            self.replayed = true;
+            self.is_behind = was_given_back || self.app.has_idempotency_key(&self.caller.part(self.part));
+            let Receive { from, ack, .. } = &self.receive;
+            self.app.node.read(|store| {
+                got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
+            });
+        }
+        // Receipts are acknowledged once, in the first entry that is not rejected.
+        if !self.receive.acks.is_empty() {
+            self.receive.acks.clear();
+            self.settled.clone_from(&got.acks);
+        }
+        if let Some(session) = got.session {
+            self.adopt_session(session, done.revision, done.replayed).await?;
+        }
+        Ok(ReceiveAttempt::Received(done.revision, got))
+    }
+
+    /// Records that the client has the last entry's deliveries, so they are not undone.
+    pub fn confirm_delivery(&mut self) {
+        if let Some(mut undo_guard) = self.undo_guard.take() {
+            undo_guard.disarm();
+        }
+    }
+
+    /// Switches to the session that the entry used, because a retry gets the private session of the earlier request.
+    /// That session lives only if something is attached to it: deliveries, or the exclusive consumer's role.
+    async fn adopt_session(
+        &mut self,
+        session: SessionId,
+        revision: Revision,
+        replayed: bool,
+    ) -> Result<(), ApiError> {
+        let Some(ReceiverSession { open, renewal }) = &mut self.private else { return Ok(()) };
+        self.app.catch_up(revision).await?;
+        if self.app.node.read(|store| store.session(session).is_some()) {
+            self.receive.attach = Attach::Session(session);
+            let own = SessionRenewer::new(session, ttl(open).as_duration(), self.caller.received);
+            renewal.get_or_insert(own.resumed_if(replayed));
+        } else {
+            open.id = generate_session_id(self.app.epoch());
+            self.receive.attach = Attach::Private(open.clone());
+            *renewal = None;
+        }
+        Ok(())
+    }
+
+    /// Waits until there is something to deliver, or until `end`.
+    async fn wait(
+        mut self,
+        mut answered: ReceiveAttempt,
+        end: Instant,
+    ) -> Result<AppReply<SubscriptionReceived>, ApiError> {
+        let (app, name) = (self.app.clone(), self.receive.from.clone());
+        let mut line = std::pin::pin!(app.receivers.wait_for_front(local_queue_name(&name)));
+        let first = loop {
+            match app.wait_for_wakeup(&mut line, Some(self.next_wakeup(end))).await {
+                WakeReason::Changed(first) => break first,
+                WakeReason::Timeout if Instant::now() >= end => return self.finish(answered).await,
+                // Boxed, here and below, so that rare steps do not make every waiter's future larger.
+                WakeReason::Timeout => Box::pin(self.renew()).await?,
+                WakeReason::Evicted(why) => return Err(why.into()),
+            }
+        };
+        let mut watches = WaiterWatches::default();
+        watches.set(&app.node, vec![topic::message_selection(&name.subject), topic::wake_selection(&name)]);
+        let mut seen = ReceiverScan::default();
+        loop {
+            let ready = app.node.read(|store| seen.check(store.view(), &name, &self.receive.attach));
+            match ready {
+                ReceiveReadiness::Gone | ReceiveReadiness::Yes => {
+                    self.waited = self.caller.received.elapsed();
+                    answered = Box::pin(self.propose()).await?;
+                    if answered.is_final() {
+                        drop(first);
+                        return Box::pin(self.finish(answered)).await;
+                    }
+                    if ready == ReceiveReadiness::Yes {
+                        continue;
+                    }
+                }
+                ReceiveReadiness::More => {
+                    tokio::task::yield_now().await;
+                    continue;
+                }
+                ReceiveReadiness::No => {}
+            }
+            if let WakeReason::Evicted(why) =
+                app.wait_for_wakeup(watches.changed(), Some(self.next_wakeup(end))).await
+            {
+                return Err(why.into());
+            }
+            Box::pin(self.renew()).await?;
+            if Instant::now() >= end {
+                return Box::pin(self.finish(answered)).await;
+            }
+        }
+    }
+
+    /// The next time to wake up: `end`, or an earlier renewal of the private session.
+    fn next_wakeup(&self, end: Instant) -> Instant {
+        let renewal = self.private.as_ref().and_then(|private| private.renewal.as_ref());
+        renewal.map_or(end, |renewal| end.min(renewal.next))
+    }
+
+    /// Renews the private session, if it exists and a renewal is due.
+    async fn renew(&mut self) -> Result<(), ApiError> {
+        let Some(ReceiverSession { renewal, .. }) = &mut self.private else { return Ok(()) };
+        let Some(own) = renewal.as_mut().filter(|renewal| renewal.is_due()) else { return Ok(()) };
+        let session = own.session;
+        if self.app.node.read(|store| store.session(session).is_none()) {
+            // Nothing was attached to the session, so it ended with the entry that opened it.
+            *renewal = None;
+            return Ok(());
+        }
+        match own.renew(&self.app).await {
+            RenewalAttempt::Renewed | RenewalAttempt::RetryLater => Ok(()),
+            RenewalAttempt::Lost(_) => Err(session_expired(session)),
+        }
+    }
+
+    async fn finish(mut self, answered: ReceiveAttempt) -> Result<AppReply<SubscriptionReceived>, ApiError> {
+        let (revision, received) = match answered {
+            ReceiveAttempt::Received(revision, received) => (revision, received),
+            ReceiveAttempt::Busy(error) => return Err(error),
+        };
+        // Also report the session of a receiver that has become the exclusive consumer but has no messages yet.
+        let is_own = self.private.is_some() && matches!(self.receive.attach, Attach::Session(_));
+        let holds = received.session.filter(|_| is_own || !received.deliveries.is_empty());
+        let session = match (holds, self.private.as_ref().map(|private| ttl(&private.open))) {
+            (None, _) => None,
+            (Some(session), Some(ttl)) if !self.replayed && self.waited.is_zero() => {
+                self.app.renewals.record(session, self.caller.received, ttl.as_duration());
+                Some((session, ttl))
+            }
+            (Some(session), _) => Some((session, self.app.remaining_ttl(session).await)),
+        };
+        self.confirm_delivery();
+        let outcome = SubscriptionReceived { received, acks: self.settled, session, waited: self.waited };
+        Ok(AppReply { revision, replayed: self.replayed, outcome })
+    }
+}
+
+fn ttl(open: &OpenSession) -> Span {
+    Span::from_millis_saturating(open.ttl.0)
+}
+
+/// Builds the undo that requeues the deliveries of a client that has disconnected.
+fn undo_receive(from: SubscriptionName, outcome: &recipes::Outcome) -> Option<Undo> {
+    let recipes::Outcome::Topic(Outcome::Received(got)) = outcome else { return None };
+    let receipts: Vec<Receipt> = got.deliveries.iter().map(|delivery| delivery.receipt).collect();
+    (!receipts.is_empty()).then(|| Undo::Program(Box::new(requeue_uncounted(from, receipts).into())))
+}
+
+/// The operation that requeues messages without counting their delivery.
+pub(super) fn requeue_uncounted(from: SubscriptionName, receipts: Vec<Receipt>) -> Operation {
+    Operation::Settle(from, receipts, Settle::Nack(Nack { uncounted: true, ..Nack::default() }))
+}
+
+/// The name of a subscription's local queue of receivers.
+pub(super) fn local_queue_name(name: &SubscriptionName) -> String {
+    format!("{}\n{}", name.subject, name.name)
+}
+
+/// Whether a receive should be proposed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReceiveReadiness {
+    Yes,
+    No,
+    /// There is more to scan.
+    More,
+    /// The subscription no longer exists. A proposal will return that error.
+    Gone,
+}
+
+/// How far a waiting receiver has scanned.
+#[derive(Default)]
+pub(super) struct ReceiverScan {
+    cursor: MessagePosition,
+    upto: MessagePosition,
+    skipped: usize,
+}
+
+impl ReceiverScan {
+    /// Checks whether a receive would deliver anything. Each message is scanned only once.
+    pub fn check(&mut self, view: View<'_>, name: &SubscriptionName, attach: &Attach) -> ReceiveReadiness {
+        let Some(subscription) = topic::subscription(view, name) else { return ReceiveReadiness::Gone };
+        let session = match attach {
+            Attach::Session(id) => Some(*id),
+            Attach::Private(open) => Some(open.id),
+            Attach::None | Attach::Keep => None,
+        };
+        if topic::consumer(view, name).is_some_and(|(consumer, ..)| Some(consumer) != session) {
+            return ReceiveReadiness::No;
+        }
+        self.sync_cursor(&subscription);
+        let pending = topic::pending(view, name, &subscription, self.upto, SKIP_LIMIT);
+        self.upto = pending.upto;
+        self.skipped += pending.scanned;
+        if pending.ready || self.skipped >= SKIP_LIMIT {
+            // Either there is a message, or the cursor should be advanced past messages that do not match.
+            self.skipped = 0;
+            return ReceiveReadiness::Yes;
+        }
+        if pending.end { ReceiveReadiness::No } else { ReceiveReadiness::More }
+    }
+
+    fn sync_cursor(&mut self, subscription: &Subscription) {
+        let cursor = subscription.cursor;
+        if cursor != self.cursor || self.upto == MessagePosition::default() {
+            *self = Self { cursor, upto: cursor, skipped: 0 };
+        }
+    }
+}

@@ -1,0 +1,207 @@
+//! Creates, reads, seeks and deletes durable subscriptions, and settles their deliveries.
+
+use coracle_recipes::topic::{
+    self, Lag, LagCounter, Operation, Outcome, Receipt, Settings, Settle, Start, Subscription,
+    SubscriptionName,
+};
+use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, SessionId, Store, View};
+
+use super::messages::TopicStart;
+use crate::request::objects::{ListNames, ObjectLister, ReadObject};
+use crate::request::write::AppReply;
+use crate::{ApiError, App, Caller};
+
+/// A subscription whose lag has not been counted yet.
+#[derive(Debug)]
+pub struct ListedSubscription {
+    name: SubscriptionName,
+    subscription: Subscription,
+    consumer: Option<SessionId>,
+}
+
+/// A subscription as clients see it.
+#[derive(Debug)]
+pub struct SubscriptionSnapshot {
+    pub name: SubscriptionName,
+    pub subscription: Subscription,
+    pub lag: Lag,
+    /// The consumer of an exclusive subscription.
+    pub consumer: Option<SessionId>,
+}
+
+/// The result of [`subscribe`].
+#[derive(Debug)]
+pub struct Subscribed {
+    pub is_new: bool,
+    pub subscription: SubscriptionSnapshot,
+}
+
+/// The result of [`settle`].
+#[derive(Debug)]
+pub struct SubscriptionSettled {
+    /// For each receipt, whether it was of a current delivery.
+    pub settled: Vec<bool>,
+    /// The new visibility timeout of renewed deliveries.
+    pub visibility: Option<Millis>,
+}
+
+impl ListedSubscription {
+    fn of(view: View<'_>, name: SubscriptionName) -> Option<Self> {
+        let subscription = topic::subscription(view, &name)?;
+        let consumer = topic::consumer(view, &name).map(|(session, ..)| session);
+        Some(Self { name, subscription, consumer })
+    }
+}
+
+/// A lister for the subscriptions of a topic or pattern. [`count_lag`] adds the lag to a page of them.
+#[must_use]
+pub fn list(subject: &str) -> ObjectLister<impl ListNames, impl ReadObject<ListedSubscription>> {
+    let names =
+        move |view: View<'_>, after: Option<&str>, limit| topic::subscriptions(view, subject, after, limit);
+    let show = move |view: View<'_>, name: &str| {
+        ListedSubscription::of(view, SubscriptionName { subject: subject.into(), name: name.into() })
+    };
+    ObjectLister { names, read: show, scanned_recipe: None }
+}
+
+/// Counts the lag of subscriptions that were listed at `revision`, in many short reads of the state. With `past`, it
+/// reads that historical revision.
+///
+/// # Errors
+/// The revision `past` is compacted.
+pub async fn count_lag(
+    app: &App,
+    subject: &str,
+    revision: Revision,
+    past: Option<Revision>,
+    listed: Vec<ListedSubscription>,
+) -> Result<Vec<SubscriptionSnapshot>, HistoryError> {
+    let parts = |ListedSubscription { name, subscription, consumer }| ((name, subscription), consumer);
+    let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
+    let mut lags = LagCounter::of(subject, revision, subscriptions);
+    let look = |store: &Store, lags: &LagCounter| match past {
+        Some(past) => Ok(lags.scan(store.view_at(past)?, true)),
+        None => Ok(lags.scan(store.view(), false)),
+    };
+    while lags.count(app.node.read(|store| look(store, &lags))?) {
+        tokio::task::yield_now().await;
+    }
+    let read =
+        |((name, subscription, lag), consumer)| SubscriptionSnapshot { name, subscription, lag, consumer };
+    Ok(lags.finish().zip(consumers).map(read).collect())
+}
+
+/// Reads one subscription from this node's state. Also returns the revision that was read.
+///
+/// # Errors
+/// There is no such subscription.
+pub async fn read(app: &App, name: &SubscriptionName) -> Result<(SubscriptionSnapshot, Revision), ApiError> {
+    let (listed, revision) =
+        app.node.read(|store| (ListedSubscription::of(store.view(), name.clone()), store.revision()));
+    let counted = count_lag(app, &name.subject, revision, None, listed.into_iter().collect()).await?.pop();
+    Ok((counted.ok_or_else(|| not_found(name).at_revision(revision))?, revision))
+}
+
+/// Creates a subscription, or updates its settings.
+///
+/// # Errors
+/// The topic or pattern has too many subscriptions.
+pub async fn subscribe(
+    app: &App,
+    caller: Caller,
+    name: SubscriptionName,
+    settings: Settings,
+    begin: TopicStart,
+) -> Result<AppReply<Subscribed>, ApiError> {
+    begin.check(app, &caller, &name.subject, "from").await?;
+    let start = start(app, &caller, &name, begin).await?;
+    let done = app.run_recipe(caller, Operation::Subscribe(name.clone(), settings, start)).await?;
+    let Outcome::Subscribed(is_new, _) = done.outcome else {
+        return Err(ApiError::unexpected_outcome(&done.outcome));
+    };
+    let subscription = read_after(app, &name, done.revision).await?;
+    Ok(done.map(|_| Subscribed { is_new, subscription }))
+}
+
+/// Deletes a subscription.
+///
+/// # Errors
+/// There is no such subscription.
+pub async fn unsubscribe(
+    app: &App,
+    caller: Caller,
+    name: SubscriptionName,
+) -> Result<AppReply<()>, ApiError> {
+    Ok(app.run_recipe(caller, Operation::Unsubscribe(name)).await?.map(|_| ()))
+}
+
+/// Moves a subscription to another position, and forgets its deliveries in flight.
+///
+/// # Errors
+/// There is no such subscription.
+pub async fn seek(
+    app: &App,
+    caller: Caller,
+    name: SubscriptionName,
+    to: TopicStart,
+) -> Result<AppReply<SubscriptionSnapshot>, ApiError> {
+    to.check(app, &caller, &name.subject, "to").await?;
+    let start = start(app, &caller, &name, to).await?;
+    let done = app.run_recipe(caller, Operation::Seek(name.clone(), start)).await?;
+    let subscription = read_after(app, &name, done.revision).await?;
+    Ok(done.map(|_| subscription))
+}
+
+/// Acknowledges, requeues or renews deliveries.
+///
+/// # Errors
+/// There is no such subscription.
+pub async fn settle(
+    app: &App,
+    caller: Caller,
+    name: SubscriptionName,
+    receipts: Vec<Receipt>,
+    how: Settle,
+) -> Result<AppReply<SubscriptionSettled>, ApiError> {
+    app.run_recipe(caller, Operation::Settle(name, receipts, how)).await?.and_then(|outcome| match outcome {
+        Outcome::Settled(settled, visibility) => Ok(SubscriptionSettled { settled, visibility }),
+        other => Err(ApiError::unexpected_outcome(&other)),
+    })
+}
+
+/// Resolves the start position. Positions that depend on retained messages are looked up here, so that the entry costs
+/// the same for any position. For the newest message, the entry searches again among those published since.
+async fn start(
+    app: &App,
+    caller: &Caller,
+    name: &SubscriptionName,
+    begin: TopicStart,
+) -> Result<Start, ApiError> {
+    match begin {
+        TopicStart::New => return Ok(Start::New),
+        TopicStart::First => return Ok(Start::First),
+        TopicStart::After(_) | TopicStart::Last | TopicStart::Seq(_) | TopicStart::Time(_) => {}
+    }
+    app.read_barrier(caller.deadline).await?;
+    let place = begin.position_before(app, &name.subject).await;
+    let decided = begin == TopicStart::Last && app.node.read(Store::level) >= FeatureLevel::UNIQUE_TOKENS;
+    Ok(if decided { Start::Last(place) } else { Start::After(place) })
+}
+
+/// Reads the subscription after this node has applied `revision`.
+async fn read_after(
+    app: &App,
+    name: &SubscriptionName,
+    revision: Revision,
+) -> Result<SubscriptionSnapshot, ApiError> {
+    app.catch_up(revision).await?;
+    Ok(read(app, name).await?.0)
+}
+
+fn not_found(name: &SubscriptionName) -> ApiError {
+    let SubscriptionName { subject, name } = name;
+    let detail = format!("no such subscription topic={subject} subscription={name}");
+    ApiError::new(coracle_api::Code::SubscriptionNotFound, detail)
+        .with("topic", subject)
+        .with("subscription", name)
+}

@@ -1,0 +1,5 @@
+//! Long-lived responses: watch streams report changes, and hold streams keep a session or a claim while the client
+//! stays connected.
+
+pub mod hold;
+pub mod watch;

@@ -1,0 +1,364 @@
+//! The watch source for keys: an optional snapshot at one revision, then every change after it.
+
+use std::sync::Arc;
+
+use coracle_store::etcd::is_lease;
+use coracle_store::{
+    Change, HistoryError, InjectedBug, Key, Order, RangePage, RangeRead, Record, Revision, Selection, Store,
+    View, session,
+};
+
+use super::{SourceStep, WatchFrame, WatchSource, WatchStage, WatchStream};
+use crate::request::objects::{ObjectLister, aside};
+use crate::request::read::{Freshness, MAX_REVISIONS_AHEAD};
+use crate::{ApiError, App, Caller};
+
+/// The maximum number of changes scanned per acquisition of the state lock.
+const SCAN_LIMIT: usize = 2048;
+/// The maximum number and total size of the changes in one frame. A larger change gets a frame of its own.
+const BATCH: usize = 128;
+const BATCH_BYTES: usize = 64 * 1024;
+/// The maximum number and total size of the items in one snapshot frame.
+const PART: usize = 256;
+const PART_BYTES: usize = 256 * 1024;
+/// The approximate size of an item in addition to its key and value.
+const ITEM_BYTES: usize = 128;
+
+/// What a watch covers.
+pub struct WatchScope {
+    /// A change is sent, with all its events, if one of its events is in this selection.
+    pub selection: Selection,
+    pub snapshot: WatchSnapshotKind,
+}
+
+/// What the snapshot before the changes contains.
+pub enum WatchSnapshotKind {
+    Nothing,
+    /// The keys of the selection with their records.
+    Records,
+    /// The objects of a resource type, of any number and size.
+    Objects(ObjectLister<ListNamesFn, ReadObjectFn>),
+}
+
+/// Lists a limited number of names after a given name.
+pub type ListNamesFn = Box<dyn Fn(View<'_>, Option<&str>, usize) -> Vec<String> + Send + Sync>;
+/// Reads one object, and returns a function that serializes it after the state lock is released.
+pub type ReadObjectFn = Box<dyn Fn(View<'_>, &str) -> Option<SerializeFn> + Send + Sync>;
+/// Serializes an object in the format of the requesting protocol.
+pub type SerializeFn = Box<dyn FnOnce() -> Vec<u8> + Send>;
+
+/// A part of a snapshot.
+#[derive(Debug)]
+pub enum SnapshotItems {
+    Records(Vec<(Key, Arc<Record>)>),
+    /// Objects serialized in the format of the requesting protocol.
+    Objects(Vec<Vec<u8>>),
+}
+
+/// Where a watch starts.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct WatchStart {
+    /// Start after this revision. `None` starts at the current revision.
+    pub after: Option<Revision>,
+    /// If `after` is `None`, send a snapshot first.
+    pub snapshot: bool,
+    pub on_gap: OnGap,
+    /// Allow `after` to be slightly in the future. Otherwise a revision that the cluster has not reached is a gap.
+    pub ahead: bool,
+}
+
+/// What to do if some changes since `after` are no longer retained.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum OnGap {
+    /// Report the gap and send a snapshot, but fail after a restore, which may have undone changes that the client saw.
+    #[default]
+    ReportWithinEpoch,
+    Report,
+    Fail,
+}
+
+/// A [`WatchSource`] that reads keys and their history.
+pub struct KeySource {
+    scope: WatchScope,
+    gap: Option<(Revision, Revision)>,
+    at: KeyCursor,
+    /// The row of a watched lease, as last sent to the client. Changes to it are not in the history, so the stream
+    /// sends a new snapshot instead.
+    lease: Option<Arc<Record>>,
+}
+
+#[derive(Debug, Clone)]
+enum KeyCursor {
+    /// In the snapshot of a revision, after a key.
+    Records(Revision, Option<Key>),
+    /// In the snapshot of a revision, after an object name.
+    Objects(Revision, Option<String>),
+    /// Every change up to this revision was sent or is irrelevant to this stream.
+    Changes(Revision),
+}
+
+/// A saved position of a stream. Rewinding to it produces the same frames again.
+#[derive(Debug, Clone)]
+pub struct SavedWatchPosition(WatchStage, KeyCursor);
+
+impl App {
+    /// Opens a watch stream on keys. Also returns the revision at which it starts.
+    ///
+    /// # Errors
+    /// This node cannot reach the required freshness in time or has too many streams, or there is a gap that `begin`
+    /// does not allow.
+    pub async fn watch_keys(
+        &self,
+        caller: &Caller,
+        scope: WatchScope,
+        begin: WatchStart,
+        freshness: Freshness,
+    ) -> Result<(Revision, WatchStream<KeySource>), ApiError> {
+        let slot = self.admit_stream()?;
+        let watch = self.node.watch(scope.selection.clone());
+        self.prepare_read(caller, &scope.selection, freshness).await?;
+        let (after, ahead) =
+            (begin.after.unwrap_or_default(), if begin.ahead { MAX_REVISIONS_AHEAD } else { 0 });
+        let is_foreign = self.is_beyond_cluster(caller, after.0, |store| store.revision().0 + ahead).await?;
+        let (revision, keys) =
+            self.node.read(|store| (store.revision(), KeySource::new(store, scope, begin, is_foreign)));
+        let mut stream = WatchStream::new(self, keys?, watch, slot, freshness);
+        if begin.after.is_none() && matches!(stream.source.at, KeyCursor::Changes(_)) {
+            stream.stage = WatchStage::New(revision);
+        }
+        Ok((revision, stream))
+    }
+}
+
+impl WatchStream<KeySource> {
+    #[must_use]
+    pub fn selection(&self) -> &Selection {
+        &self.source.scope.selection
+    }
+
+    /// The current position, or `None` if rewinding to it would not produce the same frames.
+    #[must_use]
+    pub fn position(&self) -> Option<SavedWatchPosition> {
+        let is_repeatable = self.stage != WatchStage::Ended
+            && matches!(self.source.at, KeyCursor::Records(..) | KeyCursor::Changes(_));
+        is_repeatable.then(|| SavedWatchPosition(self.stage, self.source.at.clone()))
+    }
+
+    /// Rewinds the stream to a saved position.
+    pub fn rewind(&mut self, position: SavedWatchPosition) {
+        (self.stage, self.source.at) = (position.0, position.1);
+    }
+}
+
+impl KeySource {
+    fn new(store: &Store, scope: WatchScope, begin: WatchStart, is_foreign: bool) -> Result<Self, ApiError> {
+        let now = store.revision();
+        let (asked, oldest) = (begin.after.unwrap_or(now), store.compact_revision());
+        // A future revision has no changes after it yet.
+        let missing =
+            if is_foreign { Some(HistoryError::Compacted(oldest)) } else { store.changes_after(asked).err() };
+        // A client that has the key's current revision has seen nothing that a restore undid.
+        let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == asked));
+        let (after, gap) = match (missing, begin.on_gap) {
+            (None, _) => (asked, None),
+            (Some(error), OnGap::Fail) => return Err(error.into()),
+            (Some(error @ HistoryError::BeforeRestore(_)), OnGap::ReportWithinEpoch) if !is_current => {
+                return Err(error.into());
+            }
+            (Some(_), _) => (oldest, Some((asked, oldest))),
+        };
+        let gap = gap.filter(|_| !InjectedBug::SilentGap.is_on());
+        let lease = lease(store, &scope.selection).cloned();
+        // A client that resumes may have missed the end of the lease.
+        let has_ended =
+            matches!(scope.selection, Selection::Session(id) if store.lease_end_cause(id).is_some());
+        let shows = gap.is_some() || if begin.after.is_none() { begin.snapshot } else { has_ended };
+        let at = match &scope.snapshot {
+            WatchSnapshotKind::Records if shows => KeyCursor::Records(now, None),
+            WatchSnapshotKind::Objects(_) if shows => KeyCursor::Objects(now, None),
+            _ => KeyCursor::Changes(after),
+        };
+        Ok(Self { scope, gap, at, lease })
+    }
+
+    /// Reads the next part of the snapshot, and returns the cursor for the part after it.
+    async fn next_snapshot_part(
+        &mut self,
+        app: &App,
+    ) -> Result<(Revision, SnapshotItems, Option<KeyCursor>), HistoryError> {
+        Ok(match (&mut self.at, &self.scope.snapshot) {
+            (KeyCursor::Records(revision, behind), _) => {
+                let (at, selection) = (*revision, &self.scope.selection);
+                let RangePage { items, more, .. } =
+                    app.node.read(|store| records(store, selection, behind.as_ref(), at))?;
+                let last = items.last().filter(|_| more).map(|(key, _)| key.clone());
+                (at, SnapshotItems::Records(items), last.map(|last| KeyCursor::Records(at, Some(last))))
+            }
+            (KeyCursor::Objects(revision, behind), WatchSnapshotKind::Objects(many)) => {
+                let (at, mut items) = (*revision, Vec::new());
+                let last = objects(app, many, behind.clone(), at, &mut items).await?;
+                (at, SnapshotItems::Objects(items), last.map(|last| KeyCursor::Objects(at, Some(last))))
+            }
+            (KeyCursor::Changes(revision) | KeyCursor::Objects(revision, _), _) => {
+                (*revision, SnapshotItems::Objects(Vec::new()), None)
+            }
+        })
+    }
+}
+
+impl WatchSource for KeySource {
+    type Items = SnapshotItems;
+    type Changes = Vec<Arc<Change>>;
+
+    async fn read_next(&mut self, app: &App, _: bool) -> SourceStep<SnapshotItems, Vec<Arc<Change>>> {
+        if let Some((from, to)) = self.gap.take() {
+            return SourceStep::Frame(WatchFrame::Gap { from: from.0, to: to.0 });
+        }
+        if let KeyCursor::Changes(after) = self.at {
+            let selection = &self.scope.selection;
+            let (look, lease) =
+                app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
+            let Ok(look) = look else { return SourceStep::Lost(after.0) };
+            self.at = KeyCursor::Changes(look.upto);
+            return match look {
+                HistoryScan { changes, .. } if !changes.is_empty() => {
+                    SourceStep::Frame(WatchFrame::Changes(changes))
+                }
+                HistoryScan { end: Some(newest), .. } if lease != self.lease => {
+                    (self.at, self.lease) = (KeyCursor::Objects(newest, None), lease);
+                    SourceStep::More
+                }
+                HistoryScan { end: Some(newest), .. } => SourceStep::End(newest),
+                HistoryScan { .. } => SourceStep::More,
+            };
+        }
+        // Boxed, so that this one-time step does not make every stream's future larger.
+        match Box::pin(self.next_snapshot_part(app)).await {
+            Ok((revision, items, next)) => {
+                let more = next.is_some();
+                self.at = next.unwrap_or(KeyCursor::Changes(revision));
+                SourceStep::Frame(WatchFrame::Snapshot { revision, items, more })
+            }
+            // The snapshot's revision was compacted before the client finished reading it.
+            Err(_) => SourceStep::Lost(0),
+        }
+    }
+
+    fn skip_to(&mut self, revision: Revision) {
+        if let KeyCursor::Changes(at) = &mut self.at {
+            *at = revision.max(*at);
+        }
+    }
+
+    fn resume_position(&self) -> u64 {
+        match self.at {
+            KeyCursor::Changes(at) => at.0,
+            // A client with a partial snapshot must start over.
+            KeyCursor::Records(..) | KeyCursor::Objects(..) => 0,
+        }
+    }
+}
+
+/// The row of the selected session, if that is a lease.
+fn lease<'a>(store: &'a Store, selection: &Selection) -> Option<&'a Arc<Record>> {
+    let Selection::Session(id) = selection else { return None };
+    store.get(&session::key(*id)).filter(|row| is_lease(row))
+}
+
+/// The result of one scan of the history.
+struct HistoryScan {
+    changes: Vec<Arc<Change>>,
+    upto: Revision,
+    /// The newest revision, if the scan reached it.
+    end: Option<Revision>,
+}
+
+/// The next changes of a selection after a revision.
+fn changes(store: &Store, selection: &Selection, after: Revision) -> Result<HistoryScan, HistoryError> {
+    let newest = store.revision();
+    let mut look = HistoryScan { changes: Vec::new(), upto: after, end: Some(newest) };
+    if after >= newest {
+        return Ok(look);
+    }
+    let mut bytes = 0;
+    for (seen, change) in store.changes_after(after)?.enumerate() {
+        let is_told = change.events.iter().any(|event| selection.matches(event));
+        bytes += if is_told { change.bytes() } else { 0 };
+        let is_full = look.changes.len() == BATCH || (bytes > BATCH_BYTES && !look.changes.is_empty());
+        if seen == SCAN_LIMIT || is_full {
+            look.end = None;
+            return Ok(look);
+        }
+        if is_told {
+            look.changes.push(change.clone());
+        }
+        look.upto = change.revision;
+    }
+    look.upto = newest;
+    Ok(look)
+}
+
+/// Reads a page of the records after a key, as of a revision.
+fn records(
+    store: &Store,
+    selection: &Selection,
+    behind: Option<&Key>,
+    at: Revision,
+) -> Result<RangePage, HistoryError> {
+    let few = |items| Ok(RangePage { items, more: false, revision: at });
+    let (start, end) = match selection {
+        Selection::All | Selection::Session(_) => return few(Vec::new()),
+        Selection::Key(key) => {
+            let record = store.get_at(key, at)?;
+            return few(record.map(|record| (key.clone(), record)).into_iter().collect());
+        }
+        Selection::Prefix(prefix) => (Key::from_bytes(prefix), Key::after_prefix(prefix)),
+        Selection::Range(start, end) => (Some(start.clone()), Some(end.clone())),
+    };
+    let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return few(Vec::new()) };
+    // An end key in the next resource type means the end of this one.
+    let end = end.filter(|end| end.resource_type() == start.resource_type());
+    let mut page =
+        store.range(&RangeRead { start, end, order: Order::Ascending, limit: PART, at: Some(at) })?;
+    let mut bytes = 0;
+    let fitting = page.items.iter().take_while(|(key, record)| {
+        let fits = bytes <= PART_BYTES;
+        bytes += key.as_bytes().len() + record.value.len() + ITEM_BYTES;
+        fits
+    });
+    let fitting = fitting.count();
+    page.more |= fitting < page.items.len();
+    page.items.truncate(fitting);
+    Ok(page)
+}
+
+/// Appends the objects after a name, as of a revision. Returns the last name if there are more.
+async fn objects(
+    app: &App,
+    many: &ObjectLister<ListNamesFn, ReadObjectFn>,
+    mut behind: Option<String>,
+    at: Revision,
+    items: &mut Vec<Vec<u8>>,
+) -> Result<Option<String>, HistoryError> {
+    let (mut left, mut bytes) = (PART, 0);
+    while left > 0 {
+        let slice = many.next_batch(app, Some(at), behind.as_deref(), left).await?;
+        left -= slice.items.len();
+        for (name, write) in slice.items {
+            if bytes > PART_BYTES {
+                return Ok(behind);
+            }
+            behind = Some(name);
+            if let Some(write) = write {
+                let item = if slice.is_large { aside(write).await } else { write() };
+                bytes += item.len();
+                items.push(item);
+            }
+        }
+        if !slice.more {
+            return Ok(None);
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(behind)
+}

@@ -1,0 +1,205 @@
+//! Runs one v3 call for gRPC or the JSON gateway: admission, authentication, the handler, and the final checks.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::auth::{ClientIdentity, RequestCredentials, RevocationWatcher, UsageKind};
+use coracle_app::{ApiError, App, etcd};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use http::{HeaderMap, HeaderValue, header};
+use tokio::time::Instant;
+use tonic::Status;
+
+use crate::auth::response_guard::{AuditDetail, ResponseGuard, revoked_status, while_authorized};
+use crate::auth::{EtcdCaller, MethodAccess};
+use crate::call::{EtcdCall, GrpcResult, MessageEncoding, OrStatus};
+use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod, MethodHandler};
+use crate::request_body::BodyReservation;
+use crate::services::watch;
+use crate::{deadline, errors};
+
+/// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
+pub const REJECTED_BODY_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A call whose headers have been parsed and whose body has not been read.
+pub struct IncomingCall {
+    client: EtcdCaller,
+    method: &'static EtcdMethod,
+    encoding: MessageEncoding,
+    credentials: RequestCredentials,
+    needs_leader: bool,
+    deadline: Option<Instant>,
+}
+
+/// The body of a call.
+pub trait CallBody {
+    /// Reads the only message of a call that does not stream requests.
+    async fn single_message(self) -> GrpcResult<Bytes>;
+    fn message_stream(self) -> EncodedRequests;
+    fn reservation(&self) -> &BodyReservation;
+}
+
+pub enum CallResponse {
+    Unary(Vec<u8>),
+    Stream(EncodedResponses),
+}
+
+impl IncomingCall {
+    pub fn new(
+        app: App,
+        visitor: Arc<ClientIdentity>,
+        method: &'static EtcdMethod,
+        encoding: MessageEncoding,
+        headers: &HeaderMap,
+    ) -> Self {
+        let (what, token, leader) = match encoding {
+            MessageEncoding::Protobuf => (method.grpc, "token", "hasleader"),
+            MessageEncoding::Json => (method.json, "grpc-metadata-token", "grpc-metadata-hasleader"),
+        };
+        let token = headers.get(token).filter(|it| !it.is_empty());
+        let credentials = RequestCredentials::parse(
+            token.or_else(|| headers.get(header::AUTHORIZATION)).map(HeaderValue::as_bytes),
+        );
+        let needs_leader = headers.get(leader).is_some_and(|value| value == "true");
+        Self {
+            client: EtcdCaller::new(app, visitor, what),
+            method,
+            encoding,
+            credentials,
+            needs_leader,
+            deadline: deadline::from_headers(headers),
+        }
+    }
+
+    /// Serves the call within its deadline, and words its errors so that clients retry what they would not see from
+    /// etcd.
+    pub async fn serve(self, input: impl CallBody) -> GrpcResult<CallResponse> {
+        let Self { method, needs_leader, deadline, .. } = self;
+        let app = self.client.app.clone();
+        let reword = move |status| {
+            let status = if method.is_retryable() { errors::retry_overload(status) } else { status };
+            let resumes = method.error_ends_stream() && !(needs_leader && etcd::has_lost_leader(&app));
+            if resumes { errors::retry_no_leader(status) } else { status }
+        };
+        match deadline::call(deadline, std::pin::pin!(self.admit(input))).await {
+            Ok(CallResponse::Stream(responses)) => {
+                Ok(CallResponse::Stream(deadline::stream(deadline, responses.map_err(reword).boxed())))
+            }
+            other => other.map_err(reword),
+        }
+    }
+
+    async fn admit(self, input: impl CallBody) -> GrpcResult<CallResponse> {
+        let Self { mut client, method, encoding, credentials, needs_leader, .. } = self;
+        if needs_leader && client.app.leader().is_none() {
+            input.reservation().enqueue(&client.app).or_status()?;
+            let found = Box::pin(etcd::await_leader(&client.app, method.error_ends_stream())).await;
+            found.inspect_err(|error| client.app.rejections.count(error.code)).or_status()?;
+        }
+        let slot = client.app.admit(|| method.bypasses_admission());
+        if slot.is_none() {
+            input.reservation().enqueue(&client.app).or_status()?;
+        }
+        if let Err(error) =
+            client.authenticate_and_authorize(method.access, &credentials, || !method.is_rate_limited()).await
+        {
+            drop(slot);
+            client.audit_if_denied(&error);
+            let status = reword_missing_token(
+                errors::status(&error),
+                matches!(credentials, RequestCredentials::Absent),
+            );
+            if method.is_watch() && error.code == Code::Unauthenticated {
+                return Ok(CallResponse::Stream(watch::reject_unauthenticated(
+                    &client.app,
+                    encoding,
+                    input.message_stream(),
+                    status,
+                )));
+            }
+            let _ = Box::pin(tokio::time::timeout(REJECTED_BODY_TIMEOUT, input.single_message())).await;
+            return Err(status);
+        }
+        let mut guard = ResponseGuard {
+            client: client.clone(),
+            audit_detail: method.access.is_audited().then(AuditDetail::default),
+        };
+        // Anonymous clients that send headers and no body must not use up the slots that authenticated clients need.
+        let is_anonymous = matches!(method.access, MethodAccess::NoAuth | MethodAccess::AuthOptional)
+            && client.auth.is_anonymous();
+        let needs_slot = !(is_anonymous && client.app.is_auth_enabled());
+        let (is_queued, slot) = (needs_slot && slot.is_none(), slot.filter(|_| needs_slot));
+        let call =
+            EtcdCall { client, encoding, needs_leader, audit_detail: guard.audit_detail.clone(), slot };
+        let served = run(method, call, &guard.client, input, is_queued).await;
+        let has_no_token = guard.client.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
+        match guard
+            .finish(served, method.access.reads())
+            .map_err(|status| reword_missing_token(status, has_no_token))?
+        {
+            CallResponse::Stream(responses) => {
+                let said = |response: Result<_, ApiError>| {
+                    response.unwrap_or_else(|error| Err(revoked_status(&error)))
+                };
+                Ok(CallResponse::Stream(while_authorized(guard.client.clone(), responses).map(said).boxed()))
+            }
+            one @ CallResponse::Unary(_) => Ok(one),
+        }
+    }
+}
+
+async fn run(
+    method: &EtcdMethod,
+    mut call: EtcdCall,
+    client: &EtcdCaller,
+    input: impl CallBody,
+    is_queued: bool,
+) -> GrpcResult<CallResponse> {
+    let count = |counted| {
+        client
+            .auth
+            .count_usage(&client.app, if method.releases_or_renews() { UsageKind::Renewals } else { counted })
+            .or_status()
+    };
+    match method.run {
+        MethodHandler::Unary(run) => {
+            let request = receive(&mut call, input, is_queued).await?;
+            let response = run(call, request);
+            if !method.waits() {
+                return response.map_ok(CallResponse::Unary).await;
+            }
+            count(UsageKind::Wait)?;
+            let mut revocation_watcher = RevocationWatcher::new(&client.app, client.auth.clone());
+            revocation_watcher.run_until_revoked(response).await.or_status()?.map(CallResponse::Unary)
+        }
+        MethodHandler::ServerStreaming(run) => {
+            let request = receive(&mut call, input, is_queued).await?;
+            count(UsageKind::Stream)?;
+            run(call, request).await.map(CallResponse::Stream)
+        }
+        MethodHandler::Bidirectional(run) => count(UsageKind::Stream)
+            .and_then(|()| run(call, input.message_stream()))
+            .map(CallResponse::Stream),
+    }
+}
+
+/// Reads the only message of a call. A queued call waits for its slot afterwards, because an unread message would use
+/// up the connection's flow-control window, which the calls ahead of it need.
+async fn receive(call: &mut EtcdCall, input: impl CallBody, is_queued: bool) -> GrpcResult<Bytes> {
+    let request = input.single_message().await?;
+    if is_queued {
+        call.slot = Some(Box::pin(call.app.admit_queued()).await.or_status()?);
+    }
+    Ok(request)
+}
+
+/// etcd returns `user name is empty` instead of `invalid auth token` if the client sent no token.
+fn reword_missing_token(status: Status, has_no_token: bool) -> Status {
+    if has_no_token && status.code() == tonic::Code::Unauthenticated {
+        errors::user_name_empty()
+    } else {
+        status
+    }
+}

@@ -1,0 +1,93 @@
+//! The HTTP request and response types that the etcd APIs exchange with a connection, and functions for their bodies.
+
+use std::error::Error;
+
+use bytes::Bytes;
+use coracle_api::Code;
+use coracle_app::error::rejection::too_large;
+use coracle_app::request::body_budget::Packed;
+use coracle_app::{ApiError, App};
+use futures::{Stream, StreamExt};
+use http::{HeaderValue, StatusCode, header};
+use http_body::Frame;
+use http_body_util::combinators::UnsyncBoxBody;
+use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
+use tonic::Status;
+
+use crate::request_body::MeteredBody;
+
+/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts, in base64 or percent-encoding.
+pub const BODY_BYTES: usize = 4 * 1024 * 1024;
+
+pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
+pub type Request = http::Request<MeteredBody>;
+pub type Response = http::Response<Body>;
+
+/// A response with a complete body.
+pub fn full_response(status: StatusCode, content_type: &'static str, bytes: impl Into<Bytes>) -> Response {
+    let bytes = bytes.into();
+    let length = HeaderValue::from(bytes.len());
+    let mut response = with_content_type(content_type, Full::new(bytes).map_err(Into::into).boxed_unsync());
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_LENGTH, length);
+    response
+}
+
+/// A streaming response. Its headers are sent immediately, and each chunk when it is ready.
+pub fn streaming_response(
+    content_type: &'static str,
+    chunks: impl Stream<Item = Bytes> + Send + 'static,
+) -> Response {
+    with_content_type(
+        content_type,
+        StreamBody::new(chunks.map(|chunk| Ok(Frame::data(chunk)))).boxed_unsync(),
+    )
+}
+
+/// A response whose JSON is unpacked as the client reads it.
+pub fn packed_response(app: &App, content_type: &'static str, json: Packed) -> Response {
+    let mut rest = app.body_budget.keep_packed(json.bytes, 0);
+    let frames = std::iter::from_fn(move || Some(rest.next_chunk()?.map(Frame::data).map_err(Into::into)));
+    let mut response =
+        with_content_type(content_type, StreamBody::new(futures::stream::iter(frames)).boxed_unsync());
+    response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(json.length));
+    response
+}
+
+/// Adds `Retry-After` if the error was caused by one of the caller's limits.
+pub fn with_retry_after(mut response: Response, cause: Option<&ApiError>) -> Response {
+    if cause.is_some_and(|error| matches!(error.code, Code::RateLimited | Code::LimitReached)) {
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    }
+    response
+}
+
+fn with_content_type(content_type: &'static str, body: Body) -> Response {
+    let mut response = Response::new(body);
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// Reads a whole body of at most [`BODY_BYTES`] within `--body-timeout`.
+pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> {
+    let broken =
+        |how: &str| ApiError::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
+    let collected = Limited::new(body, BODY_BYTES).collect();
+    match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(too_large("body_bytes", BODY_BYTES as u64, None))
+        }
+        Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
+            Some(status) if status.code() == tonic::Code::ResourceExhausted => {
+                ApiError::new(Code::Overloaded, "too many large requests at once")
+            }
+            Some(status) => broken(status.message()),
+            None => broken(&error.to_string()),
+        }),
+        Err(_) => Err(ApiError::new(
+            Code::InvalidArgument,
+            "timed out waiting for the request body (--body-timeout)",
+        )),
+    }
+}

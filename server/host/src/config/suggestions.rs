@@ -1,0 +1,53 @@
+//! Suggests the closest setting for an unknown file key or environment variable.
+//!
+//! An unknown variable is never an error, because orchestrators add their own.
+
+use std::ffi::OsStr;
+
+use super::SETTINGS;
+
+/// Variables that the command line reads, or sets for its child processes. A trailing `_` marks a prefix.
+const CLI_VARIABLES: &str = "URL TIMEOUT TOKEN TOKEN_ USER PASSWORD_ CACERT CERT KEY EDITOR BIN QUEUE RECEIPT DELIVERIES \
+                           KV_ LOCK_ SEMAPHORE_ ELECTION_ SERVICE_ MESSAGE_";
+
+/// What other programs call `listen`.
+const LISTEN_SYNONYMS: [&str; 5] = ["port", "host", "bind", "addr", "address"];
+
+fn nearest(name: &str, names: impl Iterator<Item = &'static str>) -> Option<&'static str> {
+    let name = name.to_lowercase().replace('-', "_");
+    if LISTEN_SYNONYMS.contains(&name.as_str()) {
+        return Some("listen");
+    }
+    let near =
+        names.map(|known| (strsim::jaro_winkler(&name, known), known)).filter(|(alike, _)| *alike > 0.75);
+    near.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, known)| known)
+}
+
+fn advice(nearest: Option<String>) -> String {
+    nearest.map_or("`coracle serve --help` lists all settings".to_owned(), |name| {
+        format!("the closest match is {name}")
+    })
+}
+
+/// The advice for an unknown key in the file.
+pub fn key(name: &str) -> String {
+    let name = name.strip_prefix("CORACLE_").unwrap_or(name);
+    advice(nearest(name, SETTINGS.iter().map(|setting| setting.name)).map(str::to_owned))
+}
+
+/// The warning for an unknown variable, if it looks like a misspelled setting.
+pub fn variable(name: &str, value: &OsStr) -> Option<String> {
+    let upper = name.to_uppercase();
+    let (program, rest) = upper.split_once(['_', '-'])?;
+    let is_ours = program != "ORACLE" && strsim::osa_distance(program, "CORACLE") <= 1;
+    let is_of_commands = CLI_VARIABLES.split(' ').any(|word| rest.split_inclusive('_').next() == Some(word));
+    // Kubernetes sets these for each Service whose name begins with `coracle`.
+    let is_link = upper.contains("_SERVICE_")
+        || upper.contains("_PORT_")
+        || upper.ends_with("_PORT") && value.to_string_lossy().contains("://");
+    (is_ours && !is_of_commands && !is_link).then(|| {
+        let nearest = nearest(rest, SETTINGS.iter().map(|setting| setting.name).chain(["config"]));
+        let advice = advice(nearest.map(|name| format!("CORACLE_{}", name.to_uppercase())));
+        format!("the variable {} is not a setting and is ignored: {advice}", name.escape_debug())
+    })
+}

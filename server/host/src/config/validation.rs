@@ -1,0 +1,124 @@
+//! Validates individual settings beyond their type, and warns about accepted settings that are probably mistakes.
+
+use coracle_api::{ByteSize, Span};
+
+use super::legacy::LegacySettings;
+use super::value::SettingValue;
+use super::{Config, address_syntax};
+use crate::logging::filter;
+
+/// Rejects 0, which in other programs often means "no limit".
+pub fn positive<T: SettingValue + Default + PartialEq>(_: &LegacySettings, text: &str) -> Result<T, String> {
+    let zero = "must be greater than 0, which does not mean unlimited; omit the setting for the default";
+    Some(T::read(text)?).filter(|value| *value != T::default()).ok_or_else(|| zero.to_owned())
+}
+
+pub fn period(_: &LegacySettings, text: &str) -> Result<Span, String> {
+    Some(Span::read(text)?)
+        .filter(|span| span.as_millis() >= 1000)
+        .ok_or_else(|| "must be at least 1s".to_owned())
+}
+
+pub fn segment(_: &LegacySettings, text: &str) -> Result<Option<ByteSize>, String> {
+    match SettingValue::read(text)? {
+        Some(ByteSize(bytes)) if !(8192..1 << 32).contains(&bytes) || !bytes.is_multiple_of(4096) => {
+            Err("must be a multiple of 4KiB, at least 8KiB and below 4GiB, such as 16MiB".to_owned())
+        }
+        size => Ok(size),
+    }
+}
+
+pub fn peer(_: &LegacySettings, text: &str) -> Result<Option<String>, String> {
+    Option::<String>::read(text)?.map(|peer| address_syntax::peer(&peer).map(|()| peer)).transpose()
+}
+
+pub fn base_url(_: &LegacySettings, text: &str) -> Result<Option<String>, String> {
+    Option::<String>::read(text)?.map(|url| address_syntax::base_url(&url).map(|()| url)).transpose()
+}
+
+pub fn urls(_: &LegacySettings, text: &str) -> Result<Vec<String>, String> {
+    let urls = Vec::<String>::read(text)?;
+    for url in &urls {
+        address_syntax::url(url).map_err(|reason| format!("{reason}; separate several URLs with commas"))?;
+    }
+    Ok(urls)
+}
+
+pub fn log_level(_: &LegacySettings, text: &str) -> Result<String, String> {
+    filter::read(&String::read(text)?)
+}
+
+pub fn warnings(config: &Config) -> Vec<String> {
+    let mut warnings = Vec::new();
+    let mut warn = |is_so: bool, message: &str| warnings.extend(is_so.then(|| message.to_owned()));
+    warn(
+        config.is_given("cluster_token") && config.initial_cluster.0.len() < 2,
+        "--cluster-token does nothing unless --initial-cluster lists several members, and it is not a password",
+    );
+    warn(
+        config.tls_client_ca.is_some() && !config.is_given("tls_client_auth"),
+        "--tls-client-ca alone does not request client certificates: add --tls-client-auth required",
+    );
+    warn(
+        config.peer_allow_plain
+            && config.peer_secret_file.is_none()
+            && config.default_peer_secret_file.is_none()
+            && config.peer_tls_cert.is_none(),
+        "--peer-allow-plain does nothing without --peer-secret-file or --peer-tls-cert",
+    );
+    warn(
+        config.cluster_token.is_empty(),
+        "--cluster-token is empty, which is not the same as the default token",
+    );
+    warn(
+        config.snapshot_dir.is_none()
+            && (config.is_given("snapshot_every") || config.is_given("snapshot_keep")),
+        "no backups are saved: --snapshot-every and --snapshot-keep do nothing without --snapshot-dir",
+    );
+    warn(
+        config.snapshot_dir.as_ref().is_some_and(|dir| dir.starts_with(&config.data)),
+        "--snapshot-dir is inside --data: if the data directory is lost, the backups are lost with it",
+    );
+    for (flag, advertised) in [("url", &config.advertise_url), ("peer", &config.advertise_peer)] {
+        let address =
+            advertised.as_deref().and_then(|advertised| advertised.rsplit("://").next()).unwrap_or_default();
+        warn(
+            address.starts_with("0.0.0.0") || address.starts_with("[::]"),
+            &format!(
+                "other machines cannot reach this node at {address}: omit --advertise-{flag}, or set it to this machine's name or address"
+            ),
+        );
+    }
+    warn(
+        config
+            .initial_cluster
+            .0
+            .iter()
+            .any(|member| member.peer.starts_with("0.0.0.0:") || member.peer.starts_with("[::]:")),
+        "other machines cannot reach a member at 0.0.0.0 or [::]: use its machine's name or address in --initial-cluster",
+    );
+    warn(
+        config.quota.0 <= 8192,
+        "--quota is too small to be useful: a number without a unit is bytes, so write a unit, as in 2GiB",
+    );
+    for (flag, is_zero) in [
+        ("max-waiters", config.max_waiters == 0),
+        ("max-streams", config.max_streams == 0),
+        ("max-unsent", config.max_unsent == Some(ByteSize(0))),
+        ("history-age", config.history_age.is_zero()),
+        ("history-count", config.history_count == 0),
+        ("history-bytes", config.history_bytes.0 == 0),
+    ] {
+        warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use a large value"));
+    }
+    for name in ["sample", "headers", "resource", "ca"] {
+        let is_idle = config.otlp.is_none() && config.is_given(&format!("otlp_{name}"));
+        warn(is_idle, &format!("--otlp-{name} does nothing without --otlp"));
+    }
+    warn(
+        config.otlp.as_ref().is_some_and(|url| url.contains(":4317/")),
+        "port 4317 is usually a collector's gRPC port, but --otlp uses HTTP, which is usually on port 4318",
+    );
+    warnings.extend(filter::warnings(&config.log_level));
+    warnings
+}

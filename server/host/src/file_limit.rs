@@ -1,0 +1,68 @@
+//! Raises the open file limit, and divides it between the node and client connections.
+//!
+//! A node stops if it cannot create a log segment, so clients must never be able to use up its file descriptors.
+
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use crate::config::Config;
+
+/// Descriptors reserved for the log, the checkpoint, snapshots and peer connections. The peer listener accepts at most
+/// 256.
+const RESERVED: u64 = 320;
+/// Maximum concurrent connections on the metrics port, if there is one.
+pub const MAX_METRICS_CONNECTIONS: usize = 32;
+/// The limit that macOS grants. It reports the hard limit as unlimited, but rejects that value.
+const OPEN_MAX: u64 = 10240;
+
+/// Raises the open file limit as far as the system allows, and lowers `max_connections` to fit within it.
+pub fn raise_and_cap_connections(mut config: Config) -> Config {
+    let files = raise();
+    let capacity = for_clients(
+        files.saturating_sub(config.metrics_listen.map_or(0, |_| MAX_METRICS_CONNECTIONS as u64)),
+    );
+    if capacity < config.max_connections {
+        tracing::warn!(
+            files,
+            connections = capacity,
+            wanted = config.max_connections,
+            "the open file limit allows fewer client connections than --max-connections; raise it with `ulimit -n` or LimitNOFILE"
+        );
+        config.max_connections = capacity;
+    } else {
+        tracing::info!(files, "open file limit");
+    }
+    config
+}
+
+/// Raises the soft limit, and returns the limit that is now in effect.
+fn raise() -> u64 {
+    let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    if current == maximum {
+        return current.unwrap_or(u64::MAX);
+    }
+    let raise_to = |files| setrlimit(Resource::Nofile, Rlimit { current: files, maximum }).map(|()| files);
+    match raise_to(maximum).or_else(|_| raise_to(current.max(Some(OPEN_MAX)))) {
+        Ok(files) => files.unwrap_or(u64::MAX),
+        Err(error) => {
+            tracing::warn!(%error, current, "cannot raise the open file limit");
+            current.unwrap_or(u64::MAX)
+        }
+    }
+}
+
+/// The descriptors available to clients. Under a low limit, the node keeps half.
+fn for_clients(files: u64) -> usize {
+    usize::try_from(files - RESERVED.min(files / 2)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn descriptors_are_reserved_for_the_node() {
+        for (files, clients) in [(64, 32), (256, 128), (1024, 704), (4096, 3776), (20_000, 19_680)] {
+            assert_eq!(for_clients(files), clients, "{files}");
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Renders the page at `/`: the version, the cluster's status, and links. It shows this node's local view and contacts
+//! no other node.
+
+use std::fmt::Write as _;
+
+use coracle_app::auth::RequestCredentials;
+use coracle_app::auth::exposure;
+use coracle_app::cluster::member;
+use coracle_raft::node::MemberStatus;
+use http::{HeaderValue, header};
+
+use super::html::escaped;
+use crate::request::call::HttpCall;
+use crate::response::problem::HandlerResult;
+use crate::response::respond;
+
+const TITLE: &str = concat!("Coracle ", env!("CARGO_PKG_VERSION"));
+const TAGLINE: &str =
+    "A coordination service: keys, locks, elections, queues, topics and services over HTTP.";
+const AUTH_REQUIRED: &str = "Authentication is enabled. To see the cluster's status, send credentials: see /docs/operations/authentication.";
+const LINKS: [(&str, &str); 6] = [
+    ("/docs/quickstart", "quickstart and manual"),
+    ("/docs", "API reference"),
+    ("/openapi.json", "OpenAPI document"),
+    ("/readyz?verbose", "health checks"),
+    ("/v1/cluster", "cluster status as JSON"),
+    ("/metrics", "Prometheus metrics"),
+];
+
+/// A member's name, role and client URL.
+type MemberRow = [String; 3];
+
+/// `GET /`
+pub async fn show(call: HttpCall) -> HandlerResult {
+    call.query.finish()?;
+    let proof = RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+    let is_known = || {
+        call.state.authenticate_cached(&call.client.visitor, &proof).is_some_and(|auth| !auth.is_anonymous())
+    };
+    let (state, rows) = if !call.state.requires_authentication() || is_known() {
+        cluster(&call)
+    } else {
+        (AUTH_REQUIRED.to_owned(), Vec::new())
+    };
+    let open: Vec<String> = exposure::exposed_ports(&call.state).map(|door| door.to_string()).collect();
+    Ok(if super::is_browser(&call) {
+        super::html_response(&call, &super::with_sidebar("Coracle", &html(&state, &open, &rows)))
+    } else {
+        respond::plain(text(&state, &open, &rows))
+    })
+}
+
+fn cluster(call: &HttpCall) -> (String, Vec<MemberRow>) {
+    let members = member::all(&call.state);
+    let leader = match members.iter().find(|it| it.leader) {
+        Some(leader) => format!("The leader is {}.", printable(&leader.member.name)),
+        None => "There is no leader. See /readyz for the reason.".to_owned(),
+    };
+    let (name, revision) = (printable(&call.state.config.name), call.state.revision().0);
+    let state = format!("This is node {name}, at revision {revision}. {leader}");
+    (state, members.iter().map(row).collect())
+}
+
+fn row(it: &MemberStatus) -> MemberRow {
+    let role = match (it.leader, it.voter) {
+        (true, _) => "leader",
+        (false, true) => "voter",
+        (false, false) => "learner",
+    };
+    let down = if it.reachable == Some(false) { ", down" } else { "" };
+    [printable(&it.member.name), format!("{role}{down}"), printable(&it.member.client)]
+}
+
+/// Replaces control characters, which a terminal would interpret.
+fn printable(text: &str) -> String {
+    text.replace(char::is_control, "\u{fffd}")
+}
+
+fn text(state: &str, open: &[String], members: &[MemberRow]) -> String {
+    let mut out = format!("{TITLE}\n{TAGLINE}\n{state}\n");
+    for door in open {
+        let _ = writeln!(out, "\nWARNING: {door}");
+    }
+    if !members.is_empty() {
+        out.push_str("\nMembers:\n");
+    }
+    for [name, role, url] in members {
+        let _ = writeln!(out, "  {name:16} {role:14} {url}");
+    }
+    out.push_str("\nMore:\n");
+    for (path, what) in LINKS {
+        let _ = writeln!(out, "  {path:16} {what}");
+    }
+    out
+}
+
+fn html(state: &str, open: &[String], members: &[MemberRow]) -> String {
+    let mut out = format!("<h1>{TITLE}</h1><p>{TAGLINE}</p><p>{}</p>", escaped(state));
+    for door in open {
+        let _ = write!(out, "<p><strong>Warning:</strong> {}</p>", escaped(door));
+    }
+    out.push_str(if members.is_empty() { "<table>" } else { "<h2>Members</h2><table>" });
+    // A member's URL is not rendered as a link, because a joining node can advertise any string.
+    for [name, role, url] in members {
+        let _ = write!(out, "<tr><td>{}<td>{role}<td>{}", escaped(name), escaped(url));
+    }
+    out.push_str("</table><h2>More</h2><table>");
+    for (path, what) in LINKS {
+        let _ = write!(out, "<tr><td><a href=\"{path}\">{path}</a><td>{what}");
+    }
+    out + "</table>"
+}

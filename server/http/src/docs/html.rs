@@ -1,0 +1,90 @@
+//! Renders a page of the manual as HTML. Headings get anchors, links are rewritten to served pages, and raw HTML is
+//! dropped.
+
+use std::collections::BTreeMap;
+
+use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd, html};
+
+use super::{find, url_path};
+
+pub fn page(name: &str, text: &str) -> String {
+    let mut events: Vec<Event<'_>> = Parser::new_ext(text, Options::ENABLE_TABLES).collect();
+    add_heading_anchors(&mut events);
+    let mut out = String::with_capacity(text.len() * 2);
+    let mut is_dead = false;
+    html::push_html(
+        &mut out,
+        events.into_iter().filter_map(|event| rewrite_event(name, event, &mut is_dead)),
+    );
+    out
+}
+
+pub fn escaped(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
+}
+
+/// Gives each heading the anchor that Markdown links use for it.
+fn add_heading_anchors(events: &mut [Event<'_>]) {
+    let mut seen = BTreeMap::new();
+    for at in 0..events.len() {
+        if !matches!(events[at], Event::Start(Tag::Heading { .. })) {
+            continue;
+        }
+        let end = |event: &&Event<'_>| !matches!(event, Event::End(TagEnd::Heading(_)));
+        let words = events[at..].iter().take_while(end).filter_map(|event| match event {
+            Event::Text(text) | Event::Code(text) => Some(&**text),
+            _ => None,
+        });
+        let name = anchor(&words.collect::<String>());
+        let count = seen.entry(name.clone()).or_insert(0);
+        let name = if *count == 0 { name } else { format!("{name}-{count}") };
+        *count += 1;
+        if let Event::Start(Tag::Heading { id, .. }) = &mut events[at] {
+            *id = Some(CowStr::from(name));
+        }
+    }
+}
+
+/// Derives an anchor from a heading: `If-Held: guarded writes` becomes `if-held-guarded-writes`.
+pub fn anchor(heading: &str) -> String {
+    let kept = heading.to_lowercase();
+    let kept = kept.trim().chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
+    kept.map(|c| if c == ' ' { '-' } else { c }).collect()
+}
+
+/// Rewrites one Markdown event. Links to files that are not served, such as source files, become plain text.
+fn rewrite_event<'a>(page: &str, event: Event<'a>, is_dead: &mut bool) -> Option<Event<'a>> {
+    match event {
+        // Raw HTML in the pages holds notes for their authors.
+        Event::Html(_) | Event::InlineHtml(_) => None,
+        Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
+            let Some(to) = resolve_link(page, &dest_url) else {
+                *is_dead = true;
+                return None;
+            };
+            Some(Event::Start(Tag::Link { link_type, dest_url: to.into(), title, id }))
+        }
+        Event::End(TagEnd::Link) if std::mem::take(is_dead) => None,
+        event => Some(event),
+    }
+}
+
+/// Resolves a link on `page` to a URL, or returns `None` if its target is not served.
+fn resolve_link(page: &str, link: &str) -> Option<String> {
+    if link.starts_with('#') || link.starts_with("http://") || link.starts_with("https://") {
+        return Some(link.to_owned());
+    }
+    let (file, anchor) =
+        link.split_once('#').map_or((link, String::new()), |(file, at)| (file, format!("#{at}")));
+    let mut path: Vec<&str> = page.split('/').collect();
+    path.pop();
+    for part in file.strip_suffix(".md")?.split('/') {
+        match part {
+            "." => {}
+            ".." => drop(path.pop()?),
+            part => path.push(part),
+        }
+    }
+    let (name, _) = find(&path.join("/"))?;
+    Some(url_path(name) + &anchor)
+}

@@ -1,0 +1,104 @@
+//! Serializes barriers and the results of entering one.
+
+use coracle_api::{self as api, BarrierKind, HoldFrame, Span};
+use coracle_app::App;
+use coracle_app::claim::WaitPosition;
+use coracle_app::resources::barrier::{
+    BarrierClaim, BarrierEntered, BarrierSnapshot, BarrierWaiter, missing,
+};
+use coracle_recipes::barrier::{BarrierPassage, Config, Kind, Party};
+use coracle_store::Revision;
+use http::StatusCode;
+
+use crate::handlers::common::claims::ClaimResponse;
+use crate::message::Response;
+use crate::response::frame::FrameBuffer;
+use crate::response::problem::HttpError;
+use crate::response::{respond, wire};
+
+pub fn barrier(name: &str, shown: BarrierSnapshot) -> api::Barrier {
+    let BarrierSnapshot { barrier: it, present, missing, ttl } = shown;
+    let Config { kind, parties, exact, timeout } = it.config;
+    api::Barrier {
+        name: name.to_owned(),
+        kind: match kind {
+            Kind::Gate => BarrierKind::Gate,
+            Kind::Cyclic => BarrierKind::Cyclic,
+            Kind::Double => BarrierKind::Double,
+        },
+        open: (kind == Kind::Gate).then_some(it.open),
+        parties: (kind != Kind::Gate).then_some(parties),
+        exact: (kind == Kind::Double).then_some(exact),
+        timeout: timeout.map(wire::span),
+        generation: it.generation,
+        waiting: it.waiting,
+        inside: it.inside,
+        leaving: it.leaving,
+        breaks: it.due.map(|due| api::Instant::from_unix_ms(due.0)),
+        present: present.into_iter().map(party).collect(),
+        missing,
+        ttl: ttl.map(wire::span),
+    }
+}
+
+fn party(party: Party) -> api::Party {
+    api::Party {
+        id: party.id,
+        session: party.session.map(wire::session),
+        since: api::Instant::from_unix_ms(party.since.0),
+        inside: party.inside.is_some(),
+    }
+}
+
+impl ClaimResponse for BarrierClaim {
+    fn granted(revision: Revision, entered: &BarrierEntered, valid_for: Span) -> Response {
+        let BarrierPassage { id, generation, index, .. } = match &entered.passed {
+            Ok(passed) => passed,
+            Err(error) => return HttpError::from(error.clone().at_revision(revision)).into_response(),
+        };
+        let is_inside = !valid_for.is_zero();
+        let body = api::Entered {
+            id: id.to_string(),
+            generation: *generation,
+            index: *index,
+            session: is_inside.then(|| wire::session(entered.session)),
+            valid_for: is_inside.then_some(valid_for),
+        };
+        respond::json(StatusCode::OK, revision, &body)
+    }
+
+    fn queued(
+        app: &App,
+        revision: Revision,
+        at: &BarrierWaiter,
+        _: WaitPosition,
+        valid_for: Span,
+    ) -> Response {
+        let BarrierWaiter { barrier, place } = at;
+        let body = api::Entering {
+            id: place.id.to_string(),
+            session: place.session.map(wire::session),
+            valid_for: place.session.map(|_| valid_for),
+            generation: place.generation,
+            position: place.position,
+            waiting: place.waiting,
+            parties: place.parties,
+            missing: missing(app, barrier),
+        };
+        respond::json(StatusCode::ACCEPTED, revision, &body)
+    }
+
+    fn acquired_frame(frames: &mut FrameBuffer, entered: &BarrierEntered, valid_for: Span) {
+        match &entered.passed {
+            Ok(BarrierPassage { id, generation, index, .. }) => {
+                let granted = api::Granted::new(wire::session(entered.session), *generation, valid_for);
+                let (id, index) = (Some(id.to_string()), *index);
+                frames.object("acquired", &HoldFrame::Acquired(api::Granted { id, index, ..granted }));
+            }
+            Err(error) => {
+                let (reason, detail) = ("broken".to_owned(), Some(error.detail.clone()));
+                frames.object("lost", &HoldFrame::Lost { reason, detail });
+            }
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! Implements `hold=true` for all resource types: a stream of frames that keeps a session alive while the connection is
+//! open.
+
+use std::sync::Weak;
+use std::time::Duration;
+
+use coracle_api::{self as api, HoldFrame};
+use coracle_app::AdmissionSlot;
+use coracle_app::auth::{AuthContext, UsageKind};
+use coracle_app::claim::WaitPosition;
+use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
+use coracle_store::{Revision, SessionId};
+
+use crate::listener::socket::{ClientPresence, ClientSocket};
+use crate::message::Response;
+use crate::request::call::HttpCall;
+use crate::request::read::ResponseFormat;
+use crate::response::frame::{self, FrameBuffer};
+use crate::response::problem::{HandlerResult, HttpError, bad_query};
+use crate::response::wire;
+
+/// A hold stream that starts once its claim is made. Its stream slot and format are fixed before anything is proposed.
+pub struct PreparedHold {
+    pub hold: HoldOptions,
+    pub client: HoldClient,
+    pub slot: AdmissionSlot,
+}
+
+/// The client that reads a hold stream, and the format that it requested.
+pub struct HoldClient {
+    sse: bool,
+    socket: Weak<ClientSocket>,
+    auth: AuthContext,
+    idle_timeout: Duration,
+}
+
+/// Parses the format and reserves a stream slot, so that neither can fail after the claim is made.
+pub fn prepare(call: &mut HttpCall, hold: HoldOptions) -> HandlerResult<PreparedHold> {
+    let format = call.format(&[("ndjson", ResponseFormat::Ndjson), ("sse", ResponseFormat::Sse)])?;
+    let idle_timeout = call.state.config.idle_timeout.as_duration();
+    let reader = HoldClient {
+        sse: format == Some(ResponseFormat::Sse),
+        socket: call.client.socket.clone(),
+        auth: call.auth.clone(),
+        idle_timeout,
+    };
+    call.auth.count_usage(&call.state, UsageKind::Stream)?;
+    Ok(PreparedHold { hold, client: reader, slot: call.state.admit_stream()? })
+}
+
+/// Like [`prepare`], for a stream of message deliveries. Returns `None` without a `hold`.
+pub fn prepare_deliveries(
+    call: &mut HttpCall,
+    hold: Option<HoldOptions>,
+    raw: bool,
+    acks: bool,
+) -> HandlerResult<Option<PreparedHold>> {
+    let Some(hold) = hold else { return Ok(None) };
+    if raw {
+        return Err(bad_query("format", "raw cannot be combined with hold"));
+    }
+    if acks {
+        return Err(bad_query(
+            "acks",
+            "cannot be combined with hold; acknowledge messages in separate requests",
+        ));
+    }
+    prepare(call, hold).map(Some)
+}
+
+/// Turns a hold stream into a response. `own` writes the frames that are specific to the resource type.
+pub fn response<H: HoldTarget>(
+    reader: HoldClient,
+    revision: Revision,
+    mut stream: HoldStream<H>,
+    own: impl Fn(&mut FrameBuffer, H::Update) + Send + Copy + 'static,
+) -> Response {
+    let HoldClient { sse, socket: link, auth, idle_timeout } = reader;
+    stream.set_client_probe(ClientPresence::holding(link, stream.ttl().as_duration(), idle_timeout));
+    let session = stream.session();
+    stream.set_auth(auth);
+    let frames = futures::stream::unfold(
+        (stream, FrameBuffer::new(sse)),
+        move |(mut stream, mut frames)| async move {
+            while frames.is_empty() {
+                for frame in stream.next().await? {
+                    write_frame(&mut frames, session, frame, own);
+                }
+            }
+            Some((frames.take(), (stream, frames)))
+        },
+    );
+    frame::response(sse, revision, frames)
+}
+
+fn write_frame<T>(
+    frames: &mut FrameBuffer,
+    session: SessionId,
+    told: HoldStreamFrame<T>,
+    own: impl Fn(&mut FrameBuffer, T),
+) {
+    let session = wire::session(session);
+    let (kind, frame) = match told {
+        HoldStreamFrame::Resource(news) => return own(frames, news),
+        HoldStreamFrame::Error(error) => return frames.error(&HttpError::from(error).0),
+        HoldStreamFrame::Opened { ttl, valid_for } => {
+            ("opened", HoldFrame::Opened { session, ttl, valid_for })
+        }
+        HoldStreamFrame::Waiting(WaitPosition { position, blockers, .. }) => {
+            let blockers = blockers.iter().map(wire::blocker).collect();
+            ("waiting", HoldFrame::Waiting { position, blockers })
+        }
+        HoldStreamFrame::Acquired { token, mode, valid_for } => {
+            let mode = mode.map(wire::mode);
+            let granted = api::Granted { mode, ..api::Granted::new(session, token.0, valid_for) };
+            ("acquired", HoldFrame::Acquired(granted))
+        }
+        HoldStreamFrame::Held { valid_for } => ("held", HoldFrame::Held { valid_for }),
+        HoldStreamFrame::Overdue(since) => {
+            ("overdue", HoldFrame::Overdue { since: api::Instant::from_unix_ms(since.0) })
+        }
+        HoldStreamFrame::Lost { reason, detail } => ("lost", HoldFrame::Lost { reason, detail }),
+        HoldStreamFrame::Bye(why) => ("bye", HoldFrame::Bye { reason: why.into() }),
+    };
+    frames.object(kind, &frame);
+}

@@ -1,0 +1,189 @@
+//! Paginates lists. All pages of a list show the state at the revision of the first page.
+//!
+//! A [`Many`] is read as of a given revision, so later pages need only the history and no server-side state.
+
+use coracle_api as api;
+use coracle_app::request::objects::{self, ObjectBatch, ObjectLister};
+use coracle_app::request::read::Freshness;
+use coracle_store::{HistoryError, Revision, Selection};
+use http::StatusCode;
+use serde::Serialize;
+
+use crate::message::Response;
+use crate::request::call::HttpCall;
+use crate::request::read::ResponseFormat;
+use crate::response::cursor::{self, ListCursor};
+use crate::response::problem::{HandlerResult, HttpError, bad_query};
+use crate::response::{json, respond};
+
+/// The default and the maximum number of items in a page.
+pub const ITEMS_DEFAULT: u64 = 100;
+pub const ITEMS_MAX: u64 = 1000;
+/// A page ends with the item that takes it past this size, and its cursor leads to the rest.
+pub const PAGE_BYTES: usize = 8 * 1024 * 1024;
+
+/// The page of a list that `limit`, `cursor` and `revision` select.
+pub struct Pagination {
+    pub limit: usize,
+    cursor: Option<ListCursor>,
+    at: Option<Revision>,
+    /// Identifies the list. See [`cursor::list_hash`].
+    hash: u64,
+}
+
+/// One page of a list.
+pub struct ListPage<T> {
+    pub items: Vec<T>,
+    next_cursor: Option<String>,
+    pub revision: Revision,
+}
+
+impl Pagination {
+    /// Parses the pagination parameters. `parts` must include the resource type and every filter, so that a cursor
+    /// works only for the list it came from.
+    ///
+    /// A watch has its own `limit`, so call [`super::watch::parse_if_requested`] first.
+    pub fn parse(call: &mut HttpCall, parts: &[&[u8]]) -> HandlerResult<Self> {
+        let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
+        let hash = cursor::list_hash(parts);
+        let cursor = call.query.text("cursor")?.map(|text| ListCursor::decode(&text, hash)).transpose()?;
+        let at = call.query.number("revision", 0..=u64::MAX)?.map(Revision);
+        if cursor.is_some() && at.is_some() {
+            return Err(bad_query(
+                "cursor",
+                "cannot be combined with revision, because a cursor includes its revision",
+            ));
+        }
+        Ok(Self { limit: usize::try_from(limit).unwrap_or(usize::MAX), cursor, at, hash })
+    }
+
+    /// Parses the remaining parameters and waits until the list can be read. Returns the 304 response if a long poll
+    /// saw no change.
+    pub async fn prepare_read(
+        &self,
+        call: &mut HttpCall,
+        selection: Selection,
+    ) -> HandlerResult<Option<Response>> {
+        if self.cursor.is_none() && self.at.is_none() {
+            return Ok(call.prepare_read(selection).await?.map(respond::not_modified));
+        }
+        let freshness = call.freshness()?;
+        let poll = call.long_poll()?;
+        call.format(&[("json", ResponseFormat::Json)])?;
+        call.query.finish()?;
+        if poll.is_some() {
+            return Err(bad_query(
+                "wait",
+                "cannot be combined with cursor or revision, because a past revision never changes",
+            ));
+        }
+        self.await_freshness(call, &selection, freshness).await?;
+        Ok(None)
+    }
+
+    /// Waits until this node can read the page. A later page needs only the revision of the first one.
+    pub async fn await_freshness(
+        &self,
+        call: &HttpCall,
+        what: &Selection,
+        freshness: Freshness,
+    ) -> HandlerResult<()> {
+        let of_first = |cursor: &ListCursor| Freshness {
+            stale: true,
+            max_stale: None,
+            min_revision: Some(cursor.revision),
+        };
+        call.await_freshness(what, self.cursor.as_ref().map_or(freshness, of_first)).await
+    }
+
+    /// Reads the page in slices at a single revision, yielding between slices.
+    pub async fn page<T: Serialize, N, S>(
+        &self,
+        call: &HttpCall,
+        many: &ObjectLister<N, S>,
+    ) -> HandlerResult<ListPage<T>>
+    where
+        N: objects::ListNames,
+        S: objects::ReadObject<T>,
+    {
+        self.page_sized(call, many, json::size).await
+    }
+
+    /// Like [`Self::page`], for items that are converted before they are serialized. `size` estimates an item's bytes.
+    pub async fn page_sized<T, N, S>(
+        &self,
+        call: &HttpCall,
+        many: &ObjectLister<N, S>,
+        size: fn(&T) -> usize,
+    ) -> HandlerResult<ListPage<T>>
+    where
+        N: objects::ListNames,
+        S: objects::ReadObject<T>,
+    {
+        let after = self.after().map(std::str::from_utf8).transpose();
+        let mut after = after
+            .map_err(|_| bad_query("cursor", "the cursor does not belong to this list"))?
+            .map(str::to_owned);
+        let (mut items, mut at, mut left) = (Vec::new(), self.pinned_revision(), self.limit);
+        let mut bytes = 0;
+        loop {
+            let slice = many.next_batch(&call.state, at, after.as_deref(), left).await;
+            let ObjectBatch { items: some, mut more, revision, .. } =
+                slice.map_err(|error| self.history_error(error))?;
+            left -= some.len();
+            for (name, shown) in some {
+                if bytes > PAGE_BYTES {
+                    more = true;
+                    break;
+                }
+                bytes += shown.as_ref().map_or(0, size);
+                items.extend(shown);
+                after = Some(name);
+            }
+            if !more || left == 0 || bytes > PAGE_BYTES {
+                let last = after.filter(|_| more).map(String::into_bytes);
+                return Ok(ListPage { items, next_cursor: self.next_cursor(revision, last), revision });
+            }
+            at = Some(revision);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Converts a history error. With a cursor, a compacted revision becomes `cursor_expired`.
+    pub fn history_error(&self, error: HistoryError) -> HttpError {
+        match error {
+            HistoryError::Compacted(oldest) if self.cursor.is_some() => cursor::expired(oldest),
+            error => error.into(),
+        }
+    }
+
+    /// Returns the revision to read at, or `None` for the latest.
+    pub fn pinned_revision(&self) -> Option<Revision> {
+        self.cursor.as_ref().map(|cursor| cursor.revision).or(self.at)
+    }
+
+    /// Returns the last name on the previous page.
+    pub fn after(&self) -> Option<&[u8]> {
+        self.cursor.as_ref().map(|cursor| &*cursor.last)
+    }
+
+    /// Returns the cursor for the page after `last`, or `None` if there is no further page.
+    pub fn next_cursor(&self, revision: Revision, last: Option<Vec<u8>>) -> Option<String> {
+        last.map(|last| ListCursor { revision, list: self.hash, last }.encode())
+    }
+}
+
+impl<T> ListPage<T> {
+    /// Replaces the page's items, keeping its cursor and revision.
+    pub fn with_items<U>(self, items: Vec<U>) -> ListPage<U> {
+        let Self { next_cursor, revision, .. } = self;
+        ListPage { items, next_cursor, revision }
+    }
+}
+
+impl<T: Serialize> ListPage<T> {
+    pub fn into_response(self) -> Response {
+        let Self { items, next_cursor, revision } = self;
+        respond::json(StatusCode::OK, revision, &api::Page { items, next_cursor, revision: revision.0 })
+    }
+}

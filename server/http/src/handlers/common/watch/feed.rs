@@ -1,0 +1,266 @@
+//! Serializes an open watch into frames, and sends large frames in pieces.
+//!
+//! A large frame is held in [`coracle_app::request::body_budget`], and watches with the same selection share it through
+//! [`crate::response::frame_cache`]. If it is evicted because the client stopped reading, it is rebuilt when the client
+//! resumes.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_app::request::body_budget::{PendingResponse, SMALL, TooSlow};
+use coracle_app::stream::watch::{KeySource, SavedWatchPosition, SnapshotItems, WatchFrame, WatchStream};
+use coracle_store::{Change, Revision};
+use tokio::time::Instant;
+
+use super::{EventWriter, StreamParams};
+use crate::response::frame::FrameBuffer;
+use crate::response::frame_cache::{CachedFrameKind, FrameCacheKey};
+use crate::response::{json, wire};
+use crate::state::HttpState;
+
+/// Produces the response bytes of one watch.
+pub struct WatchFeed {
+    state: HttpState,
+    stream: WatchStream<KeySource>,
+    write_event: EventWriter,
+    /// Whether frames can be shared with other watches of the same selection.
+    shares: bool,
+    frames: FrameBuffer,
+    heartbeat: Duration,
+    /// When a `progress` frame is due.
+    heartbeat_due: Instant,
+    progress: FeedProgress,
+    partial: Option<PartialSend>,
+    /// The first traced change among the most recently built frames.
+    traced: Option<Revision>,
+    ended: bool,
+}
+
+/// The watch's progress after the frames built so far.
+#[derive(Clone, Copy)]
+struct FeedProgress {
+    /// Frames left to send.
+    left: Option<u64>,
+    /// The revision from which a client resumes after reading all of those frames.
+    after: Revision,
+}
+
+/// Large frames that the client has partly received.
+struct PartialSend {
+    rest: PendingResponse,
+    /// The stream's position before it built the frames, if they can be rebuilt.
+    before: Option<(SavedWatchPosition, FeedProgress)>,
+}
+
+impl WatchFeed {
+    pub fn new(
+        state: HttpState,
+        stream: WatchStream<KeySource>,
+        params: &StreamParams,
+        write_event: EventWriter,
+        shares: bool,
+    ) -> Self {
+        let StreamParams { heartbeat, limit, sse, .. } = *params;
+        let (quiet, at) = (
+            Instant::now() + heartbeat,
+            FeedProgress { left: limit, after: Revision(stream.resume_position()) },
+        );
+        let frames = FrameBuffer::new(sse);
+        Self {
+            state,
+            stream,
+            write_event,
+            shares,
+            frames,
+            heartbeat,
+            heartbeat_due: quiet,
+            progress: at,
+            partial: None,
+            traced: None,
+            ended: false,
+        }
+    }
+
+    /// The next bytes to send; `None` ends the stream.
+    pub async fn next(&mut self) -> Option<Result<Bytes, TooSlow>> {
+        // How many bytes of the rebuilt frames the client has already received.
+        let mut known = 0;
+        loop {
+            if let Some(mut begun) = self.partial.take() {
+                match begun.rest.next_chunk() {
+                    Some(Ok(piece)) => {
+                        self.partial = Some(begun);
+                        return Some(Ok(piece));
+                    }
+                    Some(Err(TooSlow)) => {
+                        known = begun.rest.bytes_read();
+                        let Some((position, at)) = begun.before else { return Some(Err(self.abort())) };
+                        self.stream.rewind(position);
+                        self.progress = at;
+                    }
+                    None => {}
+                }
+            }
+            let before = self.stream.position().map(|position| (position, self.progress));
+            let traced = self.traced.take();
+            let Some(bytes) = self.build_frames().await else {
+                // The rest of the partly sent frames has been compacted.
+                return (known > 0).then(|| Err(self.abort()));
+            };
+            // History that was replaced by a snapshot in the meantime has no traces, so the rebuilt bytes differ.
+            if known > 0 && traced.is_some() && self.traced != traced {
+                return Some(Err(self.abort()));
+            }
+            if known >= bytes.len() {
+                known -= bytes.len();
+            } else if bytes.len() <= SMALL {
+                return Some(Ok(bytes.slice(known..)));
+            } else {
+                self.partial =
+                    Some(PartialSend { rest: self.state.body_budget.keep_packed(bytes, known), before });
+                known = 0;
+            }
+        }
+    }
+
+    /// Ends the stream in the middle of a frame, like a lost connection. The client resumes after the last complete
+    /// frame.
+    fn abort(&mut self) -> TooSlow {
+        if !std::mem::replace(&mut self.ended, true) {
+            self.state.metrics.lagged.inc();
+        }
+        TooSlow
+    }
+
+    /// Waits for and builds one or more complete frames. Returns `None` at the end of the stream.
+    async fn build_frames(&mut self) -> Option<Bytes> {
+        while self.frames.is_empty() {
+            if self.ended {
+                return None;
+            }
+            if self.progress.left == Some(0) {
+                self.frames.bye("limit", Some(self.progress.after));
+                self.ended = true;
+                break;
+            }
+            let frame = self.stream.next(self.heartbeat_due).await;
+            self.ended = matches!(frame, None | Some(WatchFrame::Lagged { .. } | WatchFrame::Bye { .. }));
+            self.write(frame?);
+        }
+        self.heartbeat_due = Instant::now() + self.heartbeat;
+        self.state.metrics.frames_sent(1);
+        Some(self.frames.take())
+    }
+
+    fn write(&mut self, frame: WatchFrame<SnapshotItems, Vec<Arc<Change>>>) {
+        match frame {
+            WatchFrame::Changes(changes) => self.changes(&changes),
+            WatchFrame::Snapshot { revision, items, more } => {
+                self.snapshot(revision, &items, more);
+                self.count(Revision(self.stream.resume_position()));
+            }
+            WatchFrame::Gap { from, to } => {
+                self.frames.gap(Revision(from), Revision(to));
+                self.count(Revision(self.stream.resume_position()));
+            }
+            WatchFrame::Synced { after, .. } => self.mark("synced", Revision(after)),
+            WatchFrame::Progress { after, .. } => self.mark("progress", Revision(after)),
+            WatchFrame::Lagged { after } => {
+                self.state.metrics.lagged.inc();
+                self.mark("lagged", Revision(after));
+            }
+            WatchFrame::Bye { why, after } => self.frames.bye(wire::bye_reason(why), Some(Revision(after))),
+        }
+    }
+
+    fn mark(&mut self, kind: &'static str, revision: Revision) {
+        self.frames.mark(kind, revision);
+        self.count(revision);
+    }
+
+    fn count(&mut self, after: Revision) {
+        self.progress = FeedProgress { left: self.progress.left.map(|left| left.saturating_sub(1)), after };
+    }
+
+    /// Writes one frame for each revision that has an event within the scope.
+    fn changes(&mut self, changes: &[Arc<Change>]) {
+        for change in changes {
+            if self.progress.left == Some(0) {
+                return;
+            }
+            // The stream delivers a large change on its own, so its frame can be shared.
+            let is_large = change.bytes() > SMALL;
+            let is_traced = change.trace.is_some();
+            let mut written = None;
+            let is_told = self.write_cached(
+                is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
+                |feed| {
+                    let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
+                    let written = written.insert(0);
+                    feed.frames.change(change, |out, event| {
+                        let is_told = selection.matches(event) && write_event(out, event);
+                        *written += usize::from(is_told);
+                        is_told
+                    })
+                },
+            );
+            if is_told {
+                let shared =
+                    || change.events.iter().filter(|event| self.stream.selection().matches(event)).count();
+                self.state.metrics.events.inc_by(written.unwrap_or_else(shared) as u64);
+                self.traced = self.traced.or(is_traced.then_some(change.revision));
+                self.count(change.revision);
+            }
+        }
+        // The stream may also have skipped revisions that do not concern this client.
+        self.progress.after = Revision(self.stream.resume_position());
+    }
+
+    fn snapshot(&mut self, revision: Revision, items: &SnapshotItems, more: bool) {
+        let first = match items {
+            SnapshotItems::Records(records) => records.first().map(|(key, _)| key.clone()),
+            SnapshotItems::Objects(_) => None,
+        };
+        self.write_cached(first.map(|first| (revision, CachedFrameKind::Snapshot(first))), |feed| {
+            let body = feed.frames.begin("snapshot", (!more).then_some(revision));
+            json::number_field(body, "revision", revision.0);
+            json::field(body, "items");
+            match items {
+                SnapshotItems::Records(records) => json::list(body, records, |out, (key, record)| {
+                    json::entry(out, key, record, true);
+                }),
+                SnapshotItems::Objects(objects) => {
+                    json::list(body, objects, |out, object| out.extend_from_slice(object));
+                }
+            }
+            if more {
+                body.extend_from_slice(b",\"more\":true");
+            }
+            feed.frames.end();
+            true
+        });
+    }
+
+    /// Writes a frame, or reuses the identical one that another watch has cached. Returns false if there is nothing to
+    /// write.
+    fn write_cached(
+        &mut self,
+        what: Option<(Revision, CachedFrameKind)>,
+        write: impl FnOnce(&mut Self) -> bool,
+    ) -> bool {
+        let what = what.filter(|_| self.shares).map(|(revision, kind)| {
+            let (selection, sse) = (self.stream.selection().clone(), self.frames.sse());
+            FrameCacheKey { selection, revision, kind, sse }
+        });
+        if let Some(made) = what.as_ref().and_then(|what| self.state.frame_cache.find(what)) {
+            self.frames.put_shared(made);
+            return true;
+        }
+        let is_written = write(self);
+        if let Some(what) = what.filter(|_| is_written && self.frames.len() > SMALL) {
+            self.state.frame_cache.insert(what, self.frames.share());
+        }
+        is_written
+    }
+}

@@ -1,0 +1,92 @@
+//! Serializes elections as JSON, and a leader's value as a raw body.
+
+use coracle_api::{self as api, Granted, HoldFrame, Span};
+use coracle_app::AppReply;
+use coracle_app::resources::election::ElectionClaim;
+use coracle_recipes::election::{self, Candidacy, CandidatePosition, ElectionDetails, Leader};
+use coracle_store::{Event, Revision};
+use http::{HeaderValue, StatusCode, header};
+
+use crate::handlers::common::claims::ClaimResponse;
+use crate::handlers::common::objects::SessionValidityField;
+use crate::message::Response;
+use crate::response::frame::FrameBuffer;
+use crate::response::{json, respond, wire};
+
+fn leader(leader: &Leader) -> api::Leader {
+    let Candidacy { priority, value, content_type } = &leader.candidacy;
+    api::Leader {
+        session: wire::session(leader.session),
+        owner: wire::optional(&leader.owner),
+        token: leader.token.0,
+        since: api::Instant::from_unix_ms(leader.since.0),
+        priority: *priority,
+        ordinal: leader.ordinal,
+        valid_for: None,
+        value: api::Value::new(value.as_bytes().to_vec(), json::content_type(content_type)),
+    }
+}
+
+fn candidate(place: &CandidatePosition) -> api::Candidate {
+    api::Candidate {
+        session: wire::session(place.session),
+        owner: wire::optional(&place.owner),
+        priority: place.terms.priority,
+        since: api::Instant::from_unix_ms(place.since.0),
+        position: place.position,
+    }
+}
+
+pub fn election(name: &str, status: ElectionDetails) -> api::Election {
+    let ElectionDetails { leader: leads, candidates, waiting } = status;
+    api::Election {
+        name: name.to_owned(),
+        leader: leads.as_ref().map(leader),
+        candidates: candidates.iter().map(candidate).collect(),
+        waiting: wire::total_if_truncated(waiting, candidates.len()),
+    }
+}
+
+/// Returns the leader's session, whose `valid_for` must be filled in.
+pub fn leader_session(election: &mut api::Election) -> Vec<SessionValidityField<'_>> {
+    election.leader.iter_mut().map(|leader| (leader.session, &mut leader.valid_for)).collect()
+}
+
+/// Returns the leader's value as a raw body, with headers that stop a browser from running it.
+pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> Response {
+    let (Candidacy { value, content_type, .. }, at) = &done.outcome;
+    let mut response = respond::json_bytes(StatusCode::OK, done.revision, value.as_bytes().to_vec());
+    let given = HeaderValue::from_str(json::content_type(content_type));
+    let headers = response.headers_mut();
+    headers
+        .insert(header::CONTENT_TYPE, given.unwrap_or(HeaderValue::from_static("application/octet-stream")));
+    headers.insert(header::ETAG, respond::etag(*at));
+    respond::add_sandbox_headers(headers);
+    response
+}
+
+/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
+pub fn append_leader_fields(out: &mut Vec<u8>, event: &Event) {
+    if let Some(Some(led)) = election::leader_after(event) {
+        let Leader { owner, candidacy, .. } = led;
+        if !owner.is_empty() {
+            json::field(out, "owner");
+            json::string(out, &owner);
+        }
+        json::number_field(out, "priority", u64::from(candidacy.priority));
+        json::typed_value_fields(out, &candidacy.value, &candidacy.content_type);
+    }
+}
+
+impl ClaimResponse for ElectionClaim {
+    fn granted(revision: Revision, leader: &Leader, valid_for: Span) -> Response {
+        let (leader, token) = (wire::session(leader.session), leader.token.0);
+        let body = api::Elected { leader, session: Some(leader), token, valid_for };
+        respond::json(StatusCode::OK, revision, &body)
+    }
+
+    fn acquired_frame(frames: &mut FrameBuffer, leader: &Leader, valid_for: Span) {
+        let granted = Granted::new(wire::session(leader.session), leader.token.0, valid_for);
+        frames.object("acquired", &HoldFrame::Acquired(granted));
+    }
+}

@@ -1,0 +1,151 @@
+//! Serializes keys, lists and histories. These are hot paths, so they use the [`json`] writers instead of serde.
+
+use coracle_api::{Instant, Span};
+use coracle_app::AppReply;
+use coracle_app::resources::kv::{KeyHistory, KeyListPage, KeyListRow, cursor_name};
+use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
+use coracle_store::{Key, Record, Revision};
+use http::StatusCode;
+
+use crate::handlers::common::list::{PAGE_BYTES, Pagination};
+use crate::message::Response;
+use crate::response::{json, respond};
+
+pub fn written(
+    status: StatusCode,
+    done: &AppReply<PutOutcome>,
+    valid_for: Option<Span>,
+    return_previous: bool,
+) -> Response {
+    let AppReply { revision, replayed, outcome: PutOutcome { key, version, session, previous, .. } } = done;
+    let mut out = Vec::with_capacity(96 + key.name().len());
+    out.push(b'{');
+    json::bytes_field(&mut out, "key", key.name());
+    json::number_field(&mut out, "revision", revision.0);
+    json::number_field(&mut out, "version", *version);
+    json::session_field(&mut out, *session);
+    if let Some(valid_for) = valid_for {
+        json::field(&mut out, "valid_for");
+        json::string(&mut out, &valid_for.to_string());
+    }
+    write_previous(&mut out, key, previous.as_ref(), return_previous && *version > 1);
+    out.push(b'}');
+    respond::replayed(respond::json_bytes(status, *revision, out), *replayed)
+}
+
+/// Appends the `previous` field. It is `null` if the key existed but its value is no longer retained for a retry.
+fn write_previous(out: &mut Vec<u8>, key: &Key, previous: Option<&Record>, was_there: bool) {
+    if previous.is_none() && !was_there {
+        return;
+    }
+    json::field(out, "previous");
+    match previous {
+        Some(previous) => json::entry(out, key, previous, true),
+        None => out.extend_from_slice(b"null"),
+    }
+}
+
+pub fn deleted(key: &Key, done: &AppReply<DeleteOutcome>, return_previous: bool) -> Response {
+    let AppReply { revision, replayed, outcome: DeleteOutcome { deleted, previous, .. } } = done;
+    let mut out = Vec::with_capacity(64);
+    out.extend_from_slice(b"{\"deleted\":");
+    json::number(&mut out, *deleted);
+    json::number_field(&mut out, "revision", revision.0);
+    write_previous(&mut out, key, previous.as_ref(), return_previous && *deleted > 0);
+    out.push(b'}');
+    respond::replayed(respond::json_bytes(StatusCode::OK, *revision, out), *replayed)
+}
+
+fn comma(out: &mut Vec<u8>) {
+    if !out.is_empty() {
+        out.push(b',');
+    }
+}
+
+/// Builds a page of keys and folders, which ends early once it exceeds [`PAGE_BYTES`].
+pub fn listed(pagination: &Pagination, listed: &KeyListPage, keys_only: bool) -> Response {
+    let (mut more, revision) = (listed.more, listed.revision);
+    let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
+    for row in &listed.rows {
+        if items.len() + folders.len() > PAGE_BYTES {
+            more = true;
+            break;
+        }
+        match row {
+            KeyListRow::Key(key, record) => {
+                comma(&mut items);
+                json::entry(&mut items, key, record, !keys_only);
+            }
+            KeyListRow::Folder(name) => {
+                comma(&mut folders);
+                folders.push(b'{');
+                json::bytes_field(&mut folders, "prefix", name);
+                folders.push(b'}');
+            }
+        }
+        last = Some(row);
+    }
+    let cursor = pagination.next_cursor(revision, last.filter(|_| more).map(|row| cursor_name(row.name())));
+    let mut out = Vec::with_capacity(items.len() + folders.len() + 128);
+    out.extend_from_slice(b"{\"items\":[");
+    out.append(&mut items);
+    out.push(b']');
+    if !folders.is_empty() {
+        json::field(&mut out, "prefixes");
+        out.push(b'[');
+        out.append(&mut folders);
+        out.push(b']');
+    }
+    json::field(&mut out, "next_cursor");
+    json::to_json(&mut out, &cursor);
+    json::number_field(&mut out, "revision", revision.0);
+    out.push(b'}');
+    respond::json_bytes(StatusCode::OK, revision, out)
+}
+
+/// Builds the response to `count_only=true`.
+pub fn counted(count: u64, revision: Revision) -> Response {
+    let mut out = Vec::with_capacity(96);
+    out.extend_from_slice(b"{\"items\":[]");
+    json::number_field(&mut out, "count", count);
+    json::field(&mut out, "next_cursor");
+    out.extend_from_slice(b"null");
+    json::number_field(&mut out, "revision", revision.0);
+    out.push(b'}');
+    respond::json_bytes(StatusCode::OK, revision, out)
+}
+
+/// Builds a page of a key's versions, newest last. If the page grows too large, the oldest versions are left for the
+/// next page, whose cursor `before` builds.
+pub fn history(key: &Key, history: &KeyHistory, before: impl FnOnce(Revision) -> String) -> Response {
+    let (mut items, mut bytes, mut oldest, mut more) = (Vec::new(), 0, None, history.more);
+    for version in &history.versions {
+        // A cursor names a revision, so a page cannot end within one.
+        if bytes > PAGE_BYTES && oldest != Some(version.revision) {
+            more = true;
+            break;
+        }
+        let mut item = b"{\"revision\":".to_vec();
+        json::number(&mut item, version.revision.0);
+        json::field(&mut item, "time");
+        json::to_json(&mut item, &Instant::from_unix_ms(version.time.0));
+        json::field(&mut item, "entry");
+        match &version.record {
+            Some(record) => json::entry(&mut item, key, record, true),
+            None => item.extend_from_slice(b"null"),
+        }
+        item.push(b'}');
+        (bytes, oldest) = (bytes + item.len() + 1, Some(version.revision));
+        items.push(item);
+    }
+    items.reverse();
+    let mut out = Vec::with_capacity(bytes + 256);
+    out.extend_from_slice(b"{\"items\":");
+    json::list(&mut out, &items, |out, item| out.extend_from_slice(item));
+    json::field(&mut out, "next_cursor");
+    json::to_json(&mut out, &oldest.filter(|_| more).map(before));
+    json::number_field(&mut out, "compact_revision", history.compacted.0);
+    json::number_field(&mut out, "revision", history.revision.0);
+    out.push(b'}');
+    respond::json_bytes(StatusCode::OK, history.revision, out)
+}

@@ -1,0 +1,154 @@
+//! Handlers for `/v1/locks`: acquire one or several locks, release, renew, transfer, break, configure and inspect them.
+
+mod body;
+
+use coracle_api::{self as api, Span};
+use coracle_app::resources::lock::{self as app, LOCKS};
+use coracle_recipes::lock::{
+    Acquire, AcquireMany, Config, LockClaimRef, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, MAX_LOCKS_PER_CLAIM, Mode,
+};
+use coracle_store::Millis;
+use http::StatusCode;
+
+use crate::handlers::common::claims::{self, ClaimParams, note, owner, renewed};
+use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::request::call::HttpCall;
+use crate::request::names;
+use crate::response::problem::{HandlerResult, bad_body, bad_query};
+use crate::response::respond;
+
+static OBJECTS: ResourceReader<coracle_recipes::lock::LockDetails, api::Lock> =
+    ResourceReader { resource: &LOCKS, to_json: body::lock, sessions: Some(body::holder_sessions) };
+
+/// `GET /v1/locks`
+pub async fn list(call: HttpCall) -> HandlerResult {
+    OBJECTS.list(call).await
+}
+
+/// `GET /v1/locks/{name}`
+pub async fn show(call: HttpCall) -> HandlerResult {
+    OBJECTS.get_one(call, app::not_found).await
+}
+
+/// `POST /v1/locks/{name}/acquire`
+pub async fn acquire(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    call.guard_spelling("locks", &name);
+    let mode = call.query.one_of("mode", &[("exclusive", Mode::Exclusive), ("shared", Mode::Shared)])?;
+    let reentrant = call.query.flag("reentrant")?.unwrap_or(false);
+    let convert = call.query.flag("convert")?.unwrap_or(false);
+    let (owner, note) = (owner(&mut call)?, note(&mut call)?);
+    let params = ClaimParams::parse(&mut call)?;
+    if convert && reentrant {
+        return Err(bad_query("convert", "cannot be combined with reentrant"));
+    }
+    if convert || reentrant {
+        call.claim_name(false)?;
+    }
+    let bytes = call.read_ignored_body().await?;
+    let claim = app::LockClaim(Acquire {
+        lock: name.into(),
+        mode: mode.unwrap_or(Mode::Exclusive),
+        attach: params.attach(),
+        owner,
+        meta: note,
+        wait: params.waits(),
+        reentrant,
+        convert,
+    });
+    claims::make_claim(call, params, &bytes, claim).await
+}
+
+/// `POST /v1/locks`: acquires several locks atomically, or joins the wait queues of all of them.
+pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
+    let owner = owner(&mut call)?;
+    let params = ClaimParams::parse(&mut call)?;
+    let (body, bytes) = call.json::<api::AcquireMany>().await?;
+    if body.items.is_empty() || body.items.len() > MAX_LOCKS_PER_CLAIM {
+        return Err(bad_body(format!(
+            "items: must list 1 to {MAX_LOCKS_PER_CLAIM} locks actual={}",
+            body.items.len()
+        )));
+    }
+    call.state.sync_normalization_level(call.deadline).await?;
+    let mut locks = Vec::with_capacity(body.items.len());
+    for item in body.items {
+        let name = names::object(&call.state, "locks", &item.name)
+            .map_err(|detail| bad_body(format!("items.name: {detail}")))?;
+        call.guard_spelling("locks", &name);
+        call.note_alias(&name, &item.name);
+        let mode = match item.mode {
+            api::Mode::Exclusive => Mode::Exclusive,
+            api::Mode::Shared => Mode::Shared,
+        };
+        locks.push((Box::from(name), mode));
+    }
+    let many = AcquireMany { locks, attach: params.attach(), owner, wait: params.waits() };
+    let claim = app::MultiLockClaim::new(many)?;
+    claims::make_claim(call, params, &bytes, claim).await
+}
+
+fn claim(call: &mut HttpCall) -> HandlerResult<LockClaimRef> {
+    let (lock, session, token) = claims::parse_claim_ref(call)?;
+    Ok(LockClaimRef { lock, session, token })
+}
+
+/// `POST /v1/locks/{name}/release`
+pub async fn release(mut call: HttpCall) -> HandlerResult {
+    let claim = claim(&mut call)?;
+    call.claim_name(true)?;
+    let caller = call.write_caller_no_body().await?;
+    let released = app::release(&call.state, caller, claim).await?;
+    Ok(respond::write_result(&released, StatusCode::OK, &body::released(&released)))
+}
+
+/// `POST /v1/locks/{name}/renew`: renews the session, if it holds the lock.
+pub async fn renew(mut call: HttpCall) -> HandlerResult {
+    let claim = claim(&mut call)?;
+    let caller = call.renewal_caller(claim.session).await?;
+    Ok(renewed(&app::renew(&call.state, &caller, &claim).await?))
+}
+
+/// `POST /v1/locks/{name}/transfer`
+pub async fn transfer(mut call: HttpCall) -> HandlerResult {
+    let claim = claim(&mut call)?;
+    let to = call.session("to")?;
+    let caller = call.write_caller_no_body().await?;
+    Ok(renewed(&app::transfer(&call.state, caller, claim, to).await?))
+}
+
+/// `DELETE /v1/locks/{name}`: breaks the lock by ending every hold.
+pub async fn break_all(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let reason = claims::reason(&mut call)?;
+    let caller = call.write_caller_no_body().await?;
+    let broken = app::break_all(&call.state, caller, &name, reason).await?;
+    Ok(respond::write_result(&broken, StatusCode::OK, &body::broken(&broken)))
+}
+
+/// `PUT /v1/locks/{name}`: sets the lock's configuration. `{}` removes it.
+pub async fn configure(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let (body, bytes) = call
+        .settings_json::<api::LockConfig>(|view| {
+            coracle_recipes::lock::read(view, &name, 0).is_some_and(|it| it.config.is_some())
+        })
+        .await?;
+    let time = |what: &str, span: Option<Span>, most: u64| match span {
+        Some(span) if span.as_millis() > most => {
+            let most = Span::from_millis_saturating(most);
+            Err(bad_body(format!("{what}: must be at most {most} actual={span}")))
+        }
+        span => Ok(Millis(span.unwrap_or_default().as_millis())),
+    };
+    let config = Config {
+        lock_delay: time("lock_delay", body.lock_delay, MAX_LOCK_DELAY_MS)?,
+        min_hold: time("min_hold", body.min_hold, MAX_HOLD_MS)?,
+        max_hold: time("max_hold", body.max_hold, MAX_HOLD_MS)?,
+    };
+    let caller = call.write_caller(&bytes)?;
+    let done = app::configure(&call.state, caller, &name, config).await?;
+    let body = body::configured(&name, &done.outcome);
+    let created = done.outcome.is_new && body.config.is_some();
+    Ok(respond::write_result(&done, if created { StatusCode::CREATED } else { StatusCode::OK }, &body))
+}

@@ -1,0 +1,139 @@
+//! Serializes locks and the results of lock operations.
+
+use coracle_api::{self as api, Acquired, Granted, HoldFrame, Span};
+use coracle_app::AppReply;
+use coracle_app::resources::lock::{
+    LockBroken, LockClaim, LockConfigured, LockReleased, MultiLockClaim, holder_of,
+};
+use coracle_recipes::lock::{Config, Hold, LockDetails, LockPosition};
+use coracle_store::{Millis, Revision};
+use http::StatusCode;
+
+use crate::handlers::common::claims::ClaimResponse;
+use crate::handlers::common::objects::SessionValidityField;
+use crate::message::Response;
+use crate::response::frame::FrameBuffer;
+use crate::response::{json, respond, wire};
+
+fn holder(hold: &Hold) -> api::Holder {
+    api::Holder {
+        session: wire::session(hold.session),
+        owner: wire::optional(&hold.owner),
+        note: wire::optional(&hold.meta),
+        token: hold.token.0,
+        mode: wire::mode(hold.terms),
+        since: api::Instant::from_unix_ms(hold.since.0),
+        valid_for: None,
+        count: hold.count,
+        ordinal: Some(hold.ordinal),
+        overdue: hold.overdue,
+    }
+}
+
+fn waiter(place: &LockPosition) -> api::Waiter {
+    api::Waiter {
+        session: wire::session(place.session),
+        owner: wire::optional(&place.owner),
+        note: wire::optional(&place.note),
+        mode: wire::mode(place.terms),
+        since: api::Instant::from_unix_ms(place.since.0),
+        position: place.position,
+    }
+}
+
+pub fn lock(name: &str, status: LockDetails) -> api::Lock {
+    let LockDetails { holders, more_holders, waiters, waiting, config: configured, closed_until } = status;
+    api::Lock {
+        name: name.to_owned(),
+        holders: holders.iter().map(holder).collect(),
+        more_holders,
+        waiters: waiters.iter().map(waiter).collect(),
+        waiting: wire::total_if_truncated(waiting, waiters.len()),
+        config: configured.as_ref().map(config),
+        closed_until: closed_until.map(|at| api::Instant::from_unix_ms(at.0)),
+    }
+}
+
+/// Returns the holders' sessions, whose `valid_for` must be filled in.
+pub fn holder_sessions(lock: &mut api::Lock) -> Vec<SessionValidityField<'_>> {
+    lock.holders.iter_mut().map(|holder| (holder.session, &mut holder.valid_for)).collect()
+}
+
+/// Converts a lock's configuration, omitting the settings that are zero.
+fn config(config: &Config) -> api::LockConfig {
+    let span = |time: Millis| (time.0 > 0).then(|| Span::from_millis_saturating(time.0));
+    api::LockConfig {
+        lock_delay: span(config.lock_delay),
+        max_hold: span(config.max_hold),
+        min_hold: span(config.min_hold),
+    }
+}
+
+pub fn configured(name: &str, now: &LockConfigured) -> api::Lock {
+    let nothing = || api::Lock { name: name.to_owned(), ..api::Lock::default() };
+    let lock = now.lock.clone().map_or_else(nothing, |status| lock(name, status));
+    api::Lock { config: (now.config != Config::default()).then(|| config(&now.config)), ..lock }
+}
+
+pub fn released(done: &AppReply<LockReleased>) -> api::Released {
+    let (mut released_to, count) = match &done.outcome {
+        LockReleased::Granted(granted) => {
+            (granted.iter().map(|hold| wire::session(hold.session)).collect(), None)
+        }
+        LockReleased::StillHeld(hold) => (Vec::new(), Some(hold.count)),
+    };
+    // A session that waited for several locks appears once for each of them.
+    released_to.dedup();
+    api::Released { released_to, revision: done.revision.0, count }
+}
+
+pub fn broken(done: &AppReply<LockBroken>) -> api::Broken {
+    let LockBroken { ended, more } = &done.outcome;
+    api::Broken { broken: ended.iter().map(holder).collect(), more: *more, revision: done.revision.0 }
+}
+
+impl ClaimResponse for LockClaim {
+    fn granted(revision: Revision, hold: &Hold, valid_for: Span) -> Response {
+        let mut out = Vec::with_capacity(128);
+        out.extend_from_slice(b"{\"session\":\"");
+        out.extend_from_slice(hold.session.to_string().as_bytes());
+        out.push(b'"');
+        json::number_field(&mut out, "token", hold.token.0);
+        json::field(&mut out, "valid_for");
+        json::string(&mut out, &valid_for.to_string());
+        json::field(&mut out, "mode");
+        json::string(&mut out, wire::mode(hold.terms).as_str());
+        json::number_field(&mut out, "ordinal", hold.ordinal);
+        if hold.count > 1 {
+            json::number_field(&mut out, "count", hold.count);
+        }
+        out.push(b'}');
+        debug_assert!(serde_json::from_slice::<Acquired>(&out).is_ok());
+        respond::json_bytes(StatusCode::OK, revision, out)
+    }
+
+    fn acquired_frame(frames: &mut FrameBuffer, hold: &Hold, valid_for: Span) {
+        let granted = Granted::new(wire::session(hold.session), hold.token.0, valid_for);
+        let mode = Some(wire::mode(hold.terms));
+        frames.object("acquired", &HoldFrame::Acquired(Granted { mode, ..granted }));
+    }
+}
+
+impl ClaimResponse for MultiLockClaim {
+    fn granted(revision: Revision, holds: &Self::Grant, valid_for: Span) -> Response {
+        let one = |(name, hold): &(Box<str>, Hold)| api::AcquiredOne {
+            name: name.to_string(),
+            token: hold.token.0,
+            mode: wire::mode(hold.terms),
+        };
+        let (session, items) = (wire::session(holder_of(holds)), holds.iter().map(one).collect());
+        respond::json(StatusCode::OK, revision, &api::AcquiredMany { session, valid_for, items })
+    }
+
+    /// All locks of one claim have the same fencing token.
+    fn acquired_frame(frames: &mut FrameBuffer, holds: &Self::Grant, valid_for: Span) {
+        let token = holds.first().map_or(0, |(_, hold)| hold.token.0);
+        let granted = Granted::new(wire::session(holder_of(holds)), token, valid_for);
+        frames.object("acquired", &HoldFrame::Acquired(granted));
+    }
+}

@@ -1,0 +1,210 @@
+//! Handlers for operators and their tools: liveness, readiness, limits, version, metrics and the OpenAPI document.
+
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use coracle_api::{self as api, Span};
+use coracle_app::auth::ReadFilter;
+use coracle_app::auth::exposure;
+use coracle_app::cluster::health::HealthChecks;
+use coracle_app::cluster::{self, health};
+use coracle_app::resources::session::TTL_DEFAULT;
+use coracle_raft::node::NodeStatus;
+use coracle_recipes::{queue, topic};
+use coracle_store::limits;
+use http::{HeaderMap, HeaderValue, StatusCode, header};
+use tokio::time::Instant;
+
+use crate::handlers::common::list::{ITEMS_DEFAULT, ITEMS_MAX};
+use crate::message::{Body, Response};
+use crate::metrics::to_prometheus_text;
+use crate::request::body::JSON_BYTES;
+use crate::request::call::{HttpCall, WAIT_MAX};
+use crate::request::query::Query;
+use crate::response::problem::HandlerResult;
+use crate::response::respond;
+use crate::routes::openapi;
+use crate::state::HttpState;
+
+/// Timeout of the linearizable read that checks readiness.
+const READY_TIMEOUT: Duration = Duration::from_secs(2);
+
+pub const TEXT: &str = "text/plain; charset=utf-8";
+
+/// The default content type of `/metrics`.
+pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+/// The content type of `/metrics` for clients that prefer the older text format.
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+/// `GET /v1/limits`
+pub async fn limits(call: HttpCall) -> HandlerResult {
+    call.query.finish()?;
+    let config = &call.state.config;
+    let NodeStatus { settings, revision, .. } = cluster::status(&call.state);
+    let quota = settings.quota_bytes;
+    let mut body = api::LimitsV2::default();
+    body.key_bytes_max = limits::KEY_BYTES as u64;
+    body.value_bytes_max = config.max_value.0;
+    body.metadata_bytes_max = limits::META_BYTES as u64;
+    body.body_bytes_max = JSON_BYTES as u64;
+    body.transaction_operations_max = limits::OPERATIONS as u64;
+    body.transaction_deletes_max = limits::TRANSACTION_KEYS as u64;
+    body.list_items_default = ITEMS_DEFAULT;
+    body.list_items_max = ITEMS_MAX;
+    body.wait_max = WAIT_MAX;
+    body.session_ttl_min = Span::from_millis_saturating(*limits::TTL_MS.start());
+    body.session_ttl_default = TTL_DEFAULT;
+    body.session_ttl_max = Span::from_millis_saturating(*limits::TTL_MS.end());
+    body.holds_per_session_max = limits::HOLDS as u64;
+    body.claims_per_hold_max = limits::CLAIMS as u64;
+    body.waiters_per_object_max = coracle_recipes::lock::MAX_WAITERS;
+    body.waiting_requests_max = config.max_waiters as u64;
+    body.instances_per_service_max = coracle_recipes::service::MAX_INSTANCES;
+    body.pick_instances_max = crate::handlers::services::pick::COUNT_MAX;
+    body.send_messages_max = queue::MAX_SEND_BATCH as u64;
+    body.receive_messages_max = queue::MAX_RECEIVE_BATCH as u64;
+    body.receive_bytes_max = queue::MAX_RECEIVE_BYTES as u64;
+    body.message_headers_max = queue::MAX_HEADERS as u64;
+    body.publish_messages_max = topic::MAX_PUBLISH_BATCH as u64;
+    body.publish_bytes_max = topic::MAX_PUBLISH_BYTES as u64;
+    body.messages_per_key_max = topic::MAX_PER_KEY;
+    body.subscriptions_per_topic_max = topic::MAX_SUBSCRIPTIONS as u64;
+    body.deliveries_in_flight_max = topic::MAX_IN_FLIGHT;
+    body.generation_items_max = queue::barrier::MAX_ITEMS;
+    body.generation_ids_max = queue::barrier::MAX_DECLARED_IDS as u64;
+    body.parties_per_barrier_max = coracle_recipes::barrier::MAX_PARTIES;
+    body.count_per_latch_max = coracle_recipes::latch::MAX_COUNT;
+    body.declared_members_max = coracle_recipes::MAX_DECLARED_MEMBERS as u64;
+    body.members_per_group_max = coracle_recipes::group::MAX_MEMBERS;
+    body.slots_per_group_max = coracle_recipes::group::MAX_SLOTS;
+    body.locks_together_max = coracle_recipes::lock::MAX_LOCKS_PER_CLAIM as u64;
+    body.lock_delay_max = Span::from_millis_saturating(coracle_recipes::lock::MAX_LOCK_DELAY_MS);
+    body.semaphore_permits_max = coracle_recipes::semaphore::MAX_PERMITS;
+    body.election_value_bytes_max = coracle_recipes::election::MAX_VALUE_BYTES as u64;
+    body.idempotency_key_bytes_max = limits::IDEMPOTENCY_KEY_BYTES as u64;
+    body.idempotency_retention = Span::from_millis_saturating(limits::IDEMPOTENCY_MS);
+    body.idempotency_bytes_max = limits::idempotency_bytes(quota);
+    body.streams_max = config.max_streams as u64;
+    body.quota_bytes = quota;
+    body.body_items_max = Some(crate::request::json::shape::ITEMS as u64);
+    body.transaction_response_bytes_max = Some(limits::TRANSACTION_RESPONSE_BYTES as u64);
+    body.transaction_scan_keys_max = Some(limits::TRANSACTION_SCAN_KEYS as u64);
+    body.page_bytes_max = Some(crate::handlers::common::list::PAGE_BYTES as u64);
+    Ok(respond::json(StatusCode::OK, revision, &body))
+}
+
+/// `GET /version`
+pub async fn version(call: HttpCall) -> HandlerResult {
+    // The query is ignored, because etcd v2 clients send their usual parameters.
+    let (version, etcd) = (env!("CARGO_PKG_VERSION").to_owned(), Some(coracle_app::etcd::VERSION.to_owned()));
+    let body = api::Version { version, api: "v1".to_owned(), etcdserver: etcd.clone(), etcdcluster: etcd };
+    Ok(respond::json(StatusCode::OK, cluster::status(&call.state).revision, &body))
+}
+
+/// `GET /livez`: succeeds if the process responds and the node has not stopped.
+pub async fn livez(mut call: HttpCall) -> HandlerResult {
+    alive(&call.state, &mut call.query)
+}
+
+pub fn alive(state: &HttpState, query: &mut Query) -> HandlerResult {
+    report(query, health::liveness(state), &[])
+}
+
+/// A node stays ready with a full quota: deletes must reach it. `coracle cluster health` looks for the first two words.
+const QUOTA_FULL: &str =
+    "quota full: writes that add data are rejected; delete data or run `coracle cluster set --quota`";
+
+/// `GET /readyz`: succeeds if a linearizable read works, the disk has space, and the node is not shutting down.
+pub async fn readyz(mut call: HttpCall) -> HandlerResult {
+    ready(&call.state, &mut call.query, call.deadline).await
+}
+
+pub async fn ready(state: &HttpState, query: &mut Query, deadline: Instant) -> HandlerResult {
+    let timeout = state.config.timing().scale(READY_TIMEOUT);
+    let checks = health::readiness(state, deadline.min(Instant::now() + timeout)).await;
+    let doors = exposure::ports(state).into_iter().filter(|door| door.is_exposed);
+    let quota = health::is_quota_full(state).then(|| QUOTA_FULL.to_owned());
+    let warnings: Vec<_> = doors.map(|door| format!("{} open: {door}", door.name)).chain(quota).collect();
+    report(query, checks, &warnings)
+}
+
+/// Renders one line per check, `[+]name ok` or `[-]name failed: why`. Returns 503 if a check fails that is not
+/// excluded. Warnings start with `[!]` and do not affect the status.
+pub fn report(query: &mut Query, checks: HealthChecks, warnings: &[String]) -> HandlerResult {
+    let verbose = query.flag("verbose")?.unwrap_or(false);
+    let excluded = query.texts("exclude")?.join(",");
+    query.finish()?;
+    let excluded: Vec<_> = excluded.split(',').map(coracle_app::etcd::health_check).collect();
+    let (mut text, mut failed) = (String::new(), false);
+    for (name, problem) in checks {
+        match problem {
+            _ if excluded.contains(&name) => {
+                let _ = writeln!(text, "[+]{name} excluded: ok");
+            }
+            None => {
+                let _ = writeln!(text, "[+]{name} ok");
+            }
+            Some(why) => {
+                failed = true;
+                let _ = writeln!(text, "[-]{name} failed: {why}");
+            }
+        }
+    }
+    for warning in warnings.iter().filter(|_| verbose) {
+        let _ = writeln!(text, "[!]{warning}");
+    }
+    let status = if failed { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::OK };
+    if !failed && !verbose {
+        "ok\n".clone_into(&mut text);
+    }
+    Ok(plain(status, TEXT, text))
+}
+
+pub fn plain(status: StatusCode, content_type: &'static str, text: String) -> Response {
+    let mut response = Response::new(Body::from(text));
+    *response.status_mut() = status;
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response
+}
+
+/// `GET /metrics`
+pub async fn metrics(call: HttpCall) -> HandlerResult {
+    // The query is ignored, as by etcd: scrape configurations add parameters of their own.
+    metrics_response(&call.state, &call.headers, &call.auth.read_filter()).await
+}
+
+pub async fn metrics_response(
+    state: &HttpState,
+    headers: &HeaderMap,
+    read_filter: &ReadFilter,
+) -> HandlerResult {
+    let text = state.metrics.render(state, read_filter).await;
+    Ok(if preference(headers, "text/plain") > preference(headers, "application/openmetrics-text") {
+        plain(StatusCode::OK, PROMETHEUS_TEXT, to_prometheus_text(&text))
+    } else {
+        plain(StatusCode::OK, OPENMETRICS, text)
+    })
+}
+
+/// The weight that `Accept` gives a media type (RFC 9110 12.5.1), and the specificity of the range that it comes from.
+/// `None` if the type is not acceptable.
+fn preference(headers: &HeaderMap, media_type: &str) -> Option<(f32, usize)> {
+    let ranges = ["*/*", &format!("{}/*", media_type.split('/').next()?), media_type];
+    let lines = headers.get_all(header::ACCEPT).iter().filter_map(|line| line.to_str().ok());
+    let matches = lines.flat_map(|line| line.split(',')).filter_map(|element| {
+        let mut parts = element.split(';').map(str::trim);
+        let range = parts.next()?;
+        let specificity = ranges.iter().position(|known| known.eq_ignore_ascii_case(range))?;
+        let weight = parts.find_map(|part| part.strip_prefix(['q', 'Q'])?.strip_prefix('=')?.parse().ok());
+        Some((weight.unwrap_or(1.0_f32), specificity))
+    });
+    matches.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))).filter(|(weight, _)| *weight > 0.0)
+}
+
+/// `GET /openapi.json`
+pub async fn openapi(call: HttpCall) -> HandlerResult {
+    call.query.finish()?;
+    let mut response = Response::new(Body::from(openapi::text()));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(response)
+}

@@ -1,0 +1,181 @@
+//! Handlers for `/v1/queues`: inspect, configure and control queues, and settle deliveries. Sending, receiving and
+//! browsing messages are in submodules.
+
+mod body;
+mod config;
+mod messages;
+mod receipt;
+mod receive;
+mod send;
+
+use coracle_api::{Span, queue as wire};
+use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot, RedriveRequest};
+use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
+use coracle_recipes::queue::{self, MAX_DURATION, MIN_VISIBILITY, Nack};
+use coracle_store::{Millis, Revision};
+use http::StatusCode;
+
+use crate::handlers::common::claims;
+use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::request::call::{HttpCall, check_name};
+use crate::request::names;
+use crate::response::problem::{HandlerResult, bad_query};
+use crate::response::respond;
+
+pub use messages::{message, messages, remove};
+pub use receipt::parse_receipt;
+pub use receive::receive;
+pub use send::{check_headers as headers, send};
+
+static MANY: ResourceReader<QueueSnapshot, wire::Queue> =
+    ResourceReader { resource: &QUEUES, to_json: body::queue, sessions: None };
+static ONE: ResourceReader<QueueSnapshot, wire::Queue> =
+    ResourceReader { resource: &QUEUE, to_json: body::queue, sessions: None };
+
+/// The allowed range of a queue duration whose minimum is `least`.
+fn duration_range(least: Millis) -> std::ops::RangeInclusive<Span> {
+    Span::from_millis_saturating(least.0)..=Span::from_millis_saturating(MAX_DURATION.0)
+}
+
+/// `GET /v1/queues`
+pub async fn list(call: HttpCall) -> HandlerResult {
+    MANY.list(call).await
+}
+
+/// `GET /v1/queues/{q}`
+pub async fn show(call: HttpCall) -> HandlerResult {
+    ONE.get_one(call, app::not_found).await
+}
+
+/// `POST /v1/queues/{q}/ack`
+pub async fn ack(mut call: HttpCall) -> HandlerResult {
+    let (receipts, bytes) = receipt::parse_receipts(&mut call).await?;
+    let caller = call.write_caller(&bytes)?;
+    let settled = app::ack(&call.state, caller, receipts.clone()).await?;
+    Ok(respond::write_result(&settled, StatusCode::OK, &body::settled(&receipts, &settled)))
+}
+
+/// `POST /v1/queues/{q}/nack`
+pub async fn nack(mut call: HttpCall) -> HandlerResult {
+    let delay = call.query.span("delay", duration_range(Millis(0)))?;
+    let is_counted = call.query.flag("count")?.unwrap_or(true);
+    let fatal = call.query.flag("fatal")?.unwrap_or(false);
+    let reason = claims::reason(&mut call)?;
+    if fatal && delay.is_some() {
+        return Err(bad_query("delay", "cannot be combined with fatal"));
+    }
+    let (receipts, bytes) = receipt::parse_receipts(&mut call).await?;
+    let delay = delay.map(|delay| Millis(delay.as_millis()));
+    let nack = Nack { delay, uncounted: !is_counted, fatal, reason };
+    let caller = call.write_caller(&bytes)?;
+    let settled = app::nack(&call.state, caller, receipts.clone(), nack).await?;
+    Ok(respond::write_result(&settled, StatusCode::OK, &body::settled(&receipts, &settled)))
+}
+
+/// `POST /v1/queues/{q}/renew`
+pub async fn renew(mut call: HttpCall) -> HandlerResult {
+    let visibility = call.query.span("visibility", duration_range(MIN_VISIBILITY))?;
+    let (receipts, bytes) = receipt::parse_receipts(&mut call).await?;
+    let visibility = visibility.map(|span| Millis(span.as_millis()));
+    let caller = call.write_caller(&bytes)?;
+    let settled = app::renew(&call.state, caller, receipts.clone(), visibility).await?;
+    Ok(respond::write_result(&settled, StatusCode::OK, &body::settled(&receipts, &settled)))
+}
+
+/// `PUT /v1/queues/{q}`
+pub async fn configure(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let (wanted, bytes) = call
+        .settings_json::<wire::QueueConfig>(|view| queue::config(view, &name) != queue::default_config(&name))
+        .await?;
+    let config = config::from_json(&call.state, &name, wanted)?;
+    let caller = call.write_caller(&bytes)?;
+    let done = app::configure(&call.state, caller, &name, config).await?;
+    let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
+    let done = done.map(|configured| body::queue(&name, configured.queue));
+    Ok(respond::write_result(&done, status, &done.outcome))
+}
+
+/// `DELETE /v1/queues/{q}`: deletes the queue's configuration and messages, including those in flight.
+pub async fn delete(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let caller = call.write_caller_no_body().await?;
+    let done = app::delete(&call.state, caller, &name).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::deleted(&done)))
+}
+
+/// `POST /v1/queues/{q}/purge`
+pub async fn purge(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let in_flight = call.query.flag("in_flight")?.unwrap_or(false);
+    let caller = call.write_caller_no_body().await?;
+    let done = app::purge(&call.state, caller, &name, in_flight).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::count(&done)))
+}
+
+/// `POST /v1/queues/{q}/redrive`: requeues dead letters.
+pub async fn redrive(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let to = call.query.text("to")?.map(|to| names::object(&call.state, queue::NAME, &to));
+    let to = to.transpose().map_err(|detail| bad_query("to", detail))?;
+    let rate = call.query.number("rate", 1..=100_000)?;
+    let most = call.query.number("limit", 1..=u64::MAX)?.unwrap_or(u64::MAX);
+    let caller = call.write_caller_no_body().await?;
+    let redrive = RedriveRequest { queue: name.into(), to: to.map(Into::into), rate, max: most };
+    let done = app::redrive(&call.state, caller, redrive).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::count(&done)))
+}
+
+/// `POST /v1/queues/{q}/transfer`: makes another session the single active consumer.
+pub async fn transfer(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let (from, to) = (call.session("session")?, call.session("to")?);
+    let caller = call.write_caller_no_body().await?;
+    let done = app::transfer(&call.state, caller, &name, (from, to)).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::consuming(to, &done)))
+}
+
+/// `POST /v1/queues/{q}/open`: resumes delivery. In a barrier queue, `signal=NAME` sends a signal to the filling
+/// generation, and `now=true` releases it.
+pub async fn open(mut call: HttpCall) -> HandlerResult {
+    let signal = call.query.text("signal")?;
+    let now = call.query.flag("now")?.unwrap_or(false);
+    match (signal, now) {
+        (Some(_), true) => Err(bad_query("now", "cannot be combined with signal")),
+        (Some(signal), false) => {
+            check_name(&signal).map_err(|detail| bad_query("signal", detail))?;
+            control(call, ControlAction::Signal(signal.into())).await
+        }
+        (None, true) => control(call, ControlAction::Open).await,
+        (None, false) => pause(call, false).await,
+    }
+}
+
+/// `POST /v1/queues/{q}/close`: pauses delivery. The queue still accepts messages.
+pub async fn close(call: HttpCall) -> HandlerResult {
+    pause(call, true).await
+}
+
+/// `POST /v1/queues/{q}/break`: ends the filling generation without releasing it.
+pub async fn break_generation(mut call: HttpCall) -> HandlerResult {
+    let reason = claims::reason(&mut call)?;
+    let words =
+        [("carry_over", OnBreak::CarryOver), ("dead_letter", OnBreak::DeadLetter), ("drop", OnBreak::Drop)];
+    let items = call.query.one_of("items", &words)?;
+    control(call, ControlAction::Break(reason, items)).await
+}
+
+async fn pause(mut call: HttpCall, paused: bool) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let caller = call.write_caller_no_body().await?;
+    let done = app::pause(&call.state, caller, &name, paused).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::paused(&done, paused)))
+}
+
+async fn control(mut call: HttpCall, act: ControlAction) -> HandlerResult {
+    let queue = call.name(NAME_SEGMENT)?.into();
+    let token = call.query.number("token", 1..=u64::MAX)?.map(Revision);
+    let caller = call.write_caller_no_body().await?;
+    let done = app::control(&call.state, caller, Control { queue, token, act }).await?;
+    Ok(respond::write_result(&done, StatusCode::OK, &body::controlled(&done)))
+}

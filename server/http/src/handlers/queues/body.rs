@@ -1,0 +1,295 @@
+//! Serializes queues, messages and the results of queue operations.
+
+use std::collections::BTreeMap;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use coracle_api::{self as api, Instant, Span, queue as wire};
+use coracle_app::AppReply;
+use coracle_app::resources::queue::{
+    GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, ReleasedGeneration,
+};
+use coracle_recipes::queue::{
+    BarrierMessageRole, BarrierProgress, DeadLetterOrigin, Delivery, GenerationInfo, Header, MessageDetails,
+    MessageId, MessageStatus, Receipt, Receipts, WaitingReceiver,
+};
+use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
+
+use super::{config, receipt};
+use crate::response::json;
+use crate::response::wire as ids;
+
+/// Builds the body of a receive response. `acks` are the receipts that the request acknowledged.
+pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::Received {
+    let QueueReceived { delivered, valid_for, .. } = &done.outcome;
+    let mut items = deliveries(&done.outcome);
+    if is_once {
+        // There is nothing to acknowledge.
+        for item in &mut items {
+            item.receipt = None;
+        }
+    }
+    let settled = acks.iter().zip(&delivered.acked);
+    wire::Received {
+        items,
+        acks: settled.map(|(receipt, ok)| one_settled(receipt, *ok)).collect(),
+        session: delivered.session.map(ids::session),
+        valid_for: *valid_for,
+        revision: done.revision.0,
+        ..wire::Received::default()
+    }
+}
+
+/// Converts the delivered messages, including the items of each batch.
+pub fn deliveries(received: &QueueReceived) -> Vec<wire::Message> {
+    let QueueReceived { delivered, batches, .. } = received;
+    let mut items: Vec<_> = delivered.messages.iter().map(|it| delivery(it, delivered.session)).collect();
+    for message in items.iter_mut().filter(|message| message.role == Some(wire::MessageRole::Batch)) {
+        let batch = message.generation.and_then(|number| batches.get(&number));
+        message.items = Some(batch.into_iter().flatten().map(item).collect());
+    }
+    items
+}
+
+/// Builds the body for a broadcast generation. It has no items if none was found.
+pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::Received {
+    let mut body = wire::Received { revision: revision.0, ..wire::Received::default() };
+    if let Some(ReleasedGeneration { number, items, more }) = found {
+        (body.generation, body.items, body.more) = (Some(*number), items.iter().map(item).collect(), *more);
+    }
+    body
+}
+
+pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::SettledMany {
+    let QueueSettled { current, visibility } = &done.outcome;
+    let items = receipts.receipts.iter().zip(current);
+    api::SettledMany {
+        items: items.map(|(receipt, ok)| one_settled(receipt, *ok)).collect(),
+        visibility: visibility.map(span),
+        revision: done.revision.0,
+    }
+}
+
+fn one_settled(receipt: &Receipt, ok: bool) -> api::Settled {
+    api::Settled { receipt: receipt::encode(receipt), ok }
+}
+
+pub fn deleted(done: &AppReply<u64>) -> api::Deleted {
+    api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None }
+}
+
+pub fn count(done: &AppReply<u64>) -> wire::Count {
+    wire::Count { count: done.outcome, revision: done.revision.0 }
+}
+
+pub fn consuming(consumer: SessionId, done: &AppReply<Span>) -> wire::Consuming {
+    let (consumer, valid_for) = (ids::session(consumer), done.outcome);
+    wire::Consuming { consumer, valid_for, revision: done.revision.0 }
+}
+
+pub fn paused(done: &AppReply<()>, paused: bool) -> wire::Controlled {
+    let revision = done.revision.0;
+    wire::Controlled { paused, generation: None, released: None, count: None, revision }
+}
+
+pub fn controlled(done: &AppReply<GenerationControlled>) -> wire::Controlled {
+    let GenerationControlled { generation, is_released, count, is_paused } = done.outcome;
+    wire::Controlled {
+        paused: is_paused,
+        generation: Some(generation),
+        released: Some(is_released),
+        count: Some(count),
+        revision: done.revision.0,
+    }
+}
+
+/// Converts a message that is being delivered, with its receipt.
+pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Message {
+    let receipt = Receipt { id: delivery.id, delivery: delivery.delivery };
+    wire::Message {
+        receipt: Some(receipt::encode(&receipt)),
+        deliveries: delivery.deliveries,
+        priority: delivery.priority,
+        group: text(delivery.group.as_deref()),
+        headers: headers(&delivery.headers),
+        since: delivery.since.map(instant),
+        until: delivery.until.map(instant),
+        session: session.map(ids::session),
+        dead: delivery.death.as_ref().map(dead),
+        ..message(
+            delivery.id,
+            &delivery.value,
+            &delivery.content_type,
+            delivery.sent,
+            delivery.generation_info.as_ref(),
+        )
+    }
+}
+
+/// Converts a message that is being browsed, with its state.
+pub fn item(item: &MessageDetails) -> wire::Message {
+    let (state, until, since, session) = match &item.status {
+        MessageStatus::Ready => (wire::MessageState::Ready, None, None, None),
+        MessageStatus::Blocked => (wire::MessageState::Blocked, None, None, None),
+        MessageStatus::Held => (wire::MessageState::Held, None, None, None),
+        MessageStatus::Delayed { until, .. } => (wire::MessageState::Delayed, Some(*until), None, None),
+        MessageStatus::InFlight { since, until, session, .. } => {
+            (wire::MessageState::InFlight, *until, Some(*since), *session)
+        }
+    };
+    wire::Message {
+        state: Some(state),
+        deliveries: item.deliveries,
+        priority: item.priority,
+        group: text(item.group.as_deref()),
+        headers: headers(&item.headers),
+        expires: item.expires.map(instant),
+        until: until.map(instant),
+        since: since.map(instant),
+        session: session.map(ids::session),
+        reason: text(item.reason.as_deref()),
+        dead: item.death.as_ref().map(dead),
+        name: text(item.name.as_deref()),
+        ..message(item.id, &item.value, &item.content_type, item.sent, item.generation_info.as_ref())
+    }
+}
+
+fn message(
+    id: MessageId,
+    value: &Value,
+    content_type: &ContentType,
+    sent: Timestamp,
+    place: Option<&GenerationInfo>,
+) -> wire::Message {
+    let role = place.and_then(|place| match place.role {
+        BarrierMessageRole::Item => None,
+        BarrierMessageRole::Batch => Some(wire::MessageRole::Batch),
+        BarrierMessageRole::Finalizer => Some(wire::MessageRole::Finalizer),
+    });
+    wire::Message {
+        id: id.to_string(),
+        receipt: None,
+        state: None,
+        value: api::Value::new(value.as_bytes().to_vec(), json::content_type(content_type)),
+        deliveries: 0,
+        sent: instant(sent),
+        priority: 0,
+        group: None,
+        headers: BTreeMap::new(),
+        expires: None,
+        until: None,
+        since: None,
+        session: None,
+        reason: None,
+        dead: None,
+        name: place.and_then(|place| text(place.id.as_deref())),
+        role,
+        generation: place.map(|place| place.generation),
+        ordinal: place.and_then(|place| place.ordinal),
+        size: place.map(|place| place.size),
+        items: None,
+    }
+}
+
+fn dead(death: &DeadLetterOrigin) -> wire::DeadLetter {
+    wire::DeadLetter {
+        queue: death.queue.to_string(),
+        id: death.id.to_string(),
+        deliveries: death.deliveries,
+        reason: death.reason.to_string(),
+        sent: instant(death.sent),
+        priority: death.priority,
+        group: text(death.group.as_deref()),
+        name: text(death.item.as_deref()),
+    }
+}
+
+fn headers(headers: &[Header]) -> BTreeMap<String, String> {
+    headers.iter().map(|header| (header.name.to_string(), header.value.to_string())).collect()
+}
+
+pub fn text(text: Option<&str>) -> Option<String> {
+    text.map(str::to_owned)
+}
+
+fn instant(at: Timestamp) -> Instant {
+    Instant::from_unix_ms(at.0)
+}
+
+pub fn span(span: Millis) -> Span {
+    Span::from_millis_saturating(span.0)
+}
+
+/// Returns the time since `at`, by this node's wall clock.
+fn age(at: Timestamp) -> Span {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let now = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+    span(Timestamp(now).since(at))
+}
+
+pub fn queue(name: &str, shown: QueueSnapshot) -> wire::Queue {
+    let QueueSnapshot { statistics: seen, progress, consumers } = shown;
+    let consumer = |it: &WaitingReceiver| wire::Consumer {
+        session: ids::session(it.session),
+        since: instant(it.since),
+        max: it.terms.max,
+    };
+    wire::Queue {
+        name: name.to_owned(),
+        configured: seen.configured,
+        length: seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held,
+        ready: seen.ready,
+        blocked: seen.blocked,
+        delayed: seen.delayed,
+        in_flight: seen.in_flight,
+        held: seen.held,
+        dead: seen.dead,
+        dead_letter: seen.dead_letter,
+        dropped: Some(seen.dropped).filter(|count| *count > 0),
+        bytes: seen.bytes,
+        waiting: seen.waiting,
+        oldest: seen.oldest.map(instant),
+        oldest_age: seen.oldest.map(age),
+        consumer: seen.consumer.map(ids::session),
+        consumers: consumers.map(|them| them.iter().map(consumer).collect()),
+        filling: progress.as_ref().map(filling),
+        draining: progress.as_ref().and_then(draining),
+        generations_waiting: progress.as_ref().map(|progress| progress.waiting),
+        config: config::to_json(&seen.config),
+    }
+}
+
+fn filling(progress: &BarrierProgress) -> wire::Filling {
+    let generation = &progress.filling;
+    let list = |names: &[Box<str>]| {
+        let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+        (!names.is_empty()).then_some(names)
+    };
+    wire::Filling {
+        generation: generation.number,
+        items: generation.live,
+        progress: progress.barrier.size.map(|size| format!("{}/{size}", generation.live)),
+        missing: list(&progress.missing),
+        signalled: list(&generation.signals),
+        since: generation.since.map(instant),
+        age: generation.since.map(age),
+        deadline: generation.deadline.map(instant),
+        broken: text(generation.broken.as_deref()),
+    }
+}
+
+fn draining(progress: &BarrierProgress) -> Option<wire::Draining> {
+    let generation = progress.draining.as_ref()?;
+    let released = generation.released.as_ref()?;
+    Some(wire::Draining {
+        generation: generation.number,
+        size: released.size,
+        left: generation.live,
+        acked: generation.acked,
+        dead: generation.dead,
+        dropped: generation.dropped,
+        cause: released.cause.to_string(),
+        released: instant(released.at),
+        revision: released.revision.0,
+        finalizing: generation.finalizing,
+    })
+}

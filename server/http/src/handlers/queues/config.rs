@@ -1,0 +1,206 @@
+//! Converts a queue's configuration between JSON and its stored form. Omitted settings get the defaults of an
+//! unconfigured queue.
+
+use coracle_api::{self as api, Span, queue as wire};
+use coracle_app::App;
+use coracle_recipes::queue::barrier::{self, ControlGuard, DeliveryMode};
+use coracle_recipes::queue::{self, Backoff, Config, Kind, MAX_DURATION, MIN_VISIBILITY, Overflow};
+use coracle_store::{Millis, Value};
+
+use super::body::{span, text};
+use super::duration_range;
+use crate::request::body;
+use crate::request::call::check_names;
+use crate::request::names;
+use crate::response::json;
+use crate::response::problem::{HandlerResult, bad_body};
+
+pub fn to_json(config: &Config) -> wire::QueueConfig {
+    wire::QueueConfig {
+        kind: match config.kind {
+            Kind::Fifo => wire::QueueKind::Fifo,
+            Kind::Priority => wire::QueueKind::Priority,
+            Kind::Barrier => wire::QueueKind::Barrier,
+        },
+        visibility: Some(span(config.visibility)),
+        max_deliveries: Some(config.max_deliveries),
+        dead_letter: text(config.dead_letter.as_deref()),
+        retry: config.retry.map(|retry| wire::QueueBackoff {
+            min: span(retry.min),
+            max: span(retry.max),
+            factor: retry.factor,
+        }),
+        retention: Some(span(config.retention)),
+        max_length: config.max_length,
+        overflow: match config.overflow {
+            Overflow::Reject => api::Overflow::Reject,
+            Overflow::DropOldest => api::Overflow::DropOldest,
+        },
+        dedup_window: Some(span(config.dedup_window)),
+        single_active: config.single_active,
+        paused: config.paused,
+        barrier: config.barrier.as_ref().map(barrier),
+    }
+}
+
+fn barrier(barrier: &barrier::BarrierQueueConfig) -> wire::Barrier {
+    let names = |names: &[Box<str>]| wire::Names(names.iter().map(ToString::to_string).collect());
+    wire::Barrier {
+        when: if barrier.any { wire::BarrierMode::Any } else { wire::BarrierMode::All },
+        size: barrier.size,
+        contains: names(&barrier.contains),
+        absent: names(&barrier.absent),
+        signals: names(&barrier.signals),
+        deadline: barrier.deadline.map(|deadline| span(deadline.after)),
+        on_deadline: barrier.deadline.map(|deadline| {
+            if deadline.breaks { wire::OnDeadline::Break } else { wire::OnDeadline::Release }
+        }),
+        delivery: match barrier.delivery {
+            DeliveryMode::Work => wire::Delivery::Work,
+            DeliveryMode::Batch => wire::Delivery::Batch,
+            DeliveryMode::Own => wire::Delivery::Own,
+            DeliveryMode::Broadcast => wire::Delivery::Broadcast,
+        },
+        strict: barrier.strict,
+        finalizer: barrier.finalizer.as_ref().map(|finalizer| wire::Finalizer {
+            value: finalizer.value.as_ref().map(|value| {
+                api::Value::new(value.as_bytes().to_vec(), json::content_type(&finalizer.content_type))
+            }),
+        }),
+        on_break: match barrier.on_break {
+            barrier::OnBreak::CarryOver => wire::OnBreak::CarryOver,
+            barrier::OnBreak::DeadLetter => wire::OnBreak::DeadLetter,
+            barrier::OnBreak::Drop => wire::OnBreak::Drop,
+        },
+        guard: barrier.guard.as_ref().map(|guard| match guard {
+            ControlGuard::Lock(name) => format!("locks/{name}"),
+            ControlGuard::Election(name) => format!("elections/{name}"),
+        }),
+    }
+}
+
+/// Validates the requested configuration of the queue `name` and converts it to its stored form.
+pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfig) -> HandlerResult<Config> {
+    let plain = queue::default_config(name);
+    let span = |span: Option<Span>, plain: Millis| span.map_or(plain, |span| Millis(span.as_millis()));
+    if let Some(dead_letter) = &mut wanted.dead_letter {
+        *dead_letter = names::object(app, queue::NAME, dead_letter)
+            .map_err(|detail| bad_body(format!("dead_letter: {detail}")))?;
+        if *dead_letter == name {
+            return Err(bad_body("dead_letter: must be a different queue"));
+        }
+    }
+    let given = [
+        ("visibility", wanted.visibility, MIN_VISIBILITY),
+        ("retention", wanted.retention, MIN_VISIBILITY),
+        ("dedup_window", wanted.dedup_window, Millis(1)),
+        ("retry.min", wanted.retry.map(|retry| retry.min), Millis(0)),
+        (
+            "retry.max",
+            wanted.retry.map(|retry| retry.max),
+            Millis(wanted.retry.map_or(0, |r| r.min.as_millis())),
+        ),
+    ];
+    for (what, span, least) in given {
+        let range = duration_range(least);
+        if span.is_some_and(|span| !range.contains(&span)) {
+            return Err(bad_body(format!(
+                "{what}: the duration is out of range min={} max={}",
+                range.start(),
+                range.end()
+            )));
+        }
+    }
+    check_range("max_deliveries", wanted.max_deliveries.map(u64::from), 0, 1_000)?;
+    check_range("max_length", wanted.max_length, 1, u64::MAX)?;
+    check_range("retry.factor", wanted.retry.map(|retry| retry.factor.into()), 1, 10)?;
+    Ok(Config {
+        kind: match wanted.kind {
+            wire::QueueKind::Fifo => Kind::Fifo,
+            wire::QueueKind::Priority => Kind::Priority,
+            wire::QueueKind::Barrier => Kind::Barrier,
+        },
+        visibility: span(wanted.visibility, plain.visibility),
+        max_deliveries: wanted.max_deliveries.unwrap_or(plain.max_deliveries),
+        dead_letter: wanted.dead_letter.map(Into::into),
+        retry: wanted.retry.map(|retry| Backoff {
+            min: Millis(retry.min.as_millis()),
+            max: Millis(retry.max.as_millis()),
+            factor: retry.factor,
+        }),
+        retention: span(wanted.retention, plain.retention),
+        max_length: wanted.max_length,
+        overflow: match wanted.overflow {
+            api::Overflow::Reject => Overflow::Reject,
+            api::Overflow::DropOldest => Overflow::DropOldest,
+        },
+        dedup_window: span(wanted.dedup_window, plain.dedup_window),
+        single_active: wanted.single_active,
+        paused: wanted.paused,
+        implied: None,
+        barrier: match (wanted.kind, wanted.barrier) {
+            (wire::QueueKind::Barrier, asked) => Some(barrier_from_json(app, asked.unwrap_or_default())?),
+            (_, None) => None,
+            (_, Some(_)) => return Err(bad_body("barrier: requires kind=barrier")),
+        },
+    })
+}
+
+fn check_range(what: &str, number: Option<u64>, min: u64, max: u64) -> HandlerResult<()> {
+    match number {
+        Some(number) if !(min..=max).contains(&number) => {
+            Err(bad_body(format!("{what}: must be an integer min={min} max={max} actual={number}")))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn barrier_from_json(app: &App, wanted: wire::Barrier) -> HandlerResult<barrier::BarrierQueueConfig> {
+    check_range("size", wanted.size, 1, barrier::MAX_ITEMS)?;
+    check_range("deadline", wanted.deadline.map(Span::as_millis), 1, MAX_DURATION.0)?;
+    if wanted.on_deadline.is_some() && wanted.deadline.is_none() {
+        return Err(bad_body("on_deadline: requires deadline"));
+    }
+    let guard = wanted.guard.as_deref().map(|text| guard(app, text)).transpose()?;
+    Ok(barrier::BarrierQueueConfig {
+        any: wanted.when == wire::BarrierMode::Any,
+        size: wanted.size,
+        contains: check_names("contains", wanted.contains.0, barrier::MAX_DECLARED_IDS)?,
+        absent: check_names("absent", wanted.absent.0, barrier::MAX_CONDITION_NAMES)?,
+        signals: check_names("signals", wanted.signals.0, barrier::MAX_CONDITION_NAMES)?,
+        deadline: wanted.deadline.map(|after| barrier::Deadline {
+            after: Millis(after.as_millis()),
+            breaks: wanted.on_deadline == Some(wire::OnDeadline::Break),
+        }),
+        delivery: match wanted.delivery {
+            wire::Delivery::Work => DeliveryMode::Work,
+            wire::Delivery::Batch => DeliveryMode::Batch,
+            wire::Delivery::Own => DeliveryMode::Own,
+            wire::Delivery::Broadcast => DeliveryMode::Broadcast,
+        },
+        strict: wanted.strict,
+        finalizer: wanted.finalizer.map(|finalizer| {
+            let value = finalizer.value.unwrap_or_else(|| api::Value::from(""));
+            barrier::Finalizer {
+                content_type: body::stored_content_type(&value.content_type, &value.bytes),
+                value: (!value.bytes.is_empty()).then(|| Value::from(&*value.bytes)),
+            }
+        }),
+        on_break: match wanted.on_break {
+            wire::OnBreak::CarryOver => barrier::OnBreak::CarryOver,
+            wire::OnBreak::DeadLetter => barrier::OnBreak::DeadLetter,
+            wire::OnBreak::Drop => barrier::OnBreak::Drop,
+        },
+        guard,
+    })
+}
+
+fn guard(app: &App, text: &str) -> HandlerResult<ControlGuard> {
+    let (family, name) = text.split_once('/').unwrap_or_default();
+    let name = names::object(app, family, name).map_err(|detail| bad_body(format!("guard: {detail}")))?;
+    match family {
+        "locks" => Ok(ControlGuard::Lock(name.into())),
+        "elections" => Ok(ControlGuard::Election(name.into())),
+        _ => Err(bad_body("guard: must be locks/NAME or elections/NAME")),
+    }
+}

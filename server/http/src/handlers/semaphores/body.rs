@@ -1,0 +1,86 @@
+//! Serializes semaphores and the results of semaphore operations.
+
+use coracle_api::{self as api, Code, Granted, HoldFrame, Span};
+use coracle_app::AppReply;
+use coracle_app::resources::semaphore::{SemaphoreBroken, SemaphoreClaim};
+use coracle_recipes::semaphore::{Hold, SemaphoreDetails, SemaphorePosition};
+use coracle_store::Revision;
+use http::StatusCode;
+
+use crate::handlers::common::claims::ClaimResponse;
+use crate::handlers::common::objects::SessionValidityField;
+use crate::message::Response;
+use crate::response::frame::FrameBuffer;
+use crate::response::problem::HttpError;
+use crate::response::{respond, wire};
+
+fn holder(hold: &Hold) -> api::PermitHolder {
+    api::PermitHolder {
+        session: wire::session(hold.session),
+        owner: wire::optional(&hold.owner),
+        note: wire::optional(&hold.meta),
+        token: hold.token.0,
+        permits: hold.terms.0,
+        since: api::Instant::from_unix_ms(hold.since.0),
+        valid_for: None,
+    }
+}
+
+fn waiter(place: &SemaphorePosition) -> api::PermitWaiter {
+    api::PermitWaiter {
+        session: wire::session(place.session),
+        owner: wire::optional(&place.owner),
+        note: wire::optional(&place.note),
+        permits: place.terms.0,
+        since: api::Instant::from_unix_ms(place.since.0),
+        position: place.position,
+    }
+}
+
+pub fn semaphore(name: &str, status: SemaphoreDetails) -> api::Semaphore {
+    let SemaphoreDetails { limit, free, holders, more_holders, waiters, waiting } = status;
+    api::Semaphore {
+        name: name.to_owned(),
+        limit,
+        free,
+        holders: holders.iter().map(holder).collect(),
+        more_holders,
+        waiters: waiters.iter().map(waiter).collect(),
+        waiting: wire::total_if_truncated(waiting, waiters.len()),
+    }
+}
+
+/// Returns the holders' sessions, whose `valid_for` must be filled in.
+pub fn holder_sessions(semaphore: &mut api::Semaphore) -> Vec<SessionValidityField<'_>> {
+    semaphore.holders.iter_mut().map(|holder| (holder.session, &mut holder.valid_for)).collect()
+}
+
+pub fn broken(done: &AppReply<SemaphoreBroken>) -> api::PermitsBroken {
+    let SemaphoreBroken { ended, more } = &done.outcome;
+    let broken = ended.iter().map(holder).collect();
+    api::PermitsBroken { broken, more: *more, revision: done.revision.0 }
+}
+
+impl ClaimResponse for SemaphoreClaim {
+    fn granted(revision: Revision, grant: &Self::Grant, valid_for: Span) -> Response {
+        let hold = match grant {
+            Ok(hold) => hold,
+            Err(away) => return HttpError::from(away.error().at_revision(revision)).into_response(),
+        };
+        let (session, token, permits) = (wire::session(hold.session), hold.token.0, hold.terms.0);
+        respond::json(StatusCode::OK, revision, &api::PermitsAcquired { session, token, valid_for, permits })
+    }
+
+    fn acquired_frame(frames: &mut FrameBuffer, grant: &Self::Grant, valid_for: Span) {
+        match grant {
+            Ok(hold) => {
+                let granted = Granted::new(wire::session(hold.session), hold.token.0, valid_for);
+                frames.object("acquired", &HoldFrame::Acquired(granted));
+            }
+            Err(away) => {
+                let (reason, detail) = (Code::LimitMismatch.to_string(), Some(away.error().detail.clone()));
+                frames.object("lost", &HoldFrame::Lost { reason, detail });
+            }
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Serializes services, their instances and their events.
+
+use coracle_api::{self as api, Ratio};
+use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
+use coracle_recipes::describe;
+use coracle_recipes::service::{
+    Filter, Instance, InstanceCounts, InstanceDescription, Liveness, Settings, Status, instance_change,
+};
+use coracle_store::{Event, Revision, Timestamp};
+use serde::Serialize;
+
+use crate::response::{frame, json, wire};
+
+const PERMANENT_WARNING: &str = "a permanent instance keeps its status until it is deregistered, even if its process dies; to have it \
+    removed automatically, register with ttl=30s and renew it, or use hold=true or a session";
+
+/// Converts a service for a list. It may have neither instances nor settings.
+pub fn service(name: &str, service: ServiceOverview) -> api::Service {
+    let ServiceOverview { counts: InstanceCounts { instances, up, ejected, permanent }, settings } = service;
+    api::Service {
+        name: name.to_owned(),
+        instances,
+        healthy: up - ejected,
+        ejected,
+        permanent: permanent.filter(|count| *count > 0),
+        config: settings.as_ref().map(config),
+    }
+}
+
+fn config(settings: &Settings) -> api::ServiceConfig {
+    let span = |span| Some(wire::span(span));
+    api::ServiceConfig {
+        protect: Ratio::from_thousandths(settings.protect),
+        deregister_after: span(settings.deregister_after),
+        slow_start: span(settings.slow_start),
+        eject_errors: Some(settings.eject_errors),
+        eject_for: span(settings.eject_for),
+    }
+}
+
+/// [`api::ServiceInstances`], with items that are built while they are serialized.
+#[derive(Serialize)]
+struct ServiceInstances<I> {
+    name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    config: Option<api::ServiceConfig>,
+    healthy: u64,
+    degraded: bool,
+    items: I,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    warning: Option<&'static str>,
+    revision: u64,
+}
+
+pub fn instances(name: String, found: &MatchingInstances, revision: Revision) -> impl Serialize {
+    ServiceInstances {
+        name,
+        config: found.settings.as_ref().map(config),
+        healthy: found.healthy as u64,
+        degraded: found.degraded,
+        items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
+        warning: found.has_permanent.then_some(PERMANENT_WARNING),
+        revision: revision.0,
+    }
+}
+
+pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::Instance {
+    let warns = it.instance.session().is_none() && !wants_permanent;
+    api::Instance { warning: warns.then(|| PERMANENT_WARNING.to_owned()), ..instance_with_validity(id, it) }
+}
+
+pub fn instance_with_validity(id: &str, shown: &InstanceSnapshot) -> api::Instance {
+    api::Instance { valid_for: shown.valid_for, ..instance(id, &shown.instance) }
+}
+
+/// Converts an instance, without `valid_for`, which only the leader knows.
+pub fn instance(id: &str, instance: &Instance) -> api::Instance {
+    let InstanceDescription { address, port, ports, scheme, version, zone, weight, tags, meta } =
+        &instance.description;
+    let time = |at: Option<Timestamp>| at.map(|at| api::Instant::from_unix_ms(at.0));
+    let text = |text: &str| text.to_owned();
+    api::Instance {
+        id: id.to_owned(),
+        generation: instance.generation.0,
+        address: text(address),
+        port: Some(*port).filter(|port| *port > 0),
+        ports: ports.iter().map(|(name, port)| (text(name), *port)).collect(),
+        scheme: wire::optional(scheme),
+        version: wire::optional(version),
+        zone: wire::optional(zone),
+        weight: *weight,
+        tags: tags.iter().map(|tag| text(tag)).collect(),
+        meta: meta.iter().map(|(name, value)| (text(name), text(value))).collect(),
+        status: status_word(instance.status()),
+        load: instance.load.and_then(Ratio::from_thousandths),
+        liveness: match instance.liveness {
+            Liveness::Permanent => api::Liveness::Permanent,
+            Liveness::Session(_) => api::Liveness::Session,
+            Liveness::Ttl(..) => api::Liveness::Ttl,
+        },
+        session: instance.session().map(wire::session),
+        ttl: match instance.liveness {
+            Liveness::Ttl(_, ttl) => Some(wire::span(ttl)),
+            Liveness::Permanent | Liveness::Session(_) => None,
+        },
+        valid_for: None,
+        registered: api::Instant::from_unix_ms(instance.registered.0),
+        up_since: time(instance.up_since),
+        ejected_until: time(instance.ejected),
+        lost: time(instance.lost),
+        leaves: time(instance.remove_at),
+        warning: None,
+    }
+}
+
+pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> api::InstanceRenewed {
+    api::InstanceRenewed {
+        valid_for: *valid_for,
+        generation: instance.generation.0,
+        status: status_word(instance.status()),
+        leaves: instance.remove_at.map(|at| api::Instant::from_unix_ms(at.0)),
+    }
+}
+
+/// Appends an event for a client that watches through `filter`. Returns false if the event does not concern that
+/// client.
+pub fn event(out: &mut Vec<u8>, event: &Event, filter: &Filter) -> bool {
+    let Some((id, was, is)) = instance_change(event) else {
+        // Report changes of the settings. Liveness and counts are reported by the events of the instances.
+        return describe(event).is_some_and(|it| it.item.is_none()) && frame::any_event(out, event);
+    };
+    let seen = |instance: &Option<Instance>| instance.as_ref().is_some_and(|it| filter.admits(it));
+    let is = is.filter(|it| filter.admits(it));
+    if (!seen(&was) && is.is_none()) || !frame::any_event(out, event) {
+        return false;
+    }
+    if let Some(is) = is {
+        out.pop();
+        json::field(out, "value");
+        json::to_json(out, &instance(&id, &is));
+        json::field(out, "content_type");
+        json::string(out, "application/json");
+        out.push(b'}');
+    }
+    true
+}
+
+fn status_word(status: Status) -> api::Status {
+    match status {
+        Status::Starting => api::Status::Starting,
+        Status::Passing => api::Status::Passing,
+        Status::Warning => api::Status::Warning,
+        Status::Critical => api::Status::Critical,
+        Status::Draining => api::Status::Draining,
+        Status::Maintenance => api::Status::Maintenance,
+    }
+}

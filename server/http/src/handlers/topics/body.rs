@@ -1,0 +1,195 @@
+//! Serializes topics, messages and subscriptions as JSON, and single messages as raw bodies.
+
+use coracle_api::{self as api, Span};
+use coracle_app::AppReply;
+use coracle_app::resources::topic::{self as app, SubscriptionReceived, TopicMessagePage};
+use coracle_recipes::topic::{
+    self, Delivery, LocatedMessage, Mode, Overflow, Retention, Settings, TopicDetails,
+};
+use coracle_store::{Record, Revision, Timestamp};
+use http::{HeaderName, HeaderValue, StatusCode};
+
+use super::receipts;
+use crate::message::Response;
+use crate::response::{json, respond, wire};
+
+const RECEIPT: HeaderName = HeaderName::from_static("coracle-receipt");
+const TOPIC: HeaderName = HeaderName::from_static("coracle-topic");
+const SEQ: HeaderName = HeaderName::from_static("coracle-seq");
+const DELIVERIES: HeaderName = HeaderName::from_static("coracle-deliveries");
+const SESSION: HeaderName = HeaderName::from_static("coracle-session");
+
+fn instant(Timestamp(at): Timestamp) -> api::Instant {
+    api::Instant::from_unix_ms(at)
+}
+
+pub fn topic(name: &str, topic: TopicDetails) -> api::Topic {
+    let TopicDetails { log, retention, first, subscriptions } = topic;
+    let configured = retention.is_some();
+    let bounds = log.as_ref().map(|_| config(&retention.unwrap_or_default()));
+    let log = log.unwrap_or_default();
+    api::Topic {
+        name: name.to_owned(),
+        messages: log.count,
+        bytes: log.bytes,
+        last_seq: log.last_seq,
+        first_seq: first.map(|(seq, _)| seq),
+        first_time: first.map(|(_, time)| instant(time)),
+        subscriptions,
+        config: bounds,
+        configured,
+    }
+}
+
+/// Converts retention limits. An absent field means no limit.
+fn config(retention: &Retention) -> api::TopicConfig {
+    let Retention { max_age, max_bytes, max_messages, max_per_key, overflow } = retention;
+    api::TopicConfig {
+        max_age: max_age.map(|age| Span::from_millis_saturating(age.0)),
+        max_bytes: *max_bytes,
+        max_messages: *max_messages,
+        max_per_key: *max_per_key,
+        overflow: Some(match overflow {
+            Overflow::DropOldest => api::Overflow::DropOldest,
+            Overflow::Reject => api::Overflow::Reject,
+        }),
+    }
+}
+
+pub fn message(found: &LocatedMessage) -> api::TopicMessage {
+    let LocatedMessage { topic, position: place, content_type, message } = found;
+    api::TopicMessage {
+        topic: topic.to_string(),
+        seq: place.seq,
+        revision: place.revision.0,
+        time: instant(message.time),
+        key: message.key.as_deref().map(str::to_owned),
+        value: api::Value::new(message.body.to_vec(), json::content_type(content_type)),
+        headers: message.headers.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect(),
+        expires: message.expires.map(instant),
+        dead: message.dead.as_ref().map(|dead| api::DeadLetter {
+            topic: dead.topic.to_string(),
+            seq: dead.seq,
+            subject: dead.subscription.subject.to_string(),
+            subscription: dead.subscription.name.to_string(),
+            deliveries: dead.deliveries,
+            reason: dead.reason.to_string(),
+        }),
+    }
+}
+
+pub fn page(subject: &str, page: &TopicMessagePage) -> api::TopicMessages {
+    api::TopicMessages {
+        items: page.found.iter().map(message).collect(),
+        after: app::position(subject, page.upto),
+        more: page.more,
+        gap: gap(page.gap),
+        revision: page.revision.0,
+    }
+}
+
+pub fn gap(gap: Option<(u64, u64)>) -> Option<api::Gap> {
+    gap.map(|(from, to)| api::Gap { from, to })
+}
+
+/// Returns a message as a raw body with its stored content type.
+pub fn raw_message(revision: Revision, found: &LocatedMessage) -> Response {
+    let record = Record {
+        value: found.message.body.clone(),
+        content_type: found.content_type.clone(),
+        create_revision: found.position.revision,
+        mod_revision: found.position.revision,
+        version: 1,
+        session: None,
+    };
+    respond::raw(revision, &record)
+}
+
+pub fn subscription(read: &app::SubscriptionSnapshot) -> api::Subscription {
+    let app::SubscriptionSnapshot { name, subscription: it, lag, consumer } = read;
+    let Settings { mode, visibility, max_deliveries, dead_letter, filter } = &it.settings;
+    api::Subscription {
+        name: name.name.to_string(),
+        topic: name.subject.to_string(),
+        mode: match mode {
+            Mode::Shared => api::SubscriptionMode::Shared,
+            Mode::Exclusive => api::SubscriptionMode::Exclusive,
+        },
+        filter: filter.as_deref().map(str::to_owned),
+        visibility: Span::from_millis_saturating(visibility.0),
+        max_deliveries: *max_deliveries,
+        dead_letter: dead_letter.as_deref().map_or_else(|| topic::dead_letter(name), str::to_owned),
+        after: app::position(&name.subject, it.cursor),
+        lag: lag.messages as u64,
+        lag_is_more: lag.more,
+        oldest: lag.oldest.map(instant),
+        in_flight: it.in_flight,
+        returned: it.returned,
+        delivered: it.delivered,
+        acked: it.acked,
+        dead: it.dead,
+        gaps: it.gaps,
+        consumer: consumer.map(wire::session),
+        created: instant(it.created),
+        last_read: it.last_read.map(instant),
+    }
+}
+
+pub fn delivery(delivery: &Delivery) -> api::TopicDelivery {
+    api::TopicDelivery {
+        receipt: receipts::encode(delivery.receipt),
+        deliveries: delivery.deliveries,
+        until: delivery.until.map(instant),
+        message: message(&found(delivery)),
+    }
+}
+
+fn found(delivery: &Delivery) -> LocatedMessage {
+    LocatedMessage {
+        topic: (*delivery.topic).into(),
+        position: delivery.receipt.position,
+        content_type: delivery.content_type.clone(),
+        message: delivery.message.clone(),
+    }
+}
+
+/// Builds the body of a receive response, including the results for the receipts that the request acknowledged.
+pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api::TopicReceived {
+    let SubscriptionReceived { received, acks: settled, session, .. } = &done.outcome;
+    api::TopicReceived {
+        items: received.deliveries.iter().map(delivery).collect(),
+        acks: receipts::results(acks, settled),
+        gap: gap(received.gap),
+        session: session.map(|(session, _)| wire::session(session)),
+        valid_for: session.map(|(_, valid_for)| valid_for),
+        revision: done.revision.0,
+    }
+}
+
+/// Returns one delivery as a raw body with its metadata in headers, or 204 if there is none.
+pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Response {
+    let SubscriptionReceived { received, session, .. } = &done.outcome;
+    let Some(got) = received.deliveries.first() else {
+        let mut response = respond::not_modified(done.revision);
+        *response.status_mut() = StatusCode::NO_CONTENT;
+        return response;
+    };
+    let mut response = raw_message(done.revision, &found(got));
+    let headers = response.headers_mut();
+    let mut set = |name: HeaderName, text: String| {
+        // A topic name may contain characters that are invalid in a header.
+        if let Ok(value) = HeaderValue::try_from(text) {
+            headers.insert(name, value);
+        }
+    };
+    set(RECEIPT, receipts::encode(got.receipt));
+    set(TOPIC, percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER).to_string());
+    set(SEQ, got.receipt.position.seq.to_string());
+    set(DELIVERIES, got.deliveries.to_string());
+    if let Some((session, _)) = session {
+        set(SESSION, session.to_string());
+    }
+    response
+}
+
+const NOT_IN_A_HEADER: &percent_encoding::AsciiSet = &percent_encoding::CONTROLS.add(b'%');

@@ -1,0 +1,210 @@
+//! Validates a transaction's comparisons and operations, and converts them from JSON to the store's commands.
+
+use std::collections::BTreeMap;
+
+use coracle_api::{self as api, Span};
+use coracle_app::App;
+use coracle_app::resources::kv::successor;
+use coracle_recipes::{self as recipes, counter, election, lock, queue, semaphore, topic};
+use coracle_store::command::{Attach, Comparison, Condition, Delete, DeleteRange, Precondition, Put};
+use coracle_store::{ContentType, Key, Millis, Operation, ResourceType, Revision, SessionId, Value, limits};
+
+use crate::handlers::keys::check_key;
+use crate::handlers::{queues, topics};
+use crate::request::body::stored_content_type as content_type;
+use crate::request::guards::held_condition;
+use crate::request::names;
+use crate::response::problem::{HandlerResult, bad_body, too_large};
+
+fn key_of(key: &api::Key) -> HandlerResult<Key> {
+    checked_key(key, false)
+}
+
+fn checked_key(key: &api::Key, is_bounded: bool) -> HandlerResult<Key> {
+    check_key(key.as_bytes(), is_bounded).map_err(|_| {
+        let actual = key.as_bytes().len();
+        bad_body(format!("a key must be 1 to {} bytes actual={actual}", limits::KEY_BYTES))
+    })?;
+    Ok(Key::new(ResourceType::KV, key.as_bytes()))
+}
+
+fn comparison(word: api::Comparison) -> Comparison {
+    match word {
+        api::Comparison::Equal => Comparison::Equal,
+        api::Comparison::NotEqual => Comparison::NotEqual,
+        api::Comparison::Less => Comparison::Less,
+        api::Comparison::Greater => Comparison::Greater,
+    }
+}
+
+pub fn condition(app: &App, compare: api::Compare) -> HandlerResult<Condition> {
+    Ok(match compare {
+        api::Compare::Key { key, condition } => {
+            let key = key_of(&key)?;
+            let mut is = Comparison::Equal;
+            let mut condition = condition;
+            while let api::Condition::Is(word, of) = condition {
+                is = comparison(word);
+                condition = *of;
+            }
+            match condition {
+                api::Condition::Is(..) => return Err(bad_body("comparisons cannot be nested")),
+                api::Condition::Exists(exists) => Condition::Exists(key, exists),
+                api::Condition::CreateRevision(r) => Condition::CreateRevision(key, is, Revision(r)),
+                api::Condition::ModRevision(r) => Condition::ModRevision(key, is, Revision(r)),
+                api::Condition::Version(version) => Condition::Version(key, is, version),
+                api::Condition::Value(bytes) => Condition::Value(key, is, Value::from(&*bytes)),
+            }
+        }
+        api::Compare::Held { claim, token } => held_condition(app, &claim, token).map_err(bad_body)?,
+        api::Compare::Session { session } => Condition::Alive(SessionId(session.value())),
+        api::Compare::Counter { counter, is, value } => {
+            let counter = object_name(app, counter::NAME, &counter)?;
+            recipes::Condition::Counter(counter.into(), comparison(is), value).encode()
+        }
+    })
+}
+
+/// Converts the operations of one branch.
+pub fn operations(app: &App, list: Vec<api::Operation>) -> HandlerResult<Vec<Operation>> {
+    list.into_iter().map(|one| operation(app, one)).collect()
+}
+
+fn operation(app: &App, operation: api::Operation) -> HandlerResult<Operation> {
+    let (operation, headers) = match operation {
+        api::Operation::WithHeaders { operation, headers } => (*operation, headers),
+        operation => (operation, BTreeMap::new()),
+    };
+    Ok(match operation {
+        api::Operation::WithHeaders { .. } => return Err(bad_body("headers: must not be repeated")),
+        api::Operation::AckSubscription { topic, subscription, receipt } => {
+            let subject = object_name(app, topic::NAME, &topic)?;
+            let name = names::part(app, topic::NAME, (&subject, &subscription));
+            let name = name.map_err(|detail| bad_body(format!("subscription: {detail}")))?;
+            let receipt = topics::parse_receipt(&receipt)
+                .map_err(|_| bad_body("receipt: must be a receipt from a subscription delivery"))?;
+            let name = topic::SubscriptionName { subject: subject.into(), name: name.into() };
+            recipes::Operation::Topic(topic::Operation::Ack(name, receipt)).encode()
+        }
+        api::Operation::Get { key } => Operation::Get(key_of(&key)?),
+        api::Operation::Put { key, value, session, keep_session } => {
+            let (content_type, value) = stored_value(app, &value)?;
+            let attach = match (session, keep_session) {
+                (None, false) => Attach::None,
+                (None, true) => Attach::Keep,
+                (Some(session), false) => Attach::Session(SessionId(session.value())),
+                (Some(_), true) => return Err(bad_body("session cannot be combined with keep_session")),
+            };
+            Operation::Put(Put {
+                key: checked_key(&key, true)?,
+                content_type,
+                value,
+                attach,
+                precondition: Precondition::None,
+                return_previous: false,
+            })
+        }
+        api::Operation::Delete { key } => Operation::Delete(Delete {
+            key: key_of(&key)?,
+            precondition: Precondition::None,
+            return_previous: false,
+        }),
+        api::Operation::DeletePrefix { prefix } => {
+            let prefix = checked_key(&prefix, true)?;
+            let end = successor(prefix.name()).map(|end| Key::new(ResourceType::KV, &end));
+            Operation::DeleteRange(DeleteRange { start: prefix, end })
+        }
+        api::Operation::Release { holding, session, token } => {
+            release(app, holding, SessionId(session.value()), token.map(Revision))?.encode()
+        }
+        api::Operation::Add { counter, delta, min, max } => {
+            let counter = object_name(app, counter::NAME, &counter)?;
+            let bounds = counter::MIN..=counter::MAX;
+            if [Some(delta), min, max].into_iter().flatten().any(|number| !bounds.contains(&number)) {
+                let (least, most) = bounds.into_inner();
+                return Err(bad_body(format!("delta, min, max: must be integers min={least} max={most}")));
+            }
+            counter::add(&counter, delta, min, max).encode()
+        }
+        api::Operation::Send { queue: name, message } => {
+            let name = object_name(app, queue::NAME, &name)?;
+            let (content_type, value) = stored_value(app, &message.value)?;
+            let message = queue::Message {
+                value,
+                content_type,
+                priority: message.priority.unwrap_or(0),
+                group: message.group.map(Into::into),
+                delay: millis(message.delay.unwrap_or_default()),
+                ttl: message.ttl.map(millis),
+                dedup_id: message.dedup_id.map(Into::into),
+                headers: queues::headers(headers)?,
+                item: None,
+            };
+            let send = queue::Send { queue: name.into(), messages: vec![message], attach: Attach::None };
+            recipes::Operation::Queue(queue::Operation::Send(send)).encode()
+        }
+        api::Operation::Ack { queue: name, receipt } => {
+            let name = object_name(app, queue::NAME, &name)?;
+            let receipts = vec![queues::parse_receipt(&receipt).map_err(bad_body)?];
+            let receipts = queue::Receipts { queue: name.into(), receipts, all: true };
+            recipes::Operation::Queue(queue::Operation::Ack(receipts)).encode()
+        }
+        api::Operation::Publish { topic: name, value, message_key, ttl } => {
+            let name = object_name(app, topic::NAME, &name)?;
+            let (content_type, body) = stored_value(app, &value)?;
+            topics::publish::check_headers(&headers)?;
+            let draft = topics::publish::draft(message_key, ttl, headers, content_type, body.as_bytes());
+            let publish = topic::Publish { topic: name.into(), messages: vec![draft], expect_last_seq: None };
+            recipes::Operation::Topic(topic::Operation::Publish(publish)).encode()
+        }
+    })
+}
+
+/// Builds the operation that releases `session`'s claim. With a `token`, it releases only that grant.
+fn release(
+    app: &App,
+    holding: api::Holding,
+    session: SessionId,
+    token: Option<Revision>,
+) -> HandlerResult<recipes::Operation> {
+    Ok(match holding {
+        api::Holding::Lock(name) => {
+            let name = object_name(app, lock::NAME, &name)?;
+            let claim = lock::LockClaimRef { lock: name.into(), session, token };
+            recipes::Operation::Lock(lock::Operation::Release(claim))
+        }
+        api::Holding::Semaphore(name) => {
+            let name = object_name(app, semaphore::NAME, &name)?;
+            let claim = semaphore::PermitClaimRef { semaphore: name.into(), session, token };
+            recipes::Operation::Semaphore(semaphore::Operation::Release(claim))
+        }
+        api::Holding::Election(name) => {
+            let name = object_name(app, election::NAME, &name)?;
+            let claim = election::CandidateRef { election: name.into(), session, token };
+            recipes::Operation::Election(election::Operation::Resign(claim, false))
+        }
+    })
+}
+
+/// Checks a value's size and content type, and converts it to its stored form.
+fn stored_value(app: &App, value: &api::Value) -> HandlerResult<(ContentType, Value)> {
+    let max = usize::try_from(app.config.max_value.0).unwrap_or(usize::MAX);
+    if value.bytes.len() > max {
+        return Err(too_large("value_bytes", max as u64, Some(value.bytes.len() as u64)));
+    }
+    if value.content_type.len() > limits::CONTENT_TYPE_BYTES
+        || value.content_type.chars().any(char::is_control)
+    {
+        return Err(bad_body("content_type: must be at most 255 bytes, without control characters"));
+    }
+    Ok((content_type(&value.content_type, &value.bytes), Value::from(&*value.bytes)))
+}
+
+fn object_name(app: &App, family: &str, name: &str) -> HandlerResult<String> {
+    let what = family.trim_end_matches('s');
+    names::object(app, family, name).map_err(|detail| bad_body(format!("{what}: {detail}")))
+}
+
+fn millis(span: Span) -> Millis {
+    Millis(span.as_millis())
+}

@@ -1,0 +1,297 @@
+//! Accepts client connections up to the connection limit, serves them, and drains them on shutdown.
+//!
+//! hyper's header timeout is not used, because it costs a timer per request and also closes idle connections. Instead,
+//! [`ConnectionMonitor`] periodically checks all connections for slow request heads, idle keep-alive and clients that
+//! stopped reading.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
+use std::task::Poll;
+use std::time::Duration;
+
+use coracle_app::auth::ClientIdentity;
+use coracle_raft::transport::stream::Stream;
+use coracle_raft::transport::tls::Acceptor;
+use futures::future::OptionFuture;
+use http::header;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use crate::listener::activity::{ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest};
+use crate::listener::connection_io::ConnectionIo;
+use crate::listener::socket::{ClientGone, ClientSocket, RecheckTimer};
+use crate::listener::{close, http2};
+use crate::message::{Incoming, Request, Response};
+use crate::middleware::service::{AmbiguousFraming, HttpService};
+use crate::request::call::ClientInfo;
+use crate::state::HttpState;
+
+/// Size limit for a request head, including the request line.
+pub(crate) const HEAD_BYTES: usize = 64 * 1024;
+/// Limit on unsent response bytes in the kernel. Without it, the kernel buffers 4 MiB for each client that does not
+/// read.
+#[cfg(target_os = "linux")]
+const KERNEL_UNSENT_BYTES: u32 = 128 * 1024;
+
+/// A handle to the tasks that serve the client ports. [`Self::close`] shuts them down gracefully.
+pub struct ClientListener {
+    stop: CancellationToken,
+    connections: TaskTracker,
+    monitor: Arc<ConnectionMonitor>,
+    accepting: tokio::task::JoinHandle<()>,
+    sweeping: tokio::task::JoinHandle<()>,
+}
+
+/// Starts accepting connections. All ports serve the same API and share one connection limit.
+#[must_use]
+pub fn listen(listeners: Vec<TcpListener>, acceptor: Acceptor, state: HttpState) -> ClientListener {
+    let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
+    let monitor = ConnectionMonitor::new(&state.config);
+    let sweeping = tokio::spawn(monitor.clone().run());
+    let accepting =
+        tokio::spawn(accept(listeners, acceptor, state, monitor.clone(), stop.clone(), connections.clone()));
+    ClientListener { stop, connections, monitor, accepting, sweeping }
+}
+
+impl ClientListener {
+    /// Lets running requests finish for at most `grace`. The ports stay open meanwhile, so that `/readyz` still
+    /// responds.
+    pub async fn close(self, grace: Duration) {
+        let end = tokio::time::Instant::now() + grace;
+        // The last tenth of the grace period is for connections that arrived during the shutdown.
+        let _ = tokio::time::timeout_at(end - grace / 10, self.monitor.drain_current()).await;
+        self.stop.cancel();
+        let _ = self.accepting.await;
+        self.monitor.stop();
+        self.connections.close();
+        if tokio::time::timeout_at(end, self.connections.wait()).await.is_err() {
+            tracing::warn!(
+                connections = self.connections.len(),
+                "closing connections that were still open at the end of the shutdown grace period"
+            );
+        }
+        self.sweeping.abort();
+    }
+}
+
+async fn accept(
+    mut listeners: Vec<TcpListener>,
+    acceptor: Acceptor,
+    state: HttpState,
+    monitor: Arc<ConnectionMonitor>,
+    stop: CancellationToken,
+    connections: TaskTracker,
+) {
+    let service = HttpService::new(state.clone());
+    loop {
+        // Alternate the polling order, so that a busy port does not starve the other.
+        listeners.reverse();
+        let next = poll_fn(|context| {
+            listeners
+                .iter()
+                .map(|port| port.poll_accept(context))
+                .find(Poll::is_ready)
+                .unwrap_or(Poll::Pending)
+        });
+        let accepted = tokio::select! {
+            biased;
+            () = stop.cancelled() => return,
+            accepted = next => accepted,
+        };
+        match accepted {
+            Ok((tcp, _)) if connections.len() >= state.config.max_connections => {
+                state.metrics.connections_refused.inc();
+                // Over TLS, sending an error would cost a handshake.
+                if !acceptor.is_tls() {
+                    close::reject_over_limit(tcp);
+                }
+            }
+            Ok((tcp, _)) => {
+                state.metrics.connections.inc();
+                #[cfg(target_os = "linux")]
+                if let Err(error) = socket2::SockRef::from(&tcp).set_tcp_notsent_lowat(KERNEL_UNSENT_BYTES) {
+                    tracing::debug!(%error, "failed to limit the unsent bytes of a connection (TCP_NOTSENT_LOWAT)");
+                }
+                let connection = ClientConnection {
+                    acceptor: acceptor.clone(),
+                    service: service.clone(),
+                    state: state.clone(),
+                    monitor: monitor.clone(),
+                    stop: stop.clone(),
+                };
+                connections.spawn(connection.run(tcp));
+            }
+            Err(error) => {
+                // The process is out of file descriptors, or the client has already gone. Neither stops the server.
+                tracing::warn!(%error, "failed to accept a client connection");
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    }
+}
+
+struct ClientConnection {
+    acceptor: Acceptor,
+    service: HttpService,
+    state: HttpState,
+    monitor: Arc<ConnectionMonitor>,
+    stop: CancellationToken,
+}
+
+impl ClientConnection {
+    async fn run(self, tcp: TcpStream) {
+        let timeout = self.state.config.header_timeout.as_duration();
+        let shaken = tokio::select! {
+            () = self.stop.cancelled() => return,
+            shaken = tokio::time::timeout(timeout, self.acceptor.accept(tcp)) => shaken,
+        };
+        let stream = match shaken {
+            Ok(Ok(stream)) => stream,
+            Ok(Err(error)) => {
+                self.state.metrics.handshake_failures.inc();
+                tracing::debug!(%error, "TLS handshake with a client failed");
+                return;
+            }
+            Err(_) => return,
+        };
+        let multiplexed = tokio::select! {
+            () = self.stop.cancelled() => return,
+            version = tokio::time::timeout(timeout, speaks_h2(&stream)) => match version {
+                Ok(Ok(h2)) => h2,
+                Ok(Err(_)) | Err(_) => return,
+            },
+        };
+        let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
+        let (names, common) = (stream.alternative_names(), stream.common_name());
+        let visitor =
+            Arc::new(ClientIdentity::new(from, &names, common.as_deref(), self.state.config.tls_client_cn));
+        let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
+        let secure = self.acceptor.is_tls();
+        let revoked = OptionFuture::from(self.acceptor.revocation(&stream));
+        let socket = ClientSocket::new(stream, multiplexed);
+        let client = Arc::new(ClientInfo {
+            visitor,
+            secure,
+            local_ip: reached,
+            host: OnceLock::new(),
+            socket: Arc::downgrade(&socket),
+        });
+        let command = tokio::select! {
+            biased;
+            Some(()) = revoked => ConnectionCommand::Close,
+            command = self.serve(&socket, client, multiplexed) => command,
+        };
+        if command != ConnectionCommand::Close
+            && let Some(socket) = Arc::into_inner(socket)
+        {
+            let within = self.state.config.body_timeout.as_duration();
+            // Boxed, so that this one-time step does not enlarge the future of every connection.
+            let silence = if multiplexed { within } else { close::SILENCE };
+            let linger =
+                Box::pin(async move { close::linger(socket.into_stream().tcp(), silence, within).await });
+            if multiplexed {
+                // An HTTP/2 client sends window updates while it reads, and closes when it has read everything. So a
+                // node that stops waits for it, within its grace period.
+                linger.await;
+            } else {
+                self.stop.run_until_cancelled(linger).await;
+            }
+        }
+    }
+
+    /// Serves requests until the connection ends, and returns the last command that it received.
+    async fn serve(
+        &self,
+        socket: &Arc<ClientSocket>,
+        client: Arc<ClientInfo>,
+        multiplexed: bool,
+    ) -> ConnectionCommand {
+        let waker = poll_fn(|context| Poll::Ready(context.waker().clone())).await;
+        let activity = self.monitor.register(waker);
+        if multiplexed {
+            activity.mark_http2();
+        }
+        let (service, watched, state) = (self.service.clone(), activity.clone(), self.state.clone());
+        let handler = move |mut request: Request| {
+            let (service, client, state) = (service.clone(), client.clone(), state.clone());
+            let open = InFlightRequest::new(watched.clone(), request.version());
+            if watched.take_head(request.headers().contains_key(header::TRANSFER_ENCODING)) {
+                request.extensions_mut().insert(AmbiguousFraming);
+            }
+            async move { Ok::<_, ClientGone>(open.track_response(service.handle(request, client).await?, state)) }
+        };
+        let served = async {
+            if multiplexed {
+                let body_timeout = self.state.config.body_timeout.as_duration();
+                // Boxed, so that the futures of HTTP/1 connections stay small.
+                Box::pin(http2::serve(socket, &activity, body_timeout, handler)).await
+            } else {
+                Ok(serve_http1(socket, &activity, handler).await?)
+            }
+        };
+        let mut served = pin!(served);
+        let until_closed = poll_fn(|context| match activity.current_command() {
+            ConnectionCommand::Close => Poll::Ready(Ok(())),
+            ConnectionCommand::Continue | ConnectionCommand::Drain => served.as_mut().poll(context),
+        });
+        if let Err(error) = until_closed.await {
+            tracing::debug!(error = %error, "client connection ended with an error");
+        }
+        activity.current_command()
+    }
+}
+
+async fn serve_http1<F: Future<Output = Result<Response, ClientGone>>>(
+    socket: &Arc<ClientSocket>,
+    activity: &Arc<ConnectionActivity>,
+    handler: impl Fn(Request) -> F,
+) -> hyper::Result<()> {
+    let service =
+        hyper::service::service_fn(move |request: http::Request<_>| handler(request.map(Incoming::Http1)));
+    let connection = http1::Builder::new()
+        .keep_alive(true)
+        .half_close(false)
+        .max_buf_size(HEAD_BYTES)
+        .header_read_timeout(None)
+        .serve_connection(TokioIo::new(ConnectionIo::new(socket.clone(), activity.clone(), None)), service);
+    let mut connection = pin!(connection);
+    let (mut is_finishing, mut pause) = (false, RecheckTimer::default());
+    poll_fn(|context| {
+        if !is_finishing && activity.current_command() == ConnectionCommand::Drain {
+            is_finishing = true;
+            connection.as_mut().graceful_shutdown();
+        }
+        match connection.as_mut().poll(context) {
+            Poll::Pending => socket.poll_closed(context, &mut pause).map(Ok),
+            ended @ Poll::Ready(_) => ended,
+        }
+    })
+    .await
+}
+
+/// Detects HTTP/2 by ALPN, or without TLS by peeking at the first bytes. Reading and replaying them, as hyper-util's
+/// detection does, would permanently double each connection's buffer.
+async fn speaks_h2(stream: &Stream) -> std::io::Result<bool> {
+    if let Stream::Tls(_) = stream {
+        return Ok(stream.protocol() == Some(b"h2"));
+    }
+    let mut first = [0; 4];
+    loop {
+        let count = stream.tcp().peek(&mut first).await?;
+        if count == 0 {
+            return Err(std::io::ErrorKind::UnexpectedEof.into());
+        }
+        // No HTTP/1 method is named PRI.
+        if first[..count] != b"PRI "[..count] {
+            return Ok(false);
+        }
+        if count == first.len() {
+            return Ok(true);
+        }
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+}

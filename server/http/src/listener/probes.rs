@@ -1,0 +1,142 @@
+//! Serves the port for health probes and Prometheus: `/livez`, `/readyz`, `/health` and `/metrics` over plain HTTP, for
+//! any `Host`.
+//!
+//! The port shares neither certificates nor limits with the client port, and it opens before the node has started.
+
+use std::collections::VecDeque;
+use std::convert::Infallible;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use coracle_app::auth::{ClientIdentity, ReadFilter};
+use coracle_host::file_limit::MAX_METRICS_CONNECTIONS;
+use http::{HeaderValue, Method, StatusCode, header};
+use http_body_util::BodyExt;
+use hyper::server::conn::http1;
+use hyper_util::rt::TokioIo;
+use tokio::net::{TcpListener, TcpStream};
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::handlers::operations::{self, TEXT, plain};
+use crate::listener::accept::HEAD_BYTES;
+use crate::message::{Body, Incoming, Request, Response};
+use crate::request::query::Query;
+use crate::response::problem::HandlerResult;
+use crate::state::HttpState;
+
+/// Time limit for a connection's single request and its response.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(30);
+
+const STARTING: &str = "the node is loading its data or waiting to join the cluster; see its log";
+
+/// A handle to the open port, which closes on drop.
+pub struct ProbeListener {
+    node: Arc<OnceLock<HttpState>>,
+    _accepting: AbortOnDropHandle<()>,
+}
+
+impl ProbeListener {
+    /// Starts serving. Until [`Self::attach`] is called, the node is reported as alive but not ready.
+    #[must_use]
+    pub fn listen(listener: TcpListener) -> Self {
+        let node = Arc::new(OnceLock::new());
+        Self { _accepting: AbortOnDropHandle::new(tokio::spawn(accept(listener, node.clone()))), node }
+    }
+
+    /// Reports the health and metrics of this node from now on.
+    pub fn attach(&self, state: HttpState) {
+        self.node.get_or_init(|| state);
+    }
+}
+
+async fn accept(listener: TcpListener, node: Arc<OnceLock<HttpState>>) {
+    let mut open = VecDeque::<AbortOnDropHandle<()>>::new();
+    loop {
+        match listener.accept().await {
+            Ok((tcp, _)) => {
+                open.retain(|connection| !connection.is_finished());
+                // Evict the oldest connection, so that silent connections cannot make a healthy node look dead.
+                if open.len() == MAX_METRICS_CONNECTIONS {
+                    open.pop_front();
+                }
+                open.push_back(AbortOnDropHandle::new(tokio::spawn(serve(tcp, node.clone()))));
+                // Let the new connection run, and an evicted one free its descriptor, before accepting the next.
+                tokio::task::yield_now().await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a connection on the metrics port");
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+        }
+    }
+}
+
+async fn serve(tcp: TcpStream, node: Arc<OnceLock<HttpState>>) {
+    let service = hyper::service::service_fn(|request: http::Request<_>| {
+        let state = node.get().cloned();
+        async move {
+            let mut response = handle(request.map(Incoming::Http1), state).await.unwrap_or_else(|refused| {
+                plain(StatusCode::BAD_REQUEST, TEXT, format!("{}\n", refused.0.detail))
+            });
+            response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+            Ok::<_, Infallible>(response)
+        }
+    });
+    let mut server = http1::Builder::new();
+    server.keep_alive(false).half_close(true).max_buf_size(HEAD_BYTES).header_read_timeout(None);
+    let connection = server.serve_connection(TokioIo::new(tcp), service);
+    if let Ok(Err(error)) = tokio::time::timeout(CONNECTION_TIMEOUT, connection).await {
+        tracing::debug!(%error, "connection on the metrics port ended with an error");
+    }
+}
+
+async fn handle(request: Request, state: Option<HttpState>) -> HandlerResult {
+    let (uri, reads) = (request.uri().clone(), matches!(*request.method(), Method::GET | Method::HEAD));
+    let (path, query) = (uri.path(), || Query::parse(&uri));
+    let is_etcd = path == "/health" || path.starts_with("/livez/") || path.starts_with("/readyz/");
+    if !is_etcd && !matches!(path, "/livez" | "/readyz" | "/metrics") {
+        let text =
+            "this port serves /livez, /readyz, /health and /metrics; use the --listen port for the API\n";
+        return Ok(plain(StatusCode::NOT_FOUND, TEXT, text.to_owned()));
+    }
+    match (path, state) {
+        _ if !reads => Ok(method_not_allowed()),
+        ("/livez", Some(state)) => operations::alive(&state, &mut query()?),
+        ("/readyz", Some(state)) => operations::ready(&state, &mut query()?, state.deadline()).await,
+        ("/metrics", Some(state)) => {
+            operations::metrics_response(&state, request.headers(), &ReadFilter::for_anonymous(&state)).await
+        }
+        (_, Some(state)) => Ok(etcd_check(&state, request).await),
+        ("/livez", None) => operations::report(&mut query()?, vec![("stopped", None)], &[]),
+        ("/readyz", None) => {
+            operations::report(&mut query()?, vec![("started", Some(STARTING.to_owned()))], &[])
+        }
+        ("/health", None) => {
+            // With this parameter it is a liveness probe, which must not restart a node that is loading its data.
+            let is_healthy = query()?.peek("serializable").is_some_and(|value| value == "true");
+            let (status, reason) =
+                if is_healthy { (StatusCode::OK, "") } else { (StatusCode::SERVICE_UNAVAILABLE, STARTING) };
+            let body = serde_json::json!({"health": is_healthy.to_string(), "reason": reason});
+            Ok(plain(status, "application/json", body.to_string()))
+        }
+        (_, None) if path.starts_with("/livez/") => Ok(plain(StatusCode::OK, TEXT, "ok\n".to_owned())),
+        (_, None) => Ok(plain(StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{STARTING}\n"))),
+    }
+}
+
+/// etcd's health endpoints, as the client port serves them to an anonymous client.
+async fn etcd_check(state: &HttpState, request: Request) -> Response {
+    let Some(delegation) = (state.delegate)(&request) else {
+        return plain(StatusCode::NOT_FOUND, TEXT, "no such check\n".to_owned());
+    };
+    let visitor = Arc::new(ClientIdentity::new(None, &[], None, false));
+    let (head, body) = (delegation.handle)(state.app.clone(), visitor, request).await.into_parts();
+    Response::from_parts(head, body.collect().await.map_or(Body::Empty, |body| body.to_bytes().into()))
+}
+
+fn method_not_allowed() -> Response {
+    let mut response =
+        plain(StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET and HEAD are allowed\n".to_owned());
+    response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("GET, HEAD"));
+    response
+}

@@ -1,0 +1,114 @@
+//! Defines the request, response and body types that pass between connections and handlers.
+
+use std::error::Error;
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::body;
+use bytes::Bytes;
+use coracle_app::request::body_budget::{Packed, TooSlow};
+use futures::Stream;
+use http_body::{Frame, SizeHint};
+
+use crate::listener::http2::Http2Body;
+use crate::middleware::delegate::DelegatedBody;
+
+pub type Request = http::Request<Incoming>;
+pub type Response = http::Response<Body>;
+
+/// The body of a request.
+pub enum Incoming {
+    Http1(hyper::body::Incoming),
+    Http2(Http2Body),
+}
+
+impl http_body::Body for Incoming {
+    type Data = Bytes;
+    type Error = Box<dyn Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        match &mut *self {
+            Self::Http1(body) => Pin::new(body).poll_frame(context).map_err(Into::into),
+            Self::Http2(inbox) => inbox.poll_data(context).map_ok(Frame::data).map_err(Into::into),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Http1(body) => body.is_end_stream(),
+            Self::Http2(inbox) => inbox.is_end_stream(),
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Http1(body) => body.size_hint(),
+            Self::Http2(_) => SizeHint::default(),
+        }
+    }
+}
+
+/// The body of a response. Most are a single buffer, which avoids the allocation and dynamic dispatch of axum's body.
+#[derive(Default)]
+pub enum Body {
+    #[default]
+    Empty,
+    Whole(Bytes),
+    /// Large JSON. `InFlightRequest::track_response` turns it into a stream that unpacks it.
+    Packed(Box<Packed>),
+    Streamed(body::Body),
+    /// The body of a delegated response. `InFlightRequest::track_response` turns it into [`Self::Streamed`] before it
+    /// is sent.
+    Delegated(DelegatedBody),
+}
+
+impl Body {
+    pub fn streamed(frames: impl Stream<Item = Result<Bytes, TooSlow>> + Send + 'static) -> Self {
+        Self::Streamed(body::Body::from_stream(frames))
+    }
+}
+
+impl<T: Into<Bytes>> From<T> for Body {
+    fn from(bytes: T) -> Self {
+        Self::Whole(bytes.into())
+    }
+}
+
+impl http_body::Body for Body {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        if let Self::Streamed(frames) = &mut *self {
+            return Pin::new(frames).poll_frame(context);
+        }
+        match std::mem::take(&mut *self) {
+            Self::Whole(bytes) if !bytes.is_empty() => Poll::Ready(Some(Ok(Frame::data(bytes)))),
+            Self::Packed(json) => Poll::Ready(Some(Ok(Frame::data(json.unpack())))),
+            _ => Poll::Ready(None),
+        }
+    }
+
+    fn is_end_stream(&self) -> bool {
+        match self {
+            Self::Empty => true,
+            Self::Whole(bytes) => bytes.is_empty(),
+            Self::Packed(_) | Self::Streamed(_) | Self::Delegated(_) => false,
+        }
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        match self {
+            Self::Empty => SizeHint::with_exact(0),
+            Self::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            Self::Packed(json) => SizeHint::with_exact(json.length as u64),
+            Self::Streamed(_) | Self::Delegated(_) => SizeHint::default(),
+        }
+    }
+}

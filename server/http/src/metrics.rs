@@ -1,0 +1,199 @@
+//! Collects and renders a node's Prometheus metrics. Names start with `coracle_` and use base units. Every metric must
+//! be listed in the manual.
+
+mod contents;
+mod encoder;
+mod node;
+mod process;
+
+use std::hash::{Hash, Hasher};
+use std::time::Duration;
+
+use coracle_app::auth::ReadFilter;
+use coracle_app::cluster::{self, health};
+use coracle_app::metrics::object_counts::ObjectCounts;
+use http::{Method, StatusCode};
+use prometheus_client::encoding::EncodeLabelSet;
+use prometheus_client::encoding::text::encode;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
+use prometheus_client::registry::{Registry, Unit};
+
+use crate::state::HttpState;
+use encoder::MetricsEncoder;
+pub use encoder::to_prometheus_text;
+
+#[derive(Debug, Clone, PartialEq, Eq, EncodeLabelSet)]
+struct ResponseLabels {
+    route: &'static str,
+    method: &'static str,
+    status: u16,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, EncodeLabelSet)]
+struct RouteLabels {
+    route: &'static str,
+}
+
+// Both label sets are looked up for every response. Hashing only the lengths distinguishes nearly all of them, at a
+// third of the cost of hashing the text.
+impl Hash for ResponseLabels {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_usize(self.route.len() << 24 | self.method.len() << 16 | usize::from(self.status));
+    }
+}
+
+impl Hash for RouteLabels {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        state.write_usize(self.route.len());
+    }
+}
+
+/// A family of gauges with a single label.
+type Gauges = Family<[(&'static str, &'static str); 1], Gauge>;
+
+/// The metrics that the HTTP layer records. All others are read from the node on each scrape.
+pub struct HttpMetrics {
+    registry: Registry,
+    census: ObjectCounts,
+    requests: Family<ResponseLabels, Counter>,
+    durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
+    pub waits: Histogram,
+    frames: Counter,
+    pub events: Counter,
+    pub lagged: Counter,
+    pub connections: Counter,
+    pub connections_refused: Counter,
+    pub handshake_failures: Counter,
+    expiries: Gauges,
+    revocations: Gauges,
+    credentials_read: Gauges,
+    credentials_refused: Gauges,
+}
+
+impl Default for HttpMetrics {
+    fn default() -> Self {
+        let mut registry = Registry::with_prefix("coracle");
+        let requests = Family::default();
+        registry.register("http_requests", "Responses sent on the client port", requests.clone());
+        let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_25, 2.0, 16));
+        let durations = Family::new_with_constructor(buckets);
+        let help = "Time until the response headers are ready or the request starts to wait";
+        registry.register_with_unit("http_request_duration", help, Unit::Seconds, durations.clone());
+        let waits = Histogram::new(exponential_buckets(0.01, 4.0, 9));
+        registry.register_with_unit(
+            "http_wait",
+            "Time that requests spent waiting, for example for a lock",
+            Unit::Seconds,
+            waits.clone(),
+        );
+        let mut counter = |name: &str, help: &str| {
+            let counter = Counter::default();
+            registry.register(name, help, counter.clone());
+            counter
+        };
+        let frames = counter("stream_writes", "Writes of one or more frames to watch streams");
+        let events = counter("events", "Events and topic messages sent to streams");
+        let lagged = counter("lagged", "Watch streams closed because the client read too slowly");
+        let connections = counter("connections", "Client connections accepted");
+        let connections_refused =
+            counter("connections_refused", "Client connections rejected at the connection limit");
+        let handshake_failures = counter("tls_handshake_failures", "Failed TLS handshakes with clients");
+        let mut dates = |name: &str, help: &str| {
+            let dates = Gauges::default();
+            registry.register_with_unit(name, help, Unit::Seconds, dates.clone());
+            dates
+        };
+        let expiries =
+            dates("certificate_expiry_timestamp", "Expiry time of the certificate loaded for a setting");
+        let revocations =
+            dates("crl_next_update_timestamp", "Next-update time of a certificate revocation list");
+        let credentials_read =
+            dates("credentials_read_timestamp", "Time when the credentials in use on a port were loaded");
+        let credentials_refused = Gauges::default();
+        let help = "Whether a port's newer credential files failed to load, so that the old ones stay in use";
+        registry.register("credentials_refused", help, credentials_refused.clone());
+        Self {
+            registry,
+            census: ObjectCounts::default(),
+            requests,
+            durations,
+            waits,
+            frames,
+            events,
+            lagged,
+            connections,
+            connections_refused,
+            handshake_failures,
+            expiries,
+            revocations,
+            credentials_read,
+            credentials_refused,
+        }
+    }
+}
+
+impl HttpMetrics {
+    pub fn record_response(&self, route: &'static str, method: &Method, status: StatusCode, took: Duration) {
+        let method = match *method {
+            Method::GET => "GET",
+            Method::PUT => "PUT",
+            Method::POST => "POST",
+            Method::DELETE => "DELETE",
+            Method::HEAD => "HEAD",
+            _ => "other",
+        };
+        self.requests.get_or_create(&ResponseLabels { route, method, status: status.as_u16() }).inc();
+        self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
+    }
+
+    pub fn certificate_expires(&self, setting: &'static str, unix_seconds: u64) {
+        self.expiries.get_or_create(&[("setting", setting)]).set(unix_seconds.cast_signed());
+    }
+
+    pub fn crl_next_update(&self, setting: &'static str, unix_seconds: u64) {
+        self.revocations.get_or_create(&[("setting", setting)]).set(unix_seconds.cast_signed());
+    }
+
+    pub fn credentials_read(&self, port: &'static str, unix_seconds: u64) {
+        self.credentials_read.get_or_create(&[("port", port)]).set(unix_seconds.cast_signed());
+        self.credentials_refused.get_or_create(&[("port", port)]).set(0);
+    }
+
+    pub fn credentials_refused(&self, port: &'static str) {
+        self.credentials_refused.get_or_create(&[("port", port)]).set(1);
+    }
+
+    pub fn frames_sent(&self, writes: u64) {
+        self.frames.inc_by(writes);
+    }
+
+    /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
+    pub async fn render(&self, state: &HttpState, sight: &ReadFilter) -> String {
+        let locks = self.census.locks(state).await;
+        let queues = self.census.queues(state, health::figures(state).now).await;
+        let subscriptions = self.census.subscriptions(state, health::figures(state).now).await;
+        let disk = health::disk(state).await;
+        // Read these after the last await, so that they describe the same moment.
+        let (status, figures) = (cluster::status(state), health::figures(state));
+        let mut page = MetricsEncoder(String::with_capacity(32 * 1024));
+        node::consensus(&mut page, &status, &figures);
+        node::members(&mut page, &figures);
+        node::storage(&mut page, &status, &figures);
+        contents::state(&mut page, &status, &figures, &health::state_size(state));
+        contents::census(&mut page, locks.as_ref(), queues.as_ref(), subscriptions.as_ref(), sight);
+        process::machine(&mut page, &status, &figures, disk);
+        process::load(&mut page, state);
+        process::rejections(&mut page, state);
+        process::unauthenticated_ports(&mut page, state);
+        process::access(&mut page, state);
+        process::backups(&mut page, state);
+        // Ends with the `# EOF` of the exposition format.
+        if let Err(error) = encode(&mut page.0, &self.registry) {
+            tracing::error!(%error, "failed to encode metrics");
+        }
+        page.0
+    }
+}

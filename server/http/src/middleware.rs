@@ -1,0 +1,13 @@
+//! Wraps every handler with admission control, host and origin checks, authentication, auditing and tracing. `service`
+//! runs these steps in order.
+
+mod auth;
+pub(crate) mod delegate;
+pub(crate) mod event_source;
+pub(crate) mod hosts;
+pub(crate) mod identity;
+pub(crate) mod overload;
+mod request_log;
+pub(crate) mod response_guard;
+pub(crate) mod service;
+mod span;

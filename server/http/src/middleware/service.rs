@@ -1,0 +1,492 @@
+//! Runs every request through admission control, the host and origin checks, routing and authentication. Adds the
+//! common headers and metrics to every response, and serializes errors.
+
+use std::any::Any;
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Weak};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
+use coracle_app::AdmissionSlot;
+use futures::FutureExt;
+use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
+use http_body::Body as _;
+
+use crate::listener::authority::is_overwritten;
+use crate::listener::socket::{ClientGone, ClientSocket, while_connected};
+use crate::message::{Body, Request, Response};
+use crate::middleware::auth;
+use crate::middleware::delegate::{self, DelegatedRequest};
+use crate::middleware::event_source::EventSource;
+use crate::middleware::hosts;
+use crate::middleware::identity::CLUSTER;
+use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
+use crate::middleware::response_guard::AuthorizedRequest;
+use crate::request::body;
+use crate::request::call::{ClientInfo, HttpCall};
+use crate::response::problem::{HandlerResult, HttpError, PendingProblem, retry_after};
+use crate::response::respond::{LEADER, MEMBER, REQUEST_ID, REVISION};
+use crate::response::{json, respond};
+use crate::routes::router::{self, HandlerFuture, MethodRoute};
+use crate::state::HttpState;
+
+const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// Marks a request that has both a `Content-Length` and a `Transfer-Encoding`.
+#[derive(Clone, Copy)]
+pub struct AmbiguousFraming;
+
+/// The whole HTTP service of a node; clones are cheap.
+#[derive(Clone)]
+pub struct HttpService(HttpState);
+
+impl HttpService {
+    #[must_use]
+    pub fn new(state: HttpState) -> Self {
+        Self(state)
+    }
+
+    /// Handles one request. A panic in a handler is caught and returned as the error `internal`.
+    ///
+    /// # Errors
+    /// Fails if the client has disconnected.
+    pub async fn handle(self, request: Request, client: Arc<ClientInfo>) -> Result<Response, ClientGone> {
+        let started = Instant::now();
+        let Self(state) = self;
+        if !request.uri().path().starts_with("/v1/")
+            && let Some(delegation) = (state.delegate)(&request)
+        {
+            return Box::pin(delegated(&state, delegation, request, &client)).await;
+        }
+        let id = RequestId::next();
+        let method = request.method().clone();
+        let mut record = RequestRecord::open(&state, &request, &client, id);
+        let is_last = must_close(&request);
+        let event_source = EventSource::of(&request);
+        // Only POST requests acquire resources that other clients may be waiting for.
+        let socket = (method == Method::POST).then(|| client.socket.clone());
+        let has_left =
+            |socket: &Weak<ClientSocket>| socket.upgrade().is_none_or(|socket| socket.was_closed());
+        if socket.as_ref().is_some_and(|socket| acquires(request.uri().path()) && has_left(socket)) {
+            return Err(ClientGone);
+        }
+        let mut parked = None;
+        let admitted = state.admit(|| {
+            router::resolve(&method, request.uri().path()).1.is_ok_and(MethodRoute::is_limit_exempt)
+        });
+        let (route, mut response) = if let Some(admitted) = admitted {
+            let (route, handled, authorized) = start_handler(&state, request, client.clone(), admitted);
+            if let Some(record) = &mut record {
+                record.route = route;
+            }
+            let mut response = catch_panic(&id, record.as_deref(), handled).await;
+            if let Some(authorized) = authorized {
+                response = authorized.finish(&state, &client, response);
+            }
+            (route, complete(&state, &id, record.as_deref_mut(), response, socket, &mut parked).await?)
+        } else {
+            // Reject before any parsing, because under overload this is the most common path. Boxed, because hyper
+            // keeps the memory of this future for the lifetime of the connection.
+            Box::pin(body::discard(request)).await;
+            state.rejections.count(Code::Overloaded);
+            if let Some(record) = &mut record {
+                record.problem = Some(Code::Overloaded);
+            }
+            ("", state.overload.response(&id, state.revision().0, request_log::trace(record.as_deref())))
+        };
+        if method == Method::HEAD {
+            response = without_body(response);
+        }
+        let headers = response.headers_mut();
+        if is_last || state.is_shutting_down() {
+            headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+        }
+        headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+        headers.insert(MEMBER, state.member.clone());
+        headers.insert(CLUSTER, state.identity.current(&state).1);
+        if !headers.contains_key(REVISION) {
+            headers.insert(REVISION, respond::number(state.revision().0));
+        }
+        if let Some(leader) = state.leader() {
+            headers.insert(LEADER, respond::number(leader));
+        }
+        if let Ok(value) = HeaderValue::from_bytes(&id.text()) {
+            headers.insert(REQUEST_ID, value);
+        }
+        if let Some(Ok(value)) =
+            request_log::trace(record.as_deref()).map(|trace| trace.to_string().try_into())
+        {
+            headers.insert(TRACEPARENT, value);
+        }
+        state.metrics.record_response(
+            route,
+            &method,
+            response.status(),
+            parked.unwrap_or_else(Instant::now) - started,
+        );
+        if let Some(parked) = parked {
+            state.metrics.waits.observe(parked.elapsed().as_secs_f64());
+        }
+        if let Some(record) = &mut record {
+            record.status = Some(response.status());
+        }
+        if let Some(event_source) = event_source {
+            event_source.make_retryable(&mut response);
+        }
+        Ok(response)
+    }
+}
+
+/// Passes a request to the etcd API, with the same metrics, logging and tracing as native requests.
+async fn delegated(
+    state: &HttpState,
+    delegation: DelegatedRequest,
+    request: Request,
+    client: &ClientInfo,
+) -> Result<Response, ClientGone> {
+    let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
+    let mut record = RequestRecord::open(state, &request, client, id);
+    // HTTP/2 detects dead clients with its own pings.
+    let is_alone = request.version() < Version::HTTP_2;
+    let closes = is_alone && (must_close(&request) || state.is_shutting_down());
+    if let Some(record) = &mut record {
+        (record.route, record.is_grpc) = (delegation.route, delegation.is_grpc);
+    }
+    // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
+    let answer = match if delegation.is_grpc { Ok(()) } else { check(state, &request, client) } {
+        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.visitor.clone(), request)),
+        Err(error) if error.0.code == Code::HostNotAllowed => {
+            Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
+        }
+        Err(error) => Err(error),
+    };
+    let handled = Box::pin(async move { Ok(answer?.await.map(Body::Delegated)) });
+    let answer = catch_panic(&id, record.as_deref(), handled);
+    let mut response = if is_alone && delegation.waits {
+        while_connected(client.socket.clone(), answer).await?
+    } else {
+        answer.await
+    };
+    if is_alone && let Body::Delegated(body) = response.body_mut() {
+        delegate::keepalive_while_streaming(body, &client.socket, state);
+    }
+    if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
+        response = problem_response(state, *problem, &id, record.as_deref_mut());
+    }
+    if closes {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    let status = response.extensions().get().copied().unwrap_or(response.status());
+    let took = started.elapsed();
+    state.metrics.record_response(
+        delegation.route,
+        &method,
+        status,
+        if delegation.waits { Duration::ZERO } else { took },
+    );
+    if delegation.waits {
+        state.metrics.waits.observe(took.as_secs_f64());
+    }
+    if let Some(record) = &mut record {
+        record.status = Some(status);
+        record.grpc_status =
+            response.headers().get("grpc-status").and_then(|it| it.to_str().ok()?.parse().ok());
+    }
+    Ok(response)
+}
+
+/// Whether the connection must close after this request, because its body has ambiguous framing or is too long to
+/// drain.
+fn must_close(request: &Request) -> bool {
+    request.extensions().get::<AmbiguousFraming>().is_some()
+        || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
+}
+
+/// Checks and routes a request, and starts its handler. Returns the route label for metrics, the handler's future, and
+/// the response check if the future does not perform it.
+fn start_handler(
+    state: &HttpState,
+    request: Request,
+    client: Arc<ClientInfo>,
+    admitted: AdmissionSlot,
+) -> (&'static str, HandlerFuture, Option<AuthorizedRequest>) {
+    if let Err(error) =
+        check(state, &request, &client).and_then(|()| state.identity.check(state, request.headers()))
+    {
+        return ("", Box::pin(std::future::ready(Err(error))), None);
+    }
+    let (route, found) = router::resolve(request.method(), request.uri().path());
+    match found
+        .and_then(|way| Ok(auth::start(HttpCall::new(state.clone(), request, client, Some(admitted))?, way)))
+    {
+        Ok((handled, authorized)) => (route, handled, authorized),
+        Err(error) => (route, Box::pin(std::future::ready(Err(error))), None),
+    }
+}
+
+/// Awaits a deferred response and serializes its error, if any. With a `link`, the wait is canceled when the client
+/// disconnects. Sets `parked` to the time at which the wait began.
+async fn complete(
+    state: &HttpState,
+    id: &RequestId,
+    record: Option<&mut RequestRecord>,
+    mut response: Response,
+    socket: Option<Weak<ClientSocket>>,
+    parked: &mut Option<Instant>,
+) -> Result<Response, ClientGone> {
+    // The handler's future is already dropped, so a waiting request keeps only what its response needs.
+    while let Some(pending) = respond::take_deferred(&mut response) {
+        parked.get_or_insert_with(Instant::now);
+        let wait = catch_panic(id, record.as_deref(), pending);
+        response = match &socket {
+            Some(socket) => while_connected(socket.clone(), wait).await?,
+            None => wait.await,
+        };
+    }
+    Ok(match response.extensions_mut().remove::<PendingProblem>() {
+        Some(PendingProblem(problem)) => problem_response(state, *problem, id, record),
+        None => response,
+    })
+}
+
+/// Awaits a handler and turns both errors and panics into responses.
+fn catch_panic(
+    id: &RequestId,
+    record: Option<&RequestRecord>,
+    answer: HandlerFuture,
+) -> impl Future<Output = Response> + Unpin {
+    let panicked = move |panic: Box<dyn Any + Send>| {
+        let message =
+            panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        let (panic, traceparent) = (message.unwrap_or("unknown"), request_log::trace_field(record));
+        tracing::error!(request = %id, traceparent, panic, "a request handler panicked");
+        let detail = "internal server error; see this node's log for details";
+        Err(Problem::new(Code::Internal, detail).into())
+    };
+    let answered = AssertUnwindSafe(request_log::in_trace(record, answer)).catch_unwind();
+    answered.map(move |answered| answered.unwrap_or_else(panicked).unwrap_or_else(HttpError::into_response))
+}
+
+/// Turns a GET response into a HEAD response: drops the body but keeps its length.
+fn without_body(response: Response) -> Response {
+    let (mut head, body) = response.into_parts();
+    if let Some(length) = body.size_hint().exact() {
+        head.headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(length));
+    }
+    Response::from_parts(head, Body::Empty)
+}
+
+/// Whether the path acquires something that would block other clients. Such a request is skipped if its client has
+/// disconnected. Other writes are applied, because some clients send them and close without waiting.
+fn acquires(path: &str) -> bool {
+    path == "/v1/locks"
+        || ["/acquire", "/campaign", "/receive", "/enter"].iter().any(|verb| path.ends_with(verb))
+}
+
+/// Rejects requests for unknown hosts, cross-origin writes, and requests with ambiguous framing.
+fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> HandlerResult<()> {
+    let headers = request.headers();
+    let host = authority(request.uri(), headers)?;
+    if host.is_none() && request.version() == Version::HTTP_11 {
+        return Err(Problem::invalid("header", "host", "required").into());
+    }
+    if request.extensions().get::<AmbiguousFraming>().is_some() {
+        let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
+        return Err(Problem::invalid("header", "content-length", detail).into());
+    }
+    if let Some(host) = host
+        && client.host.get().is_none_or(|known| **known != *host)
+    {
+        if is_overwritten(host) {
+            return Err(Problem::invalid(
+                "header",
+                "host",
+                "must be a host name or address with an optional port",
+            )
+            .into());
+        }
+        if state.hosts.allows(host) {
+            let _ = client.host.set(host.into());
+        } else if !client.secure && hosts::is_checked(request) && !state.is_auth_enabled() {
+            return Err(state.hosts.reject(host).into());
+        }
+    }
+    if !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
+        same_origin(headers, host, client)?;
+    }
+    Ok(())
+}
+
+fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&'a str>> {
+    if let Some(authority) = uri.authority() {
+        return Ok(Some(authority.as_str()));
+    }
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let invalid = |detail: &str| HttpError::from(Problem::invalid("header", "host", detail));
+    let host = hosts
+        .next()
+        .map(|host| host.to_str().map_err(|_| invalid("must contain only visible ASCII characters")))
+        .transpose()?;
+    if hosts.next().is_some() {
+        return Err(invalid("must not be repeated"));
+    }
+    Ok(host)
+}
+
+/// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
+fn same_origin(headers: &HeaderMap, host: Option<&str>, client: &ClientInfo) -> HandlerResult<()> {
+    let denied = |name: &str, value: &HeaderValue| {
+        let shown = String::from_utf8_lossy(value.as_bytes());
+        let problem = Problem::new(
+            Code::CrossOriginDenied,
+            format!("cross-origin writes are not allowed {name}={shown:?}"),
+        );
+        HttpError::from(problem.with(name, shown))
+    };
+    if let Some(site) = headers.get(&SEC_FETCH_SITE) {
+        return if matches!(site.as_bytes(), b"same-origin" | b"none") {
+            Ok(())
+        } else {
+            Err(denied("sec-fetch-site", site))
+        };
+    }
+    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
+    let text = origin.to_str().unwrap_or_default();
+    // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a
+    // TLS connection, because anyone on the network path could have written that page.
+    let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !client.secure));
+    let ours = site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host));
+    if ours { Ok(()) } else { Err(denied("origin", origin)) }
+}
+
+/// Serializes a problem, adding the request ID, trace context, revision and response headers.
+fn problem_response(
+    state: &HttpState,
+    mut problem: Problem,
+    id: &RequestId,
+    record: Option<&mut RequestRecord>,
+) -> Response {
+    problem.instance = Some(format!("/requests/{id}"));
+    let traceparent = request_log::trace_field(record.as_deref());
+    if let Some(trace) = request_log::trace(record.as_deref()) {
+        problem = problem.with("traceparent", trace.to_string());
+    }
+    if let Some(record) = record {
+        record.problem = Some(problem.code);
+    }
+    if problem.code == Code::Unauthenticated {
+        // The revision reveals how busy the cluster is, so hide it from unauthenticated clients.
+        problem.revision = Some(0);
+    } else if problem.revision.is_none() {
+        problem.revision = Some(state.revision().0);
+    }
+    // Overload errors are counted but not logged, because logging would add to the load.
+    if problem.status >= 500 && problem.code != Code::Overloaded {
+        tracing::warn!(request = %id, traceparent, code = problem.code.as_str(), detail = ?problem.detail, "request failed");
+    }
+    let mut body = Vec::with_capacity(512);
+    json::to_json(&mut body, &problem);
+    let mut response = Response::new(Body::from(body));
+    *response.status_mut() =
+        StatusCode::from_u16(problem.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(PROBLEM_JSON));
+    headers.insert(REVISION, respond::number(problem.revision.unwrap_or_default()));
+    let sends_away = match problem.code {
+        // A healthy node also returns these codes, for a revision that does not exist or when its disk is slow.
+        Code::NotReady | Code::CommitTimeout => state.is_cut_off(),
+        _ => problem.retry == Retry::OtherNode,
+    };
+    // Behind a load balancer, only a new connection can reach another node.
+    if sends_away {
+        headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    if let Some(after) = retry_after(problem.code) {
+        let told = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
+        headers.insert(header::RETRY_AFTER, HeaderValue::from(told.unwrap_or(after.as_secs())));
+    }
+    if problem.code == Code::Unauthenticated {
+        for challenge in [r#"Bearer realm="coracle""#, r#"Basic realm="coracle", charset="UTF-8""#] {
+            headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
+        }
+    }
+    if let Some(allowed) = problem.extra.get("allowed").and_then(|a| a.as_str())
+        && let Ok(allowed) = HeaderValue::from_str(allowed)
+    {
+        headers.insert(header::ALLOW, allowed);
+    }
+    response
+}
+
+/// Identifies a request. It is a version 7 UUID, formatted only when needed.
+#[derive(Clone, Copy)]
+pub struct RequestId(uuid::Uuid);
+
+impl RequestId {
+    pub fn next() -> Self {
+        static COUNTER: AtomicU64 = AtomicU64::new(0);
+        static PROCESS: std::sync::OnceLock<[u8; 10]> = std::sync::OnceLock::new();
+        let millis = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(0));
+        // Random per process and counted within it, so IDs are unique without generating randomness per request.
+        let mut random = *PROCESS.get_or_init(rand::random);
+        let count = COUNTER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        random[4..].iter_mut().zip(&count[2..]).for_each(|(byte, count)| *byte ^= count);
+        Self(uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid())
+    }
+
+    pub fn text(self) -> [u8; uuid::fmt::Hyphenated::LENGTH] {
+        let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
+        self.0.hyphenated().encode_lower(&mut text);
+        text
+    }
+}
+
+impl std::fmt::Display for RequestId {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.0.hyphenated().fmt(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn request_ids_are_unique() {
+        let ids: std::collections::HashSet<String> =
+            (0..1000).map(|_| RequestId::next().to_string()).collect();
+        assert_eq!(ids.len(), 1000);
+        assert!(ids.iter().all(|id| id.as_bytes()[14] == b'7' && id.len() == 36));
+    }
+
+    #[test]
+    fn cross_origin_writes_are_rejected() {
+        let check = |site: Option<&str>, origin: Option<&str>, secure: bool| {
+            let mut headers = HeaderMap::new();
+            if let Some(site) = site {
+                headers.insert("sec-fetch-site", site.parse().unwrap());
+            }
+            if let Some(origin) = origin {
+                headers.insert(header::ORIGIN, origin.parse().unwrap());
+            }
+            let client = ClientInfo { secure, ..ClientInfo::anonymous() };
+            same_origin(&headers, Some("localhost:7070"), &client).is_ok()
+        };
+        assert!(check(None, None, false));
+        assert!(check(Some("same-origin"), Some("http://localhost:7070"), false));
+        assert!(check(Some("none"), None, false));
+        assert!(check(None, Some("http://localhost:7070"), false));
+        assert!(check(None, Some("https://LOCALHOST:7070"), true));
+        assert!(check(None, Some("https://localhost:7070"), false), "behind a proxy that terminates TLS");
+        assert!(!check(None, Some("http://localhost:7070"), true));
+        for site in ["cross-site", "same-site", "anything"] {
+            assert!(!check(Some(site), None, false), "{site}");
+        }
+        for origin in ["null", "http://localhost:7071", "https://localhost", "http://evil.example", ""] {
+            assert!(!check(None, Some(origin), false), "{origin}");
+        }
+    }
+}

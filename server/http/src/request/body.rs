@@ -1,0 +1,273 @@
+//! Reads request bodies, with or without a `Content-Length`, within their size limit and the body timeout.
+
+use std::future::{Future, poll_fn};
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use bytes::{Bytes, BytesMut};
+use coracle_api::{Code, OCTET_STREAM, Problem, TEXT};
+use coracle_app::request::body_budget::{BodyBudget, BudgetReservation, SMALL};
+use coracle_store::ContentType;
+use http::{HeaderMap, header};
+use http_body::Body as _;
+use tokio::time::Instant;
+
+use crate::message::{Incoming, Request};
+use crate::request::call::HttpCall;
+use crate::request::misplaced;
+use crate::response::problem::{HandlerResult, HttpError, bad_body, too_large};
+use crate::routes::router;
+
+/// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
+pub const JSON_BYTES: usize = 4 * 1024 * 1024;
+/// The most bytes that are discarded from a rejected body in order to keep its connection usable.
+pub const DRAIN_BYTES: u64 = 16 * 1024 * 1024;
+/// The longest time spent discarding a rejected body.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
+
+impl HttpCall {
+    /// Reads the whole body. If it exceeds `max` bytes, fails with `too_large` and reports `limit` as the limit's name.
+    pub async fn read_body(&mut self, limit: &'static str, max: usize) -> HandlerResult<Bytes> {
+        let announced =
+            self.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
+        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else {
+            return Ok(Bytes::new());
+        };
+        if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
+            if actual <= DRAIN_BYTES && !self.headers.contains_key(header::EXPECT) {
+                drain(body).await;
+            }
+            return Err(too_large(limit, max as u64, Some(actual)));
+        }
+        let timeout = crate::request::call::body_timeout(&self.state);
+        // Most bodies have already arrived, so poll once before paying for a timer.
+        let mut collecting =
+            pin!(collect(body, limit, max, &self.state.body_budget, &mut self.body_reservation));
+        match poll_fn(|context| Poll::Ready(collecting.as_mut().poll(context))).await {
+            Poll::Ready(done) => done,
+            Poll::Pending => match tokio::time::timeout(timeout, collecting).await {
+                Ok(done) => done,
+                Err(_) => Err(bad_body("timed out waiting for the request body")),
+            },
+        }
+    }
+
+    /// Reads the body of a request to an endpoint that expects none, so that the connection stays usable.
+    ///
+    /// Webhooks send a body to every endpoint, so up to 64 KiB are ignored. A body that contains one of the endpoint's
+    /// query parameters is rejected.
+    pub async fn read_ignored_body(&mut self) -> HandlerResult<Bytes> {
+        let body = self.read_body("body_bytes", 64 * 1024).await?;
+        if !body.is_empty() {
+            let mut missing = router::parameters(&self.method, self.uri.path());
+            missing.retain(|name| !self.query.has(&[name]));
+            misplaced::check(&body, &missing)?;
+        }
+        Ok(body)
+    }
+
+    /// Discards the body like [`discard`], after releasing this request's admission slot.
+    pub async fn discard_body(&mut self) {
+        self.admitted = None;
+        if let Some(body) = self.body.take().filter(|_| !self.headers.contains_key(header::EXPECT)) {
+            drain(body).await;
+        }
+    }
+
+    /// Reads a raw value of at most the configured `max_value` bytes.
+    pub async fn read_value(&mut self) -> HandlerResult<Bytes> {
+        let max = usize::try_from(self.state.config.max_value.0).unwrap_or(usize::MAX);
+        let value = self.read_body("value_bytes", max).await?;
+        check_unencoded(&self.headers)?;
+        // A session opened with this value counts its TTL from the end of the upload, not from its first byte.
+        self.received = Instant::now();
+        Ok(value)
+    }
+}
+
+async fn collect(
+    mut body: Incoming,
+    limit: &'static str,
+    max: usize,
+    unsent: &Arc<BodyBudget>,
+    taken_in: &mut Option<BudgetReservation>,
+) -> HandlerResult<Bytes> {
+    let mut first = Bytes::new();
+    let mut rest: Option<BytesMut> = None;
+    while !body.is_end_stream()
+        && let Some(frame) = poll_fn(|context| Pin::new(&mut body).poll_frame(context)).await
+    {
+        let frame = frame.map_err(|e| bad_body(format!("failed to read the request body: {e}")))?;
+        let Ok(data) = frame.into_data() else { continue };
+        let so_far = rest.as_ref().map_or(first.len(), BytesMut::len);
+        if so_far + data.len() > max {
+            drain(body).await;
+            return Err(too_large(limit, max as u64, None));
+        }
+        if so_far + data.len() > SMALL
+            && !taken_in.get_or_insert_with(|| BudgetReservation::empty(unsent.clone())).reserve(data.len())
+        {
+            drain(body).await;
+            return Err(Problem::new(
+                Code::Overloaded,
+                "too many large requests are in progress; retry later",
+            )
+            .into());
+        }
+        match &mut rest {
+            Some(rest) => rest.extend_from_slice(&data),
+            None if first.is_empty() => first = data,
+            None => {
+                let mut all = BytesMut::with_capacity((first.len() + data.len()) * 2);
+                all.extend_from_slice(&first);
+                all.extend_from_slice(&data);
+                rest = Some(all);
+            }
+        }
+    }
+    Ok(rest.map_or(first, BytesMut::freeze))
+}
+
+/// Rejects multipart, compressed and partial bodies. Call it after reading the body, so that the client receives the
+/// error.
+pub fn check_unencoded(headers: &HeaderMap) -> HandlerResult<()> {
+    for (name, value) in headers {
+        let is = |word: &str| {
+            let first = value.as_bytes().split(|byte| *byte == b';').next().unwrap_or_default();
+            first.trim_ascii().eq_ignore_ascii_case(word.as_bytes())
+        };
+        let detail = match *name {
+            header::CONTENT_TYPE if is("multipart/form-data") => {
+                "multipart forms are not supported; send the file as the body, for example with curl --data-binary @FILE"
+            }
+            // Some clients put their character set in this header.
+            header::CONTENT_ENCODING if ["", "identity", "utf-8", "utf8"].into_iter().any(is) => continue,
+            header::CONTENT_ENCODING | header::TRANSFER_ENCODING if !is("chunked") => {
+                "encoded bodies are not supported; send the body uncompressed, or omit this header to store it compressed"
+            }
+            header::CONTENT_RANGE => {
+                return Err(Problem::invalid(
+                    "header",
+                    "content-range",
+                    "partial uploads are not supported; send the whole value",
+                )
+                .into());
+            }
+            _ => continue,
+        };
+        return Err(Problem::new(Code::UnsupportedMediaType, format!("{detail} {name}={value:?}")).into());
+    }
+    Ok(())
+}
+
+/// Discards the body of a rejected request.
+///
+/// Closing a connection while the client is still sending resets it, and the client loses the response. A client that
+/// sent `Expect` has not started its body, so nothing is read.
+pub async fn discard(request: Request) {
+    if !request.headers().contains_key(header::EXPECT) {
+        drain(request.into_body()).await;
+    }
+}
+
+/// Discards up to [`DRAIN_BYTES`] for up to [`DRAIN_TIME`]. A client that sends more loses its connection.
+async fn drain(mut body: Incoming) {
+    let mut left = DRAIN_BYTES;
+    // Most bodies have already arrived, so poll once before paying for a timer and a box.
+    if poll_fn(|context| Poll::Ready(skip(&mut body, &mut left, context))).await.is_pending() {
+        let reading = poll_fn(|context| skip(&mut body, &mut left, context));
+        let _ = Box::pin(tokio::time::timeout(DRAIN_TIME, reading)).await;
+    }
+}
+
+fn skip(body: &mut Incoming, left: &mut u64, context: &mut Context<'_>) -> Poll<()> {
+    while !body.is_end_stream() {
+        let Some(Ok(frame)) = ready!(Pin::new(&mut *body).poll_frame(context)) else { break };
+        let size = frame.data_ref().map_or(0, |d| d.len() as u64);
+        match left.checked_sub(size) {
+            Some(rest) => *left = rest,
+            None => break,
+        }
+    }
+    Poll::Ready(())
+}
+
+/// Returns the content type to store with a raw body. If the header is missing or has curl's default form type, the
+/// body is text if it is UTF-8 and binary otherwise.
+pub fn content_type(headers: &HeaderMap, body: &[u8]) -> HandlerResult<ContentType> {
+    let Some(given) = headers.get(header::CONTENT_TYPE) else { return Ok(guess_content_type(body)) };
+    let given =
+        given.to_str().map_err(|_| invalid_type("must contain only visible ASCII characters"))?.trim();
+    let essence = given.split(';').next().unwrap_or_default().trim();
+    if given.is_empty() || essence.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
+        return Ok(guess_content_type(body));
+    }
+    if given.len() > 255 {
+        return Err(invalid_type("must be at most 255 bytes"));
+    }
+    let (kind, subtype) = essence.split_once('/').unwrap_or_default();
+    if kind.is_empty() || subtype.is_empty() || essence.contains([' ', '"', ',']) {
+        return Err(invalid_type("must be a media type, such as application/json"));
+    }
+    Ok(stored_content_type(given, body))
+}
+
+/// Converts a media type to its stored representation.
+pub fn stored_content_type(given: &str, body: &[u8]) -> ContentType {
+    if given.eq_ignore_ascii_case("application/json") {
+        ContentType::Json
+    } else if given.eq_ignore_ascii_case(OCTET_STREAM) {
+        ContentType::Binary
+    } else if given.eq_ignore_ascii_case(TEXT) && std::str::from_utf8(body).is_ok() {
+        ContentType::Text
+    } else {
+        ContentType::Other(Box::new(given.into()))
+    }
+}
+
+fn guess_content_type(body: &[u8]) -> ContentType {
+    if std::str::from_utf8(body).is_ok() { ContentType::Text } else { ContentType::Binary }
+}
+
+fn invalid_type(detail: &str) -> HttpError {
+    Problem::invalid("header", "content-type", detail).into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn stored(given: Option<&str>, body: &[u8]) -> HandlerResult<ContentType> {
+        let mut headers = HeaderMap::new();
+        if let Some(given) = given {
+            headers.insert(header::CONTENT_TYPE, given.parse().unwrap());
+        }
+        content_type(&headers, body)
+    }
+
+    #[test]
+    fn content_type_is_stored_or_guessed() {
+        let other = |text: &str| ContentType::Other(Box::new(text.into()));
+        for (given, body, expect) in [
+            (None, &b"blue"[..], ContentType::Text),
+            (None, b"\xff", ContentType::Binary),
+            (Some("application/x-www-form-urlencoded"), b"a=b&c", ContentType::Text),
+            (Some("Application/X-WWW-Form-Urlencoded; charset=x"), b"\xff", ContentType::Binary),
+            (Some("application/json"), b"{}", ContentType::Json),
+            (Some("application/json; charset=utf-8"), b"{}", other("application/json; charset=utf-8")),
+            (Some("text/plain; charset=utf-8"), b"x", ContentType::Text),
+            (Some("text/plain; charset=utf-8"), b"\xff", other("text/plain; charset=utf-8")),
+            (Some("application/octet-stream"), b"x", ContentType::Binary),
+            (Some("text/html"), b"<b>", other("text/html")),
+        ] {
+            assert_eq!(stored(given, body).unwrap(), expect, "{given:?}");
+        }
+        for bad in ["nonsense", "/", "a/", "text/plain, text/html", &"a/".repeat(128)] {
+            assert!(stored(Some(bad), b"").is_err(), "{bad}");
+        }
+        assert!(stored(Some(&format!("a/{}", "b".repeat(253))), b"").is_ok());
+        assert!(stored(Some(&format!("a/{}", "b".repeat(254))), b"").is_err());
+    }
+}

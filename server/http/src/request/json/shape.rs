@@ -1,0 +1,76 @@
+//! Limits the depth and the item count of a JSON body, in one pass before anything is allocated for it.
+
+use crate::response::problem::{HandlerResult, bad_body, too_large};
+
+/// Nesting levels in a body, embedded values included.
+const DEPTH: usize = 128;
+/// List items and object fields in a body. A parsed item takes up to 200 bytes, however short it is in JSON.
+pub const ITEMS: usize = 128 * 1024;
+/// The depth of the fields of an operation or message: `{"then":[{"value":…}]}`.
+const FIELD_DEPTH: usize = 3;
+
+/// Checks both limits. The `value` of an operation or message counts as one item, because it is kept as bytes.
+pub fn check(json: &[u8]) -> HandlerResult<()> {
+    let (mut depth, mut items) = (0usize, 0);
+    let (mut in_string, mut is_escaped, mut in_list, mut in_value) = (false, false, false, false);
+    let mut string = 0;
+    for (at, byte) in json.iter().enumerate() {
+        match byte {
+            _ if is_escaped => is_escaped = false,
+            b'\\' if in_string => is_escaped = true,
+            b'"' if in_string => in_string = false,
+            _ if in_string => {}
+            b'"' => (in_string, string) = (true, at),
+            b':' if depth == FIELD_DEPTH => in_value = in_list && json[string..].starts_with(b"\"value\""),
+            b'[' | b'{' if depth == DEPTH => {
+                return Err(bad_body(format!("the JSON is nested too deeply max={DEPTH}")));
+            }
+            b'[' | b'{' => {
+                depth += 1;
+                if depth == FIELD_DEPTH - 1 {
+                    in_list = *byte == b'[';
+                }
+                items += usize::from(!in_value);
+            }
+            b',' => {
+                in_value &= depth > FIELD_DEPTH;
+                items += usize::from(!in_value);
+            }
+            b']' | b'}' => {
+                in_value &= depth > FIELD_DEPTH;
+                depth = depth.saturating_sub(1);
+            }
+            _ => {}
+        }
+    }
+    if items > ITEMS { Err(too_large("body_items", ITEMS as u64, Some(items as u64))) } else { Ok(()) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn depth_is_counted_outside_of_strings() {
+        let nested = |n: usize| [vec![b'['; n], vec![b']'; n]].concat();
+        assert!(check(&nested(DEPTH)).is_ok());
+        assert!(check(&nested(DEPTH + 1)).is_err());
+        assert!(check(format!("{{\"a\\\"\":\"{}\"}}", "[".repeat(1000)).as_bytes()).is_ok());
+        assert!(check("[]".repeat(1000).as_bytes()).is_ok());
+    }
+
+    #[test]
+    fn only_the_value_of_a_list_item_is_exempt_from_the_item_count() {
+        let long = format!("[{}0]", "0,".repeat(ITEMS));
+        for (body, is_accepted) in [
+            (r#"{"items":[{"key":"k","value" : LONG},{"value":{"a":LONG}}]}"#, true),
+            (r#"{"items":[{"value":[],"headers":LONG}]}"#, false),
+            (r#"{"items":[{"value":[]},LONG]}"#, false),
+            (r#"{"items":[{"values":LONG}]}"#, false),
+            (r#"{"barrier":{"value":LONG}}"#, false),
+            (r#"{"value":LONG}"#, false),
+        ] {
+            assert_eq!(check(body.replace("LONG", &long).as_bytes()).is_ok(), is_accepted, "{body}");
+        }
+    }
+}

@@ -1,0 +1,437 @@
+//! Serializes stream frames and their events, as newline-delimited JSON or as server-sent events.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use coracle_api::{Instant, Problem, TraceParent};
+use coracle_app::request::body_budget::{TooSlow, pack};
+use coracle_recipes::{EventDescription, counter, election, group};
+use coracle_store::{
+    Cause, Change, Event, Record, ResourceType, Revision, Session, SessionId, Timestamp, session,
+};
+use futures::{Stream, StreamExt};
+use http::{HeaderName, HeaderValue, header};
+
+use crate::message::{Body, Response};
+use crate::response::{json, wire};
+
+/// A buffer of finished frames in either of the two formats.
+pub struct FrameBuffer {
+    sse: bool,
+    out: Vec<u8>,
+    /// Frames shared with other streams, sent instead of `out`.
+    shared: Option<Bytes>,
+    /// The type, resume revision and JSON of the frame being written.
+    kind: &'static str,
+    revision: Option<Revision>,
+    body: Vec<u8>,
+}
+
+impl FrameBuffer {
+    pub fn new(sse: bool) -> Self {
+        let out = if sse { b"retry: 1000\n\n".to_vec() } else { Vec::new() };
+        Self { sse, out, shared: None, kind: "", revision: None, body: Vec::new() }
+    }
+
+    /// Starts a frame and returns its open JSON object. `revision` is where a client can resume after this frame, if it
+    /// can.
+    pub fn begin(&mut self, kind: &'static str, revision: Option<Revision>) -> &mut Vec<u8> {
+        self.kind = kind;
+        self.revision = revision;
+        self.body.clear();
+        self.body.extend_from_slice(b"{\"type\":\"");
+        self.body.extend_from_slice(kind.as_bytes());
+        self.body.push(b'"');
+        &mut self.body
+    }
+
+    /// Closes the frame's JSON object and appends the frame to the buffer.
+    pub fn end(&mut self) {
+        self.body.push(b'}');
+        // Incremental growth would double the memory of a large frame.
+        self.out.reserve(self.body.len() + 80);
+        if self.sse {
+            self.out.extend_from_slice(b"event: ");
+            self.out.extend_from_slice(self.kind.as_bytes());
+            if let Some(revision) = self.revision {
+                self.out.extend_from_slice(b"\nid: ");
+                json::number(&mut self.out, revision.0);
+            }
+            self.out.extend_from_slice(b"\ndata: ");
+            self.out.append(&mut self.body);
+            self.out.extend_from_slice(b"\n\n");
+        } else {
+            self.out.append(&mut self.body);
+            self.out.push(b'\n');
+        }
+    }
+
+    /// Writes a frame that has only a revision: `synced`, `progress` or `lagged`.
+    pub fn mark(&mut self, kind: &'static str, revision: Revision) {
+        json::number_field(self.begin(kind, Some(revision)), "revision", revision.0);
+        self.end();
+    }
+
+    pub fn gap(&mut self, from: Revision, to: Revision) {
+        let body = self.begin("gap", None);
+        json::number_field(body, "from", from.0);
+        json::number_field(body, "to", to.0);
+        self.end();
+    }
+
+    pub fn bye(&mut self, reason: &str, revision: Option<Revision>) {
+        let body = self.begin("bye", revision);
+        if let Some(revision) = revision {
+            json::number_field(body, "revision", revision.0);
+        }
+        json::field(body, "reason");
+        json::string(body, reason);
+        self.end();
+    }
+
+    pub fn error(&mut self, problem: &Problem) {
+        let body = self.begin("error", None);
+        json::field(body, "problem");
+        json::to_json(body, problem);
+        self.end();
+    }
+
+    /// Writes a frame from a serializable object that has its own `type` field.
+    pub fn object(&mut self, kind: &'static str, object: &impl serde::Serialize) {
+        self.kind = kind;
+        self.revision = None;
+        self.body.clear();
+        json::to_json(&mut self.body, object);
+        // `end` closes the object.
+        self.body.pop();
+        self.end();
+    }
+
+    /// A `change` frame with the events that `write` accepts; no frame if it accepts none. A large frame is
+    /// [packed](coracle_app::request::body_budget::Packed).
+    pub fn change(&mut self, change: &Change, mut write: impl FnMut(&mut Vec<u8>, &Event) -> bool) -> bool {
+        let body = self.begin("change", Some(change.revision));
+        json::number_field(body, "revision", change.revision.0);
+        json::field(body, "time");
+        time(body, change.time);
+        json::field(body, "events");
+        body.push(b'[');
+        let empty = body.len();
+        let trace = change.trace.as_ref().map(|trace| TraceParent::from_bytes(trace.0).to_string());
+        for event in &change.events {
+            let before = body.len();
+            if before > empty {
+                body.push(b',');
+            }
+            if !write(body, event) {
+                body.truncate(before);
+            } else if let Some(trace) = &trace {
+                json::add_traceparent(body, trace);
+            }
+            pack(body, before);
+        }
+        if body.len() == empty {
+            return false;
+        }
+        body.push(b']');
+        self.end();
+        true
+    }
+
+    pub fn len(&self) -> usize {
+        self.out.len() + self.shared.as_ref().map_or(0, Bytes::len)
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    pub fn sse(&self) -> bool {
+        self.sse
+    }
+
+    /// Uses frames that were built for another stream. The buffer must be empty.
+    pub fn put_shared(&mut self, frames: Bytes) {
+        self.shared = Some(frames);
+    }
+
+    /// Returns the finished frames, while keeping them, so that other streams can [`put_shared`](Self::put_shared)
+    /// them.
+    pub fn share(&mut self) -> Bytes {
+        let frames = self.take();
+        self.put_shared(frames.clone());
+        frames
+    }
+
+    /// Removes and returns the finished frames.
+    pub fn take(&mut self) -> Bytes {
+        // Free a large buffer, because the stream may now be idle for a long time.
+        if self.body.capacity() > 4096 {
+            self.body = Vec::new();
+        }
+        self.shared.take().unwrap_or_else(|| std::mem::take(&mut self.out).into())
+    }
+}
+
+fn time(out: &mut Vec<u8>, time: Timestamp) {
+    json::to_json(out, &Instant::from_unix_ms(time.0));
+}
+
+/// Appends the event of a plain key.
+pub fn kv_event(out: &mut Vec<u8>, event: &Event) {
+    let op = if event.record.is_some() { "put" } else { "delete" };
+    out.extend_from_slice(b"{\"family\":\"kv\",\"op\":\"");
+    out.extend_from_slice(op.as_bytes());
+    out.extend_from_slice(b"\",");
+    json::bytes_field(out, "key", event.key.name());
+    if let Some(record) = &event.record {
+        json::value_fields(out, record);
+        json::number_field(out, "version", record.version);
+    }
+    if let Some(previous) = &event.previous {
+        json::number_field(out, "previous_revision", previous.mod_revision.0);
+    } else {
+        out.extend_from_slice(b",\"create\":true");
+    }
+    if let Some(cause) = wire::cause(event.cause) {
+        json::field(out, "cause");
+        json::string(out, cause);
+    }
+    json::session_field(out, event.record.as_ref().and_then(|r| r.session));
+    out.push(b'}');
+}
+
+/// Returns the `op` of a session event, given the session before and after it.
+fn session_op(was: Option<&Session>, is: Option<&Session>, cause: Cause) -> &'static str {
+    let turned = |of: fn(&Session) -> bool| match (was, is) {
+        (Some(was), Some(is)) => of(is) && !of(was),
+        _ => false,
+    };
+    match (is, was) {
+        (Some(_), None) => "opened",
+        (Some(_), Some(_)) if turned(|session| session.suspect.is_some()) => "suspect",
+        (Some(_), Some(_)) if turned(|session| session.suspect.is_none()) => "active",
+        (Some(_), Some(_)) if turned(|session| session.stalled.is_some()) => "stalled",
+        (Some(_), Some(_)) if turned(|session| session.stalled.is_none()) => "resumed",
+        (Some(_), Some(_)) => "updated",
+        (None, _) if cause == Cause::SessionExpired => "expired",
+        (None, _) => "closed",
+    }
+}
+
+fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
+    let session = |record: &Option<Arc<Record>>| Session::decode(&record.as_ref()?.value).ok();
+    let (was, is) = (session(&event.previous), session(&event.record));
+    let op = session_op(was.as_ref(), is.as_ref(), event.cause);
+    let (family, name) = ("sessions", id.to_string());
+    named_event(
+        out,
+        event,
+        &EventDescription { family, op, name, item: None, session: Some(id), token: None },
+    );
+    // Reopen the object to append the fields that are specific to sessions.
+    out.pop();
+    if let Some(session) = is.as_ref().or(was.as_ref()).filter(|session| !session.name.is_empty()) {
+        json::field(out, "owner");
+        json::string(out, &session.name);
+    }
+    if let Some(session) = is {
+        json::field(out, "state");
+        json::to_json(out, &wire::session_state(&session));
+        if let Some(progress) = wire::progress(&session) {
+            json::field(out, "progress");
+            json::to_json(out, &progress);
+        }
+    }
+    out.push(b'}');
+}
+
+/// Appends an event of any resource type. Returns false for internal events, which clients do not see.
+pub fn any_event(out: &mut Vec<u8>, event: &Event) -> bool {
+    match event.key.resource_type() {
+        ResourceType::KV => kv_event(out, event),
+        ResourceType::SESSION => match session::id_of(&event.key) {
+            Some(id) => session_event(out, event, id),
+            None => return false,
+        },
+        _ => match coracle_recipes::describe(event) {
+            Some(described) => {
+                named_event(out, event, &described);
+                append_value(out, event);
+            }
+            None => return false,
+        },
+    }
+    true
+}
+
+/// Adds the value to an event whose object has one: a counter's number, or the value of a group member or election
+/// leader.
+fn append_value(out: &mut Vec<u8>, event: &Event) {
+    let Some(record) = event.record.as_deref() else { return };
+    out.pop();
+    match event.key.resource_type() {
+        counter::RESOURCE_TYPE => {
+            json::field(out, "value");
+            json::to_json(out, &counter::values(event).0);
+        }
+        group::RESOURCE_TYPE => {
+            if let Some(group::Member { payload, content_type, .. }) = group::member_after(event) {
+                json::value_fields(out, &Record { value: payload, content_type, ..record.clone() });
+            }
+        }
+        election::RESOURCE_TYPE => crate::handlers::elections::append_leader_fields(out, event),
+        _ => {}
+    }
+    out.push(b'}');
+}
+
+/// Appends the event of a recipe's object.
+pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescription) {
+    let EventDescription { family, op, name, item, session, token } = described;
+    out.extend_from_slice(b"{\"family\":");
+    json::string(out, family);
+    json::field(out, "op");
+    json::string(out, op);
+    json::field(out, "name");
+    json::string(out, name);
+    if let Some(item) = item {
+        json::field(out, "item");
+        json::string(out, item);
+    }
+    if let Some(cause) = wire::cause(event.cause) {
+        json::field(out, "cause");
+        json::string(out, cause);
+    }
+    json::session_field(out, *session);
+    if let Some(token) = token {
+        json::number_field(out, "token", token.0);
+    }
+    out.push(b'}');
+}
+
+/// Builds a streaming response.
+pub fn response(
+    sse: bool,
+    revision: Revision,
+    frames: impl Stream<Item = Bytes> + Send + 'static,
+) -> Response {
+    interruptible(sse, revision, frames.map(Ok))
+}
+
+/// Builds a streaming response that can be aborted in the middle of a frame.
+pub fn interruptible(
+    sse: bool,
+    revision: Revision,
+    frames: impl Stream<Item = Result<Bytes, TooSlow>> + Send + 'static,
+) -> Response {
+    let mut response = Response::new(Body::streamed(frames));
+    let headers = response.headers_mut();
+    let kind = if sse { "text/event-stream" } else { "application/x-ndjson" };
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(kind));
+    headers.insert(HeaderName::from_static("x-accel-buffering"), HeaderValue::from_static("no"));
+    headers.insert(crate::response::respond::REVISION, crate::response::respond::number(revision.0));
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use coracle_store::{Cause, ContentType, Key, Record};
+
+    use super::*;
+
+    fn record(revision: u64, value: &str) -> Arc<Record> {
+        Arc::new(Record {
+            value: value.as_bytes().into(),
+            content_type: ContentType::Text,
+            create_revision: Revision(41),
+            mod_revision: Revision(revision),
+            version: revision - 40,
+            session: None,
+        })
+    }
+
+    fn change() -> Change {
+        let event = |key: &str, record, previous, cause| Event {
+            key: Key::new(ResourceType::KV, key.as_bytes()),
+            record,
+            previous,
+            cause,
+        };
+        Change {
+            revision: Revision(43),
+            time: Timestamp(1_795_326_011_000),
+            events: Box::new([
+                event("app/color", Some(record(43, "red")), Some(record(41, "blue")), Cause::Command),
+                event("gone", None, Some(record(42, "x")), Cause::SessionExpired),
+                event("new\n", Some(record(41, "")), None, Cause::Command),
+            ]),
+            trace: None,
+        }
+    }
+
+    fn text(frames: &mut FrameBuffer) -> String {
+        String::from_utf8(frames.take().to_vec()).unwrap()
+    }
+
+    #[test]
+    fn a_change_is_one_line_that_the_wire_type_reads() {
+        let mut frames = FrameBuffer::new(false);
+        assert!(frames.change(&change(), |out, event| {
+            kv_event(out, event);
+            true
+        }));
+        let line = text(&mut frames);
+        assert_eq!(
+            line,
+            concat!(
+                r#"{"type":"change","revision":43,"time":"2026-11-22T05:40:11Z","events":["#,
+                r#"{"family":"kv","op":"put","key":"app/color","value":"red","content_type":"text/plain; charset=utf-8","version":3,"previous_revision":41},"#,
+                r#"{"family":"kv","op":"delete","key":"gone","previous_revision":42,"cause":"session_expired"},"#,
+                r#"{"family":"kv","op":"put","key":"new\n","value":"","content_type":"text/plain; charset=utf-8","version":1,"create":true}]}"#,
+                "\n"
+            )
+        );
+        let frame: coracle_api::Frame = serde_json::from_str(&line).unwrap();
+        assert_eq!(serde_json::to_string(&frame).unwrap() + "\n", line);
+    }
+
+    #[test]
+    fn filtered_events_are_omitted() {
+        let mut frames = FrameBuffer::new(false);
+        assert!(!frames.change(&change(), |_, _| false));
+        assert!(frames.is_empty());
+        frames.change(&change(), |out, event| {
+            kv_event(out, event);
+            event.key.name() == b"gone"
+        });
+        let frame: coracle_api::Frame = serde_json::from_str(&text(&mut frames)).unwrap();
+        let coracle_api::Frame::Change { events, .. } = frame else { panic!("{frame:?}") };
+        assert_eq!(events.len(), 1);
+    }
+
+    #[test]
+    fn control_frames_in_both_formats() {
+        let mut lines = FrameBuffer::new(false);
+        lines.mark("synced", Revision(7));
+        lines.gap(Revision(1), Revision(5));
+        lines.bye("limit", Some(Revision(9)));
+        assert_eq!(
+            text(&mut lines),
+            "{\"type\":\"synced\",\"revision\":7}\n{\"type\":\"gap\",\"from\":1,\"to\":5}\n{\"type\":\"bye\",\"revision\":9,\"reason\":\"limit\"}\n"
+        );
+        let mut events = FrameBuffer::new(true);
+        events.mark("progress", Revision(7));
+        events.gap(Revision(1), Revision(5));
+        assert_eq!(
+            text(&mut events),
+            concat!(
+                "retry: 1000\n\n",
+                "event: progress\nid: 7\ndata: {\"type\":\"progress\",\"revision\":7}\n\n",
+                "event: gap\ndata: {\"type\":\"gap\",\"from\":1,\"to\":5}\n\n",
+            )
+        );
+    }
+}

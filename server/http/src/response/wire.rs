@@ -1,0 +1,90 @@
+//! Converts types of the store and of `coracle_app` to the wire types of the API.
+
+use coracle_api as api;
+use coracle_app::DeadlockEdge;
+use coracle_app::claim::Blocker;
+use coracle_app::wait::wakeup::EvictionReason;
+use coracle_recipes::lock::Mode;
+use coracle_store::{Cause, Millis, Session, SessionId};
+
+/// # Panics
+/// Never panics: the invalid ID 0 is converted to 1.
+pub fn session(id: SessionId) -> api::SessionId {
+    api::SessionId::new(id.0.max(1)).expect("every non-zero value is a valid session ID")
+}
+
+pub fn optional(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+pub fn mode(mode: Mode) -> api::Mode {
+    match mode {
+        Mode::Exclusive => api::Mode::Exclusive,
+        Mode::Shared => api::Mode::Shared,
+    }
+}
+
+pub fn span(Millis(time): Millis) -> api::Span {
+    api::Span::from_millis_saturating(time)
+}
+
+/// Returns the total count if the list is truncated, and `None` otherwise.
+pub fn total_if_truncated(all: usize, listed: usize) -> Option<u64> {
+    (all > listed).then_some(all as u64)
+}
+
+/// Returns the `cause` of an event, or `None` if a client requested the change directly.
+pub fn cause(cause: Cause) -> Option<&'static str> {
+    match cause {
+        Cause::Command => None,
+        Cause::SessionExpired => Some("session_expired"),
+        Cause::SessionClosed => Some("session_closed"),
+        Cause::Broken => Some("broken"),
+    }
+}
+
+/// Returns the `reason` of a `bye` frame.
+pub fn bye_reason(why: EvictionReason) -> &'static str {
+    match why {
+        EvictionReason::Draining => "shutdown",
+        EvictionReason::CutOff => "no_leader",
+    }
+}
+
+/// Returns the state of a live session according to the replicated state.
+pub fn session_state(session: &Session) -> api::SessionState {
+    if session.suspect.is_some() {
+        api::SessionState::Suspect
+    } else if session.stalled.is_some() {
+        api::SessionState::Stalled
+    } else {
+        api::SessionState::Active
+    }
+}
+
+/// Returns a session's reported progress. A note without a percentage counts as 0 percent.
+pub fn progress(session: &Session) -> Option<api::Progress> {
+    if session.progress.is_none() && session.note.is_none() {
+        return None;
+    }
+    let note = session.note.as_deref().map(str::to_owned);
+    Some(api::Progress { percent: session.progress.unwrap_or(0), note })
+}
+
+/// Converts a holder or waiter that blocks a claim.
+pub fn blocker(by: &Blocker) -> api::Blocker {
+    api::Blocker {
+        session: session(by.session),
+        owner: optional(&by.owner),
+        token: by.token.map(|token| token.0),
+        since: api::Instant::from_unix_ms(by.since.0),
+        valid_for: by.valid_for.map(Into::into),
+        mode: by.mode.map(mode),
+        permits: by.permits,
+    }
+}
+
+/// Converts one edge of a deadlock cycle.
+pub fn waits_for(step: &DeadlockEdge) -> api::WaitsFor {
+    api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
+}

@@ -1,0 +1,133 @@
+//! Inspects the data directory before a node starts, and decides whether the node bootstraps, joins or restarts.
+//!
+//! The directory also supplies the node's name and addresses where the settings do not.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use coracle_host::addresses;
+use coracle_host::config::{self, Config};
+use coracle_raft::node::StartMode;
+use coracle_raft::storage::identity::NodeIdentity;
+use coracle_raft::storage::member_key::is_ignorable_file;
+use coracle_raft::types::Member;
+use coracle_recipes::Recipes;
+
+use crate::bootstrap::join;
+use crate::lifecycle::RunError;
+
+/// The state of the data directory at startup.
+pub enum DataDirState {
+    /// The directory is missing or empty, so this start bootstraps a cluster or joins one.
+    New,
+    /// The directory belongs to this node.
+    Initialized(NodeIdentity),
+    /// The directory has an unreadable identity or unexpected files. The node reports the error when it opens it.
+    Invalid,
+}
+
+impl DataDirState {
+    pub fn inspect(config: &Config) -> Self {
+        if !config.join.is_empty() {
+            coracle_raft::discard_unused_bootstrap(&config.data, || Box::new(Recipes));
+        }
+        let trace = |entry: std::fs::DirEntry| is_ignorable_file(&entry.file_name());
+        match NodeIdentity::read(&config.data) {
+            Ok(Some(identity)) => Self::Initialized(identity),
+            // An interrupted start leaves files behind. The directory still counts as new, so that a node with `--join`
+            // never bootstraps.
+            Ok(None) if std::fs::read_dir(&config.data).map_or(true, |e| e.flatten().all(trace)) => Self::New,
+            _ => Self::Invalid,
+        }
+    }
+
+    /// Fills in the name and listen addresses that were not configured. Returns this machine's address within its
+    /// cluster.
+    pub async fn resolve_identity(&self, config: &mut Config) -> IpAddr {
+        let alone =
+            if config.listen.is_ipv6() { Ipv6Addr::LOCALHOST.into() } else { Ipv4Addr::LOCALHOST.into() };
+        let own = match self {
+            Self::New if !config.join.is_empty() => join::own_address(config).await,
+            Self::Initialized(identity) => {
+                let own = identity.members.iter().find(|(id, _)| *id == identity.node);
+                if let Some((_, own)) = own.filter(|_| !config.is_given("name")) {
+                    config.name.clone_from(&own.name);
+                }
+                // Try the configured addresses first, because they are newer than those recorded in the directory.
+                let listed = config.initial_cluster.0.iter().filter(|member| member.name != config.name);
+                let others: Vec<_> = listed.map(|member| member.peer.clone()).collect();
+                let others = [others, addresses::recorded_peers(identity)].concat();
+                addresses::local_address_towards(&others).await.unwrap_or(alone)
+            }
+            _ => alone,
+        };
+        if !matches!(self, Self::Initialized(identity) if identity.is_initial_member) {
+            addresses::default_listen_addresses(config, own);
+        }
+        own
+    }
+
+    /// The peer address to announce. A node with existing data that listens on a specific address uses that address,
+    /// because its entry in `--initial-cluster` may be out of date.
+    pub fn peer_address(&self, config: &Config, advertised: String) -> String {
+        let is_named = config.advertise_peer.is_some() || config.peer_listen.ip().is_unspecified();
+        if matches!(self, Self::Initialized(_)) && !is_named {
+            config.peer_listen.to_string()
+        } else {
+            advertised
+        }
+    }
+
+    /// Warns that a cluster was bootstrapped. An unmounted volume looks like a first start, and only an operator can
+    /// tell.
+    pub fn warn_if_bootstrapped(&self, config: &Config) {
+        if matches!(self, Self::New) && config.join.is_empty() {
+            let data = std::path::absolute(&config.data).unwrap_or_else(|_| config.data.clone());
+            tracing::warn!(
+                "a new cluster was bootstrapped in {}, which held no data. If this is not the first start, stop the node, and check --data and that its volume is mounted",
+                data.display()
+            );
+        }
+    }
+
+    /// Joins a cluster or prepares to bootstrap one. The result is ignored if the data directory already has an
+    /// identity.
+    pub async fn bootstrap_or_join(
+        &self,
+        config: &mut Config,
+        peer: &str,
+        client: &str,
+    ) -> Result<StartMode, RunError> {
+        if !config.join.is_empty() {
+            match self {
+                Self::New => {
+                    let (peer, client) = (peer.to_owned(), client.to_owned());
+                    let joining = join::JoiningNode { config, peer, client };
+                    let (name, start) = joining.join().await.map_err(RunError::Join)?;
+                    config.name = name;
+                    return Ok(start);
+                }
+                // The directory may be left over from an earlier trial as a single-node cluster.
+                Self::Initialized(identity) if identity.is_initial_member && identity.members.len() == 1 => {
+                    if let Some(conflict) = join::data_dir_conflict(config, identity).await {
+                        return Err(RunError::Join(format!(
+                            "{} {conflict}: join with an empty directory (--data), or start without --join",
+                            config.data.display()
+                        )));
+                    }
+                }
+                _ => {}
+            }
+        }
+        let members = initial_members(config);
+        let members =
+            if members.is_empty() { vec![Member::new(config.name.clone(), peer, client)] } else { members };
+        Ok(StartMode::Bootstrap { members, token: config.cluster_token.clone() })
+    }
+}
+
+/// The members of `--initial-cluster`. Client URLs are omitted, because the list must be identical on all members and
+/// each knows only its own URL.
+pub fn initial_members(config: &Config) -> Vec<Member> {
+    let member = |f: &config::InitialMember| Member::new(f.name.clone(), f.peer.clone(), "");
+    config.initial_cluster.0.iter().map(member).collect()
+}

@@ -1,0 +1,236 @@
+//! Joins an existing cluster before the node starts. It retries until a member admits it or every URL fails
+//! permanently.
+
+mod request;
+mod tls;
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use bytes::Bytes;
+use coracle_api::{Cluster, MemberAdded, Page};
+use coracle_raft::node::StartMode;
+use coracle_raft::storage::identity::NodeIdentity;
+use coracle_raft::storage::member_key::{MemberKey, PublicKey};
+use coracle_raft::types::Member;
+use http::Method;
+use serde::Serialize;
+
+use coracle_host::Config;
+use coracle_host::addresses;
+use coracle_host::log_throttle::LogReminder;
+use request::{JoinClient, JoinFailure};
+
+/// The pause between two rounds through the `--join` URLs.
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+
+/// A node with an empty data directory that requests membership.
+pub struct JoiningNode<'a> {
+    pub config: &'a Config,
+    /// The advertised peer address.
+    pub peer: String,
+    pub client: String,
+}
+
+/// The body of a join request: the API's `MemberAdd` and the node's public key.
+#[derive(Serialize)]
+struct JoinRequestBody<'a> {
+    name: &'a str,
+    peer: &'a str,
+    client_url: &'a str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    key: Option<String>,
+}
+
+async fn warn_and_pause(cause: &str, reminder: &LogReminder) {
+    if reminder.is_due(cause) {
+        tracing::warn!("not a member yet; retrying: {cause}");
+    }
+    tokio::time::sleep(RETRY_INTERVAL).await;
+}
+
+/// The local address from which this machine reaches the cluster to join. Retries until there is a route.
+pub async fn own_address(config: &Config) -> IpAddr {
+    let nodes: Vec<String> = config.join.iter().map(|url| request::address(url)).collect();
+    let reminder = LogReminder::default();
+    loop {
+        match addresses::local_address_towards(&nodes).await {
+            Ok(own) => return own,
+            Err(error) => {
+                warn_and_pause(&format!("cannot find a route to {}: {error}", nodes.join(", ")), &reminder)
+                    .await
+            }
+        }
+    }
+}
+
+impl JoiningNode<'_> {
+    /// Retries until the cluster admits this node. Returns its name in the cluster and its start parameters.
+    ///
+    /// # Errors
+    /// A message for the operator, if the node's key is unusable or every URL fails permanently.
+    pub async fn join(&self) -> Result<(String, StartMode), String> {
+        let key = MemberKey::read_or_generate(&self.config.data).map_err(|error| error.to_string())?.public();
+        let reminder = LogReminder::default();
+        let mut closed_connections = 0;
+        loop {
+            let (mut temporary, mut permanent) = (Vec::new(), Vec::new());
+            for url in &self.config.join {
+                match self.join_via(url, &key).await {
+                    Ok(admitted) => return Ok(admitted),
+                    Err(JoinFailure::Temporary(cause) | JoinFailure::AlreadyExists(cause)) => temporary.push(format!("{url}: {cause}")),
+                    Err(JoinFailure::Permanent(cause) | JoinFailure::CertificateRejected(cause)) => permanent.push(format!("{url}: {cause}")),
+                    // A node that crashes closes the connection only once. If it keeps happening, the port is wrong.
+                    Err(JoinFailure::ConnectionClosed) if closed_connections < self.config.join.len() => {
+                        closed_connections += 1;
+                        temporary.push(format!("{url}: the node closed the connection"));
+                    }
+                    Err(JoinFailure::ConnectionClosed) => permanent.push(format!(
+                        "{url}: this is a peer port or not a Coracle node; use the client port, which is 7070 by default"
+                    )),
+                }
+            }
+            if temporary.is_empty() {
+                return Err(permanent.join("; "));
+            }
+            warn_and_pause(&temporary.join("; "), &reminder).await;
+        }
+    }
+
+    async fn join_via(&self, url: &str, key: &PublicKey) -> Result<(String, StartMode), JoinFailure> {
+        let mut name = self.choose_name(url).await?;
+        loop {
+            match self.request_membership(&name, url, key).await {
+                Ok(response) => return self.start(name, response).map_err(JoinFailure::Permanent),
+                Err(JoinFailure::AlreadyExists(cause)) => {
+                    // Another node may have taken the name first, and the contacted member may learn of that a moment
+                    // later.
+                    tokio::time::sleep(RETRY_INTERVAL).await;
+                    let next = self.choose_name(url).await?;
+                    if next == name {
+                        return Err(JoinFailure::AlreadyExists(cause));
+                    }
+                    name = next;
+                }
+                // The member has already responded to the name lookup, so this is not a wrong port.
+                Err(JoinFailure::ConnectionClosed) => {
+                    return Err(JoinFailure::Temporary("the node closed the connection".to_owned()));
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    }
+
+    /// The configured name, or else the first name that no member has.
+    async fn choose_name(&self, url: &str) -> Result<String, JoinFailure> {
+        let members =
+            JoinClient(self.config).request(url, &Method::GET, "/v1/members", &Bytes::new()).await?;
+        let members: Page<coracle_api::Member> = parse_response(&members)?;
+        if members.items.is_empty() {
+            return Err(JoinFailure::Temporary("that node has only just started".to_owned()));
+        }
+        let is_given = self.config.is_given("name");
+        Ok(if is_given { self.config.name.clone() } else { free_name(&members.items) })
+    }
+
+    async fn request_membership(
+        &self,
+        name: &str,
+        url: &str,
+        key: &PublicKey,
+    ) -> Result<MemberAdded, JoinFailure> {
+        let client = JoinClient(self.config);
+        let key = key.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"));
+        let mut add = JoinRequestBody { name, peer: &self.peer, client_url: &self.client, key: Some(key) };
+        let body = |add: &JoinRequestBody| {
+            serde_json::to_vec(add).map(Bytes::from).map_err(|e| JoinFailure::Permanent(e.to_string()))
+        };
+        let response = match client.request(url, &Method::POST, "/v1/members", &body(&add)?).await {
+            // Earlier versions reject the `key` field.
+            Err(JoinFailure::Permanent(cause)) if cause.contains("unknown field `key`") => {
+                add.key = None;
+                client.request(url, &Method::POST, "/v1/members", &body(&add)?).await?
+            }
+            response => response?,
+        };
+        parse_response(&response)
+    }
+
+    fn start(&self, name: String, response: MemberAdded) -> Result<(String, StartMode), String> {
+        let id = parse_member_id(&response.id)?;
+        let cluster = u128::from_str_radix(&response.cluster_id, 16)
+            .map_err(|_| format!("not a cluster id: {:?}", response.cluster_id))?;
+        let mut members = Vec::new();
+        for member in response.members {
+            members.push((
+                parse_member_id(&member.id)?,
+                Member::new(member.name, member.peer, member.client_url),
+            ));
+        }
+        // A node that was admitted by an earlier attempt keeps the name that it got then.
+        let known = members.iter().find(|(other, _)| *other == id).map(|(_, own)| own.name.clone());
+        if known.is_none() {
+            members.push((id, Member::new(&name, &self.peer, &self.client)));
+        }
+        let name = known.unwrap_or(name);
+        tracing::info!(id, name, "admitted to the cluster");
+        Ok((name, StartMode::Join { id, cluster, members, votes: !self.config.learner }))
+    }
+}
+
+/// The first of n1, n2, n3 … that no member has.
+fn free_name(members: &[coracle_api::Member]) -> String {
+    let mut names = (1..).map(|n| format!("n{n}"));
+    names
+        .find(|name| members.iter().all(|member| member.name != *name))
+        .expect("the sequence of names is endless")
+}
+
+fn parse_member_id(id: &str) -> Result<u64, String> {
+    id.parse().map_err(|_| format!("not a member id: {id:?}"))
+}
+
+fn parse_response<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, JoinFailure> {
+    serde_json::from_slice(body)
+        .map_err(|e| JoinFailure::Permanent(format!("the response is not from a Coracle node: {e}")))
+}
+
+/// Why a data directory with a single-node cluster conflicts with the cluster to join. `None` unless that is certain.
+pub async fn data_dir_conflict(config: &Config, data_dir: &NodeIdentity) -> Option<String> {
+    let (client, nothing) = (JoinClient(config), Bytes::new());
+    for url in &config.join {
+        let look = client.request(url, &Method::GET, "/v1/cluster", &nothing);
+        let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), look).await else { continue };
+        let Ok(cluster) = parse_response::<Cluster>(&response) else { continue };
+        return if cluster.cluster_id != coracle_http::cluster_id(data_dir.cluster) {
+            Some(format!("holds its own cluster, and {url} belongs to a different one"))
+        } else if cluster.member_id == data_dir.node.to_string() {
+            Some(format!("is a copy of the data directory of {}, which is running at {url}", cluster.name))
+        } else {
+            None
+        };
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_joining_node_takes_the_first_free_name() {
+        let member = |name: &str| coracle_api::Member {
+            id: "1".into(),
+            name: name.into(),
+            peer: String::new(),
+            client_url: String::new(),
+            role: coracle_api::Role::Voter,
+            leader: false,
+            state: coracle_api::MemberState::Up,
+            matched_index: None,
+            change: None,
+        };
+        assert_eq!(free_name(&[]), "n1");
+        assert_eq!(free_name(&["n1", "n3", "db"].map(member)), "n2");
+    }
+}

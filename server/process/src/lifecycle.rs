@@ -1,0 +1,385 @@
+//! The lifecycle of a server: startup, serving, draining and shutdown.
+
+use std::future::Future;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_app::App;
+use coracle_host::addresses::{self, AdvertisedAddresses};
+use coracle_host::audit;
+use coracle_host::config::{self, Config};
+use coracle_host::{file_limit, logging, memory};
+use coracle_http::{AllowedHosts, ClientListener, DelegatedRequest, HttpState, ProbeListener};
+use coracle_raft::node::{Node, Options, PartialSettings, StartError, StartMode};
+use coracle_raft::transport::tls::Acceptor;
+use coracle_raft::types::Member;
+use coracle_recipes::Recipes;
+use coracle_store::Millis;
+use tokio::net::TcpListener;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout_at};
+
+use crate::auth;
+use crate::bootstrap::data_dir::DataDirState;
+use crate::signals::Signals;
+use crate::systemd::Systemd;
+use crate::tls::certificates::PortKind;
+use crate::tls::reload::{CredentialFiles, CredentialReloader};
+use crate::trace_export::{OtlpCollector, SpanExporter};
+
+/// The most of the grace period that is reserved for closing the node.
+const NODE_CLOSE_RESERVE: Duration = Duration::from_secs(1);
+/// The time allowed for withdrawing the claims of disconnected callers, once their retry window has passed.
+const WITHDRAWAL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The most of the grace period that is reserved for the process to exit.
+const PROCESS_EXIT_RESERVE: Duration = Duration::from_millis(600);
+
+/// Part of the stop reason that peers send to a removed member.
+const REMOVED: &str = "removed from the cluster";
+
+/// Why a server failed to start or stopped unexpectedly. `Display` says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error("{0}")]
+    Config(#[from] config::ConfigError),
+    #[error("cannot listen for clients on {address}: {reason}{}", addresses::bind_advice(reason))]
+    Listen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for metrics on {address}: {reason}: see --metrics-listen")]
+    MetricsListen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for etcd clients on {address}: {reason}: see --etcd-listen")]
+    EtcdListen { address: SocketAddr, reason: std::io::Error },
+    #[error("{0}")]
+    Tls(#[from] coracle_raft::transport::tls::TlsError),
+    #[error("{0}")]
+    Start(#[from] StartError),
+    #[error("cannot join the cluster: {0}")]
+    Join(String),
+    #[error("cannot bootstrap a cluster with authentication: {0}")]
+    AuthBootstrap(String),
+    #[error("the node stopped by itself: {0}")]
+    Stopped(Arc<str>),
+    #[error("cannot write the audit log: {reason} path={}", path.display())]
+    Audit { path: std::path::PathBuf, reason: std::io::Error },
+    #[error("cannot start threads: {0}")]
+    Threads(std::io::Error),
+}
+
+/// Run a server until `shutdown` resolves (or SIGTERM or SIGINT arrives), then drain and stop.
+///
+/// # Errors
+/// See [`RunError`].
+pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> Result<(), RunError> {
+    logging::start(&config)?;
+    let _written = logging::LogFlushGuard;
+    let config = file_limit::raise_and_cap_connections(config);
+    disable_huge_pages();
+    let (mut shutdown, mut signals) = (pin!(shutdown), Signals::listen());
+    let systemd = Systemd::of(&config);
+    // A node that is waiting to join must react to signals too.
+    let server = tokio::select! {
+        biased;
+        () = &mut shutdown => return Ok(()),
+        () = signals.stop(|| {}) => return Ok(()),
+        never = systemd.starting() => match never {},
+        server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
+    };
+    let node = server.node.clone();
+    tokio::select! {
+        () = shutdown => {}
+        () = signals.stop(|| server.reload_credentials()) => {}
+        never = systemd.running(&node) => match never {},
+        reason = node.stopped() => {
+            systemd.ended(&reason);
+            tracing::error!(%reason, "the node stopped by itself");
+            server.drain_after_stop().await;
+            // Removal was intentional, so exit successfully: a supervisor must not restart this node.
+            return if reason.contains(REMOVED) { Ok(()) } else { Err(RunError::Stopped(reason)) };
+        }
+    }
+    drop(node);
+    systemd.stopping();
+    server.stop_or_abort(signals.second_interrupt()).await;
+    Ok(())
+}
+
+/// Disables transparent huge pages for the whole process, including memory that the allocator has already requested.
+///
+/// The kernel zeroes a page on first touch without interruption, which for 2 MiB takes up to five milliseconds on a
+/// virtual machine. Nothing else runs on that core meanwhile, and a request passes through all of the node's threads.
+fn disable_huge_pages() {
+    #[cfg(target_os = "linux")]
+    if let Err(error) = rustix::thread::disable_transparent_huge_pages(true) {
+        tracing::warn!(%error, "cannot disable transparent huge pages: some requests may take a few milliseconds longer");
+    }
+}
+
+/// A running server.
+pub struct Server {
+    node: Node,
+    edge: HttpState,
+    address: SocketAddr,
+    listening: ClientListener,
+    export: Option<SpanExporter>,
+    reload: CredentialReloader,
+    /// Background tasks. They keep the data directory locked until they end.
+    tasks: JoinSet<()>,
+    /// The metrics port, which stays open until the node is closed.
+    _probes: Option<ProbeListener>,
+}
+
+impl Server {
+    /// Opens the ports, the data directory and the node, in this order, so that errors surface before anything is
+    /// changed.
+    ///
+    /// # Errors
+    /// See [`RunError`]; nothing is left running.
+    pub async fn start(mut config: Config) -> Result<Self, RunError> {
+        config.check()?;
+        let data_dir = DataDirState::inspect(&config);
+        auth::resolve_peer_secret(&data_dir, &mut config).map_err(RunError::AuthBootstrap)?;
+        let (clients, peers) = (
+            CredentialFiles::read(PortKind::Clients, &config)?,
+            CredentialFiles::read(PortKind::Peers, &config)?,
+        );
+        let acceptor = Acceptor::new(clients.keyring.clone());
+        let probes = probes(&config).await?;
+        let collector = OtlpCollector::from_config(&config)?;
+        let audit = config.audit_log.clone();
+        let audit = audit
+            .map(|path| audit::AuditFile::open(&path).map_err(|reason| RunError::Audit { path, reason }))
+            .transpose()?;
+        let own = data_dir.resolve_identity(&mut config).await;
+        let listener = TcpListener::bind(config.listen)
+            .await
+            .map_err(|reason| RunError::Listen { address: config.listen, reason })?;
+        let address =
+            listener.local_addr().map_err(|reason| RunError::Listen { address: config.listen, reason })?;
+        config.listen = address;
+        let listeners = [listener].into_iter().chain(etcd_listener(&config).await?).collect();
+        let told = AdvertisedAddresses::new(&config, Some(own));
+        let (peer, client) = (told.peer.unwrap_or_default(), told.client.unwrap_or_default());
+        let (peer, is_advertised) = (data_dir.peer_address(&config, peer), config.advertise_peer.is_some());
+        let start = data_dir.bootstrap_or_join(&mut config, &peer, &client).await?;
+        let member = Member::new(config.name.clone(), peer, client.clone());
+        let options =
+            Options { is_advertised, keyring: peers.keyring.clone(), ..options(&config, member, start) };
+        auth::write_bootstrap_request(&data_dir, &config).map_err(RunError::AuthBootstrap)?;
+        let node = Node::start(options, || Box::new(Recipes)).await?;
+        if let Some(warning) = crate::bootstrap::file_modes::restrict_to_owner(&config.data) {
+            tracing::warn!("{warning}");
+        }
+        data_dir.warn_if_bootstrapped(&config);
+        check_quota(&config, &node);
+        let own = node.members().into_iter().find(|it| it.id == node.id()).map(|it| it.member.peer);
+        let advertised = [host_of_url(&client), config.advertise_peer.clone(), own];
+        let hosts = AllowedHosts::new(&config.allowed_host, advertised.into_iter().flatten());
+        tracing::info!(
+            name = config.name, id = node.id(), listen = %address, peers = %config.peer_listen,
+            data = %config.data.display(), tls = acceptor.is_tls(), connections = config.max_connections,
+            heartbeat_interval = ?node.timing().heartbeat_interval,
+            election_timeout = ?node.timing().election_timeout, "serving"
+        );
+        log_how_to_add_members(&config, &node, &client);
+        config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
+        let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd);
+        if let Some(file) = audit {
+            edge.auth.audit.write_to(file);
+        }
+        let mut tasks = JoinSet::new();
+        let reload = CredentialReloader::start(&edge, [clients, peers], &mut tasks);
+        auth::start(&edge.app, &node, &mut tasks);
+        tokio::spawn(edge.app.clone().discover_own_address());
+        crate::backup::start(&edge.app);
+        let listening = coracle_http::listen(listeners, acceptor, edge.clone());
+        if let Some(probes) = &probes {
+            probes.attach(edge.clone());
+        }
+        let export = collector.map(|collector| collector.export(&edge));
+        Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes })
+    }
+
+    /// Handles SIGHUP by reloading the credential files.
+    fn reload_credentials(&self) {
+        self.reload.reload_now();
+    }
+
+    /// The address of the client port. If port 0 was configured, this has the assigned port.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// The server's Raft node.
+    #[must_use]
+    pub fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Stops gracefully: fails readiness checks, hands over leadership, sends `bye` on streams, responds to waiting
+    /// requests, lets running requests finish, and closes the node.
+    ///
+    /// This ends within `--shutdown-delay` plus `--shutdown-grace` even if the disk stalls, because acknowledged writes
+    /// are already durable.
+    pub async fn stop(self) {
+        self.stop_or_abort(std::future::pending()).await;
+    }
+
+    async fn stop_or_abort(mut self, hurry: impl Future<Output = ()>) {
+        let delay = self.edge.config.shutdown_delay.as_duration();
+        let grace = self.edge.config.shutdown_grace.as_duration();
+        let end = Instant::now() + delay + grace - (grace / 10).min(PROCESS_EXIT_RESERVE);
+        tracing::info!("stopping");
+        let in_order = async {
+            if !delay.is_zero() {
+                self.edge.mark_unready();
+                tokio::time::sleep(delay).await;
+            }
+            self.edge.drain();
+            hand_over(&self.node, self.node.timing().handover_timeout().min(grace / 2)).await;
+            let requests = end - (grace / 10).min(NODE_CLOSE_RESERVE);
+            self.listening.close(requests.saturating_duration_since(Instant::now())).await;
+            let _ = timeout_at(
+                requests.min(Instant::now() + WITHDRAWAL_TIMEOUT),
+                self.edge.undo_tasks_finished(),
+            )
+            .await;
+        };
+        let end = tokio::select! {
+            () = in_order => end,
+            () = hurry => {
+                tracing::warn!("stopping at once: running requests are aborted");
+                self.edge.drain();
+                end.min(Instant::now() + NODE_CLOSE_RESERVE)
+            }
+        };
+        self.tasks.shutdown().await;
+        let app = self.edge.app.clone();
+        let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.auth.audit.flush())).await;
+        let (closed, ()) =
+            tokio::join!(timeout_at(end, self.node.shutdown()), SpanExporter::finish(self.export, end));
+        match closed {
+            Ok(()) => tracing::info!("stopped"),
+            Err(_) => {
+                tracing::warn!("stopped without a final checkpoint: the next start replays more of the log");
+            }
+        }
+    }
+
+    /// Drains clients and flushes spans after the node has already stopped.
+    async fn drain_after_stop(self) {
+        self.edge.drain();
+        self.listening.close(Duration::from_secs(1)).await;
+        SpanExporter::finish(self.export, Instant::now() + Duration::from_secs(1)).await;
+    }
+}
+
+/// Transfers leadership to another voter, if this node is the leader and a voter can take over.
+async fn hand_over(node: &Node, within: Duration) {
+    if let Err(error) = node.hand_over_leadership(Instant::now() + within).await {
+        tracing::warn!(?error, "leadership could not be handed over");
+    }
+}
+
+/// Opens the port for health checks and metrics, if `--metrics-listen` is set.
+async fn probes(config: &Config) -> Result<Option<ProbeListener>, RunError> {
+    let Some(address) = config.metrics_listen else { return Ok(None) };
+    let failed = |reason| RunError::MetricsListen { address, reason };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    let listen = listener.local_addr().map_err(failed)?;
+    tracing::info!(%listen, "serving health and metrics");
+    Ok(Some(ProbeListener::listen(listener)))
+}
+
+async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError> {
+    let Some(address) = config.etcd_listen else { return Ok(None) };
+    let failed = |reason| RunError::EtcdListen { address, reason };
+    let listener = TcpListener::bind(address).await.map_err(failed)?;
+    tracing::info!(listen = %listener.local_addr().map_err(failed)?, "serving an additional client port for etcd clients");
+    Ok(Some(listener))
+}
+
+/// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
+fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
+    let route = coracle_etcd::route(request)?;
+    Some(DelegatedRequest {
+        route: route.name(),
+        is_grpc: route.is_grpc(),
+        reject_host: coracle_etcd::reject_host,
+        waits: route.waits(),
+        handle: Box::new(move |app, visitor, request| Box::pin(route.respond(app, visitor, request))),
+    })
+}
+
+fn options(config: &Config, member: Member, start: StartMode) -> Options {
+    let mut options = Options::new(config.data.clone(), member, config.peer_listen, start);
+    options.bootstrap_quota = memory::default_quota(memory::available());
+    options.settings_flags = PartialSettings {
+        quota_bytes: config.is_given("quota").then_some(config.quota.0),
+        history_age: config.is_given("history_age").then(|| Millis(config.history_age.as_millis())),
+        history_count: config.is_given("history_count").then_some(config.history_count),
+        history_bytes: config.is_given("history_bytes").then_some(config.history_bytes.0),
+    };
+    options.checkpoint_bytes = config.checkpoint_bytes.0;
+    options.checkpoint_interval = config.checkpoint_interval.as_duration();
+    options.segment_bytes = config.segment_bytes.map(|bytes| bytes.0);
+    options.keep_entries = config.keep_log_entries;
+    options.keep_bytes = config.keep_log_bytes.0;
+    options.refuse_entries.clone_from(&config.refuse_entry);
+    options.holds_feature_level = config.hold_level;
+    options.timing = config.timing();
+    options
+}
+
+/// Warns if the quota needs more memory than there is. The process would be killed long before the quota rejects a
+/// write.
+fn check_quota(config: &Config, node: &Node) {
+    let wishes = config.is_given("quota");
+    let quota = if wishes { config.quota.0 } else { node.status().settings.quota_bytes };
+    let available = memory::available();
+    let is_new = node.status().revision.0 == 0 && !wishes;
+    if !is_new && !memory::fits(quota, available) {
+        tracing::warn!(
+            quota,
+            memory = available,
+            enough = memory::default_quota(available),
+            "the quota may need more memory than this node has: add memory, or lower the quota with `coracle cluster set --quota` or with --quota on all nodes"
+        );
+    }
+}
+
+/// Logs how to add members, if this is a single-node cluster that was started without `--join` or `--initial-cluster`.
+fn log_how_to_add_members(config: &Config, node: &Node, client: &str) {
+    let is_told_of_others = !config.join.is_empty() || !config.initial_cluster.0.is_empty();
+    if node.members().len() > 1 || is_told_of_others {
+        return;
+    }
+    if config.listen.ip().is_loopback() || config.peer_listen.ip().is_loopback() {
+        tracing::info!(
+            "single-node cluster, reachable only from this machine: to let other nodes join, set --listen and --peer-listen to an address of this machine"
+        );
+    } else {
+        let here = if config.listen.ip().is_unspecified() {
+            format!("http://ADDRESS-OF-THIS-MACHINE:{}", config.listen.port())
+        } else {
+            client.to_owned()
+        };
+        tracing::info!(
+            "single-node cluster: to add a member, run `coracle serve --join {here}` on another machine"
+        );
+    }
+}
+
+fn host_of_url(url: &str) -> Option<String> {
+    Some(url.split("://").nth(1)?.split('/').next()?.to_owned())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    #[test]
+    fn huge_pages_are_disabled() {
+        super::disable_huge_pages();
+        assert!(rustix::thread::transparent_huge_pages_are_disabled().unwrap());
+    }
+}

@@ -1,0 +1,139 @@
+//! Tests of session ownership.
+
+use serde_json::json;
+
+use super::{TestPrincipal, start_with_auth};
+use crate::support::server::start;
+
+const NONE: &str = "7000000000000001";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_principals_session_appears_expired() {
+    let (_running, admin) = start_with_auth().await;
+    let (ann, bob) = (
+        admin.token_with_rules("ann", &["admin */a.*"]).await,
+        admin.token_with_rules("bob", &["admin */a.*"]).await,
+    );
+    let (living, ended) = (ann.session("ttl=1h").await, ann.session("ttl=1h").await);
+    ann.expect_ok(&format!("DELETE /v1/sessions/{ended}"), "").await;
+    ann.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={living}"), "").await;
+    for (line, body) in [
+        ("GET /v1/sessions/ID", ""),
+        ("GET /v1/sessions/ID?watch=true", ""),
+        ("GET /v1/sessions/ID?wait=1m", ""),
+        ("DELETE /v1/sessions/ID", ""),
+        ("POST /v1/sessions/ID/renew", ""),
+        ("POST /v1/sessions/ID/renew", r#"{"progress":{"percent":1}}"#),
+        ("POST /v1/sessions/ID/hold", ""),
+        ("PUT /v1/kv/a.x?session=ID", ""),
+        ("POST /v1/locks/a.y/acquire?session=ID", ""),
+        ("POST /v1/locks/a.x/renew?session=ID", ""),
+        ("POST /v1/queues/a.x/receive?session=ID", ""),
+        ("PUT /v1/groups/a.x/members/m?session=ID", ""),
+        ("POST /v1/txn", r#"{"if":[{"session":"ID"}]}"#),
+    ] {
+        let mut answers = Vec::new();
+        for id in [NONE, &living, &ended] {
+            let answer = bob.call(&line.replace("ID", id), &body.replace("ID", id)).await;
+            answers.push((answer.status, answer.code(), answer.json()["succeeded"].clone()));
+        }
+        assert!(answers.iter().all(|it| *it == answers[0]), "{line}: {answers:?}");
+    }
+    for verb in ["release?", "release?claim=c&", "transfer?to=7000000000000002&"] {
+        bob.expect_error("session_expired", &format!("POST /v1/locks/a.x/{verb}session={living}"), "").await;
+    }
+    assert_eq!(bob.expect_ok("GET /v1/sessions", "").await["items"], json!([]));
+    assert_eq!(ann.expect_ok("GET /v1/sessions", "").await["items"][0]["holds"][0]["name"], "a.x");
+    ann.expect_error("session_expired", &format!("GET /v1/sessions/{ended}"), "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_rule_does_not_extend_other_permissions() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["write locks/*"]).await;
+    let bob = admin.token_with_rules("bob", &["write,break sessions/token:ann", "write locks/a.*"]).await;
+    let (id, own) = (ann.session("ttl=1h").await, bob.session("ttl=1h").await);
+    ann.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
+    bob.expect_ok(&format!("GET /v1/sessions/{id}"), "").await;
+    bob.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
+
+    ann.expect_ok(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;
+    ann.expect_error(
+        "session_expired",
+        &format!("POST /v1/locks/PLANTED/transfer?session={id}&to={own}"),
+        "",
+    )
+    .await;
+    bob.expect_error("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;
+    bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    let released = bob.expect_ok(&format!("DELETE /v1/sessions/{id}"), "").await["released"].to_string();
+    assert!(released.contains("a.x") && !released.contains("PLANTED"), "{released}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn holds_from_before_authentication_continue_for_permitted_clients() {
+    let running = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&running);
+    let id = nobody.session("ttl=1h").await;
+    nobody.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={id}"), "").await;
+    let admin = nobody.enable_auth().await;
+    let (ann, bob) = (
+        admin.token_with_rules("ann", &["write locks/a.*"]).await,
+        admin.token_with_rules("bob", &["write locks/b.*"]).await,
+    );
+    bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    bob.expect_error("session_not_found", &format!("DELETE /v1/sessions/{id}"), "").await;
+    ann.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
+    ann.expect_ok(&format!("POST /v1/locks/a.x/release?session={id}"), "").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiting_on_another_session_does_not_reveal_its_holds() {
+    let (_running, admin) = start_with_auth().await;
+    let (ann, monitor) = (
+        admin.token_with_rules("ann", &["write locks/*"]).await,
+        admin.token_with_rules("monitor", &["write sessions/*"]).await,
+    );
+    let id = ann.session("ttl=1h").await;
+    monitor
+        .expect_error("session_expired", &format!("POST /v1/sessions/{id}/hold?on_disconnect=expire"), "")
+        .await;
+    let mut wait = monitor.send(&format!("GET /v1/sessions/{id}?wait=10m"), &[], "").await;
+    admin.until_parked(1).await;
+    ann.expect_ok(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;
+    assert_eq!(wait.response(false).await.code(), "session_not_found");
+    admin.expect_ok("DELETE /v1/locks/PLANTED", "").await;
+    for (who, is_told) in [(ann, true), (monitor, false)] {
+        let renewed = who.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
+        assert_eq!(renewed.to_string().contains("PLANTED"), is_told, "{renewed}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_renews_it() {
+    let running = start(|_| {}).await;
+    let nobody = TestPrincipal::anonymous(&running);
+    let id = nobody.session("ttl=1h").await;
+    let admin = nobody.enable_auth().await;
+    let (ann, bob) = (
+        admin.token_with_rules("ann", &["write locks/a.*"]).await,
+        admin.token_with_rules("bob", &["write locks/b.*"]).await,
+    );
+    let is_hidden_from_bob = async || {
+        assert_eq!(bob.expect_ok("GET /v1/sessions", "").await["items"], json!([]));
+        bob.expect_error("session_not_found", &format!("GET /v1/sessions/{id}"), "").await;
+        bob.expect_error("session_not_found", &format!("DELETE /v1/sessions/{id}"), "").await;
+    };
+    is_hidden_from_bob().await;
+    // An administrator's renewal does not make it the owner.
+    admin.expect_ok(&format!("POST /v1/sessions/{id}/renew"), r#"{"progress":{"percent":1}}"#).await;
+    super::eventually("the session has an owner", async || {
+        ann.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
+        ann.call(&format!("GET /v1/sessions/{id}"), "").await.status == 200
+    })
+    .await;
+    is_hidden_from_bob().await;
+    bob.expect_error("session_expired", &format!("POST /v1/locks/b.x/acquire?session={id}"), "").await;
+    bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
+    ann.expect_ok(&format!("DELETE /v1/sessions/{id}"), "").await;
+}

@@ -1,0 +1,6 @@
+//! Tests of limits, overload and the cost of reads.
+
+mod alerting;
+mod bounded_reads;
+mod limit_table;
+mod limits;

@@ -1,0 +1,84 @@
+//! Measures the latency of puts while reads run concurrently.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use crate::support::client::Client;
+
+/// The number of connections that put continuously.
+const WRITERS: usize = 4;
+/// The duration of a measurement.
+const TIME: Duration = Duration::from_millis(1500);
+
+/// The sorted latencies of puts, and the number of reads that ran meanwhile.
+pub struct PutLatencies {
+    took: Vec<Duration>,
+    looks: u64,
+}
+
+type BackgroundLoad = Box<dyn FnOnce(Arc<AtomicBool>) -> u64 + Send>;
+
+/// Measures puts without concurrent reads.
+pub fn nothing() -> BackgroundLoad {
+    Box::new(|_| 0)
+}
+
+/// Measures puts while the same read runs repeatedly.
+pub fn looking(address: SocketAddr, url: String) -> BackgroundLoad {
+    Box::new(move |over| {
+        runtime().block_on(async {
+            let mut looks = 0;
+            while !over.load(Ordering::Relaxed) {
+                super::read_response(address, &url).await;
+                looks += 1;
+            }
+            looks
+        })
+    })
+}
+
+impl PutLatencies {
+    /// Measures puts beside other work. Clients use their own threads, so the server keeps its one, as on a small machine.
+    pub async fn during(address: SocketAddr, doing: BackgroundLoad) -> Self {
+        let (over, looks) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (until, counted) = (over.clone(), looks.clone());
+        let other = std::thread::spawn(move || counted.store(doing(until), Ordering::Relaxed));
+        let puts = tokio::task::spawn_blocking(move || runtime().block_on(put(address))).await.unwrap();
+        over.store(true, Ordering::Relaxed);
+        tokio::task::spawn_blocking(move || other.join().unwrap()).await.unwrap();
+        let mut took = puts;
+        took.sort_unstable();
+        Self { took, looks: looks.load(Ordering::Relaxed) }
+    }
+
+    fn p99(&self) -> Duration {
+        self.took[self.took.len() * 99 / 100]
+    }
+
+    /// Formats the measurement for a report.
+    pub fn beside(&self, alone: &Self) -> String {
+        let (p99, before, looks) = (self.p99(), alone.p99(), self.looks);
+        let times = p99.as_secs_f64() / before.as_secs_f64();
+        format!("puts {times:>5.1} × (p99 {p99:.1?}, alone {before:.1?}), {looks} looks")
+    }
+}
+
+async fn put(address: SocketAddr) -> Vec<Duration> {
+    let end = Instant::now() + TIME;
+    let writer = |number: usize| async move {
+        let (mut client, mut took) = (Client::connect(address).await, Vec::new());
+        while Instant::now() < end {
+            let begun = Instant::now();
+            assert!(client.put(&format!("/v1/kv/put/{number}"), b"x").await.status < 300);
+            took.push(begun.elapsed());
+        }
+        took
+    };
+    futures::future::join_all((0..WRITERS).map(writer)).await.concat()
+}
+
+fn runtime() -> tokio::runtime::Runtime {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap()
+}

@@ -1,0 +1,87 @@
+//! etcd calls at the limits of a node, and their deadlines.
+
+use std::time::Duration;
+
+use tokio::time::{sleep, timeout};
+
+use crate::support::client::{Client, Frames, PATIENCE, request};
+use crate::support::server::{TestServer, start};
+
+/// The key `a`.
+const KEY: &[u8] = br#"{"key":"YQ=="}"#;
+const WATCH: &[u8] = br#"{"create_request":{"key":"YQ=="}}"#;
+
+async fn unsent_bytes(running: &TestServer) -> usize {
+    let metrics = running.expect(200, "GET", "/metrics", "").await.text();
+    metrics.lines().find_map(|line| line.strip_prefix("coracle_unsent_bytes ")?.parse().ok()).unwrap()
+}
+
+#[tokio::test]
+async fn at_overload_watches_are_served_and_other_calls_wait() {
+    let running = start(|config| (config.max_requests, config.request_timeout) = (1, PATIENCE.into())).await;
+    let mut stalled = Client::connect(running.address).await;
+    let put = request("PUT", "/v1/kv/b", &[("Expect", "100-continue")], b"x");
+    stalled.send(&put[..put.len() - 1]).await;
+    stalled.fill().await;
+
+    let mut watch = Frames::open_with(running.address, "POST", "/v3/watch", &[], WATCH).await;
+    assert_eq!(watch.frame().await["result"]["created"], true);
+    let mut queued = Vec::new();
+    for (method, path) in [("POST", "/v3/kv/put"), ("POST", "/v3/kv/range"), ("GET", "/v2/keys/")] {
+        let (before, mut client) = (unsent_bytes(&running).await, Client::connect(running.address).await);
+        client.send(&request(method, path, &[], if method == "POST" { KEY } else { b"" })).await;
+        let is_queued = async {
+            while unsent_bytes(&running).await <= before {
+                sleep(Duration::from_millis(5)).await;
+            }
+        };
+        timeout(PATIENCE, is_queued).await.expect(path);
+        queued.push(client);
+    }
+    stalled.send(b"x").await;
+    for mut client in queued {
+        assert_eq!(client.response(false).await.status, 200);
+    }
+    assert_eq!(watch.frame().await["result"]["events"][0]["kv"]["key"], "YQ==");
+    assert_eq!(unsent_bytes(&running).await, 0);
+}
+
+#[tokio::test]
+async fn a_full_node_gives_a_final_error_only_to_writes() {
+    let running = start(|config| {
+        (config.max_requests, config.max_streams) = (0, 0);
+        config.request_timeout = "100ms".parse().unwrap();
+    })
+    .await;
+    for (path, body) in [
+        ("/v3/watch", WATCH),
+        ("/v3/lease/keepalive", br#"{"ID":1}"#),
+        ("/v3/election/observe", br#"{"name":"YQ=="}"#),
+        ("/v3/kv/range", KEY),
+        ("/v3/cluster/member/list", b"{}"),
+        ("/v3/auth/authenticate", b"{}"),
+    ] {
+        let error = running.expect(503, "POST", path, body).await.json();
+        // The Go client goes by the text if it is one of etcd's.
+        assert!(
+            error["code"] == 14 && error["message"].as_str().unwrap().starts_with("coracle: "),
+            "{error}"
+        );
+    }
+    let error = running.expect(429, "POST", "/v3/kv/put", KEY).await.json();
+    assert_eq!(error["message"], "etcdserver: too many requests");
+}
+
+#[tokio::test]
+async fn grpc_timeout_ends_waits_and_streams() {
+    let running = start(|_| {}).await;
+    let lock = |lease| format!(r#"{{"name":"bA==","lease":{lease}}}"#);
+    for lease in [1, 2] {
+        running.expect(200, "POST", "/v3/lease/grant", format!(r#"{{"ID":{lease},"TTL":600}}"#)).await;
+    }
+    running.expect(200, "POST", "/v3/lock/lock", lock(1)).await;
+    let (mut client, deadline) = (Client::connect(running.address).await, [("grpc-timeout", "200m")]);
+    assert_eq!(client.call("POST", "/v3/lock/lock", &deadline, lock(2).as_bytes()).await.json()["code"], 4);
+    let watched = client.call("POST", "/v3/watch", &deadline, WATCH).await.text();
+    assert!(watched.contains("context deadline exceeded"), "{watched}");
+}

@@ -1,0 +1,8 @@
+//! Tests of HTTP itself: connections, framing, HTTP/2, TLS and browsers.
+
+mod browsers;
+mod connections;
+mod framing;
+mod host_names;
+mod http2;
+pub(crate) mod tls;

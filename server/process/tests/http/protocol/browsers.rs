@@ -1,0 +1,86 @@
+//! Tests of what browsers need: the home page, working links, and `EventSource` reconnection.
+
+use crate::support::client::{Client, request};
+use crate::support::server::start;
+
+const HTML: (&str, &str) = ("Accept", "text/html,*/*;q=0.8");
+const EVENTS: (&str, &str) = ("Accept", "text/event-stream");
+
+#[tokio::test]
+async fn the_home_page_shows_status_and_working_links() {
+    let running = start(|config| config.name = "<i>n".to_owned()).await;
+    let mut client = Client::connect(running.address).await;
+    let text = client.get("/").await.text();
+    assert!(text.contains(env!("CARGO_PKG_VERSION")) && text.contains("The leader is <i>n."), "{text}");
+    let page = client.call("GET", "/", &[HTML], b"").await.text();
+    assert!(page.contains("The leader is &lt;i&gt;n.") && !page.contains("<i>"), "{page}");
+    for link in page.split("href=\".").skip(1).filter_map(|rest| rest.split('"').next()) {
+        let answer = client.get(link).await;
+        assert_eq!((answer.status, answer.header("cache-control")), (200, Some("no-store")), "{link}");
+    }
+}
+
+#[tokio::test]
+async fn links_stay_within_the_prefix_of_a_proxy() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    for (path, up) in [
+        ("/", ""),
+        ("/docs", ""),
+        ("/docs?q=a/b", ""),
+        ("/problems/lock_held", "../"),
+        ("/docs/recipes/", "../../"),
+        ("/docs/recipes/locks", "../../"),
+    ] {
+        let page = client.call("GET", path, &[HTML], b"").await.text();
+        assert!(!page.contains("href=\"/") && !page.contains("action=\"/"), "{path}");
+        assert!(page.contains(&format!("href=\"./{up}docs/quickstart\"")), "{path}");
+    }
+}
+
+#[tokio::test]
+async fn last_event_id_overrides_the_url() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    for _ in 0..3 {
+        client.put("/v1/kv/a", b"x").await;
+    }
+    for _ in 0..3 {
+        client.post("/v1/topics/t/messages", b"x").await;
+    }
+    for url in ["kv/a?after=1", "events?after=1", "topics/t/messages?after=1", "topics/t/messages?from=2"] {
+        for (seen, next) in [("2", "id: 3\n"), ("", "id: 2\n")] {
+            let headers = [EVENTS, ("Last-Event-ID", seen)];
+            let text = client.call("GET", &format!("/v1/{url}&limit=1"), &headers, b"").await.text();
+            assert!(text.contains(&format!("event: change\n{next}")), "{url} {seen}: {text}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_event_source_can_reconnect() {
+    let full = start(|config| config.max_streams = 0).await;
+    let busy = start(|config| config.max_requests = 0).await;
+    let sound = start(|config| config.request_timeout = "500ms".parse().unwrap()).await;
+    for (running, code) in [(&full, "too_many_streams"), (&busy, "overloaded"), (&sound, "not_ready")] {
+        let (path, headers) = ("/v1/kv/a?watch=true&min_revision=9", [EVENTS, ("Last-Event-ID", "7")]);
+        let answer = Client::connect(running.address).await.call("GET", path, &headers, b"").await;
+        assert_eq!((answer.status, answer.header("content-type")), (200, Some(EVENTS.1)));
+        let text = answer.text();
+        let data = text.strip_prefix("retry: 1000\nevent: error\nid: 7\ndata: ").unwrap();
+        assert_eq!(serde_json::from_str::<serde_json::Value>(data).unwrap()["problem"]["code"], code);
+        assert_eq!(Client::connect(running.address).await.get(path).await.code(), code);
+    }
+    let wrong = Client::connect(sound.address).await.call("GET", "/v1/kv/a?typo=1", &[EVENTS], b"").await;
+    assert_eq!(wrong.status, 400, "what cannot pass ends it");
+}
+
+#[tokio::test]
+async fn an_event_source_over_the_connection_limit_is_closed_without_a_status() {
+    use std::io::{Read, Write};
+    let running = start(|config| config.max_connections = 0).await;
+    // The server shares this thread, so the request is there before it looks.
+    let mut tcp = std::net::TcpStream::connect(running.address).unwrap();
+    tcp.write_all(&request("GET", "/v1/events", &[EVENTS], b"")).unwrap();
+    assert_eq!(tokio::task::spawn_blocking(move || tcp.read(&mut [0])).await.unwrap().unwrap(), 0);
+}

@@ -1,0 +1,298 @@
+//! Tests of certificates on the client port, and of HTTP/2 with and without TLS.
+
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::Arc;
+
+use coracle_server::config::ClientAuth;
+use http_body_util::{BodyExt, Full};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType};
+use rustls::RootCertStore;
+use rustls_pki_types::pem::PemObject;
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+use crate::support::client::request;
+use crate::support::server::{TestServer, start};
+
+/// A CA that signs server and client certificates.
+struct TestCa(CertifiedIssuer<'static, KeyPair>);
+
+impl TestCa {
+    fn new() -> Self {
+        let mut params = CertificateParams::new(Vec::new()).unwrap();
+        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
+    }
+
+    /// Returns a certificate and its key in PEM.
+    fn sign(&self, name: &str) -> (String, String) {
+        self.sign_until(name, 4000)
+    }
+
+    /// Returns a certificate that expires at the beginning of `year`, and its key in PEM.
+    fn sign_until(&self, name: &str, year: i32) -> (String, String) {
+        let mut params =
+            CertificateParams::new(vec!["localhost".to_owned(), "127.0.0.1".to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        params.distinguished_name.push(DnType::CommonName, name);
+        let key = KeyPair::generate().unwrap();
+        (params.signed_by(&key, &self.0).unwrap().pem(), key.serialize_pem())
+    }
+
+    fn connector(&self, client: Option<(&str, &str)>, protocols: &[&[u8]]) -> TlsConnector {
+        let mut roots = RootCertStore::empty();
+        roots.add(self.0.der().clone()).unwrap();
+        let provider = coracle_tls::provider();
+        let builder = rustls::ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .unwrap()
+            .with_root_certificates(roots);
+        let mut config = match client {
+            None => builder.with_no_client_auth(),
+            Some((certificate, key)) => builder
+                .with_client_auth_cert(
+                    vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()],
+                    PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap(),
+                )
+                .unwrap(),
+        };
+        config.alpn_protocols = protocols.iter().map(|p| p.to_vec()).collect();
+        Arc::new(config).into()
+    }
+}
+
+async fn secure(authority: &TestCa, directory: &Path, auth: ClientAuth) -> TestServer {
+    secure_with(authority, directory, auth, false).await
+}
+
+async fn secure_with(
+    authority: &TestCa,
+    directory: &Path,
+    auth: ClientAuth,
+    common_counts: bool,
+) -> TestServer {
+    let (certificate, key) = authority.sign("server");
+    let (cert_file, key_file, ca_file) =
+        (directory.join("s.pem"), directory.join("s.key"), directory.join("ca.pem"));
+    std::fs::write(&cert_file, certificate).unwrap();
+    std::fs::write(&key_file, key).unwrap();
+    std::fs::write(&ca_file, authority.0.pem()).unwrap();
+    start(|config| {
+        (config.tls_cert, config.tls_key) = (Some(cert_file), Some(key_file));
+        config.tls_client_ca = (auth != ClientAuth::None).then_some(ca_file);
+        (config.tls_client_auth, config.tls_client_cn) = (auth, common_counts);
+    })
+    .await
+}
+
+async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Result<TlsStream<TcpStream>> {
+    let tcp = TcpStream::connect(address).await?;
+    connector.connect(ServerName::try_from("localhost").unwrap(), tcp).await
+}
+
+/// Starts a node that requests client certificates, and two plaintext proxies to it. One proxy presents no
+/// certificate, and the other presents that of the user `ann`.
+pub async fn behind_proxies(directory: &Path) -> (TestServer, [SocketAddr; 2]) {
+    let authority = TestCa::new();
+    let running = secure_with(&authority, directory, ClientAuth::Optional, true).await;
+    let ((certificate, key), node) = (authority.sign("ann"), running.address);
+    let proxy = async |connector: TlsConnector| {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(async move {
+            while let Ok((mut near, _)) = listener.accept().await {
+                let mut far = connect(node, &connector).await.unwrap();
+                far.get_ref().0.set_nodelay(true).unwrap();
+                tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+            }
+        });
+        address
+    };
+    let nobody = proxy(authority.connector(None, &[])).await;
+    (running, [nobody, proxy(authority.connector(Some((&certificate, &key)), &[])).await])
+}
+
+/// Sends one HTTP/1.1 request. Returns the whole response as text, which is empty if the server rejected the client.
+async fn ask(address: SocketAddr, connector: &TlsConnector, method: &str, path: &str, body: &[u8]) -> String {
+    let Ok(mut stream) = connect(address, connector).await else { return String::new() };
+    let mut answer = Vec::new();
+    let bytes = request(method, path, &[("Connection", "close"), ("Idempotency-Key", path)], body);
+    if stream.write_all(&bytes).await.is_ok() {
+        let _ = stream.read_to_end(&mut answer).await;
+    }
+    String::from_utf8(answer).unwrap()
+}
+
+#[tokio::test]
+async fn certificates_are_optional_and_name_the_principal() {
+    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let running = secure(&authority, directory.path(), ClientAuth::Optional).await;
+    let (certificate, key) = authority.sign("ann");
+    let ann = authority.connector(Some((&certificate, &key)), &[]);
+    let (certificate, key) = authority.sign("bob");
+    let bob = authority.connector(Some((&certificate, &key)), &[]);
+    let nobody = authority.connector(None, &[]);
+    let put = |connector, value: &'static [u8]| ask(running.address, connector, "PUT", "/v1/kv/k", value);
+    assert!(put(&ann, b"1").await.starts_with("HTTP/1.1 201"));
+    // Idempotency keys belong to who sends them: the same key of another principal is another call.
+    assert!(put(&nobody, b"2").await.starts_with("HTTP/1.1 200"));
+    let other = put(&bob, b"bob").await;
+    assert!(other.starts_with("HTTP/1.1 200") && !other.contains("idempotency-replayed"), "{other}");
+    let again = put(&ann, b"1").await;
+    assert!(again.starts_with("HTTP/1.1 201") && again.contains("idempotency-replayed: true"), "{again}");
+    assert!(put(&ann, b"3").await.starts_with("HTTP/1.1 422"));
+    assert!(ask(running.address, &ann, "GET", "/v1/kv/k", b"").await.ends_with("\r\n\r\nbob"));
+}
+
+#[tokio::test]
+async fn client_certificates_are_checked_according_to_the_mode() {
+    let (authority, foreign) = (TestCa::new(), TestCa::new());
+    let presenting =
+        |(certificate, key): (String, String)| authority.connector(Some((&certificate, &key)), &[]);
+    for (mode, auth) in
+        [("none", ClientAuth::None), ("optional", ClientAuth::Optional), ("required", ClientAuth::Required)]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let running = secure(&authority, directory.path(), auth).await;
+        // A client sends its certificate only if the server requests one.
+        let ignored = auth == ClientAuth::None;
+        for (case, connector, accepted) in [
+            ("no certificate", authority.connector(None, &[]), auth != ClientAuth::Required),
+            ("valid", presenting(authority.sign("ann")), true),
+            ("another CA", presenting(foreign.sign("eve")), ignored),
+            ("expired", presenting(authority.sign_until("old", 2001)), ignored),
+        ] {
+            let answer = ask(running.address, &connector, "GET", "/livez", b"").await;
+            assert_eq!(answer.starts_with("HTTP/1.1 200"), accepted, "{mode}, {case}: {answer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
+    let authority = TestCa::new();
+    let client = |common: &str, names: &[SanType]| {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        params.distinguished_name.push(DnType::CommonName, common);
+        params.subject_alt_names = names.to_vec();
+        let certificate = params.signed_by(&key, &authority.0).unwrap().pem();
+        authority.connector(Some((&certificate, &key.serialize_pem())), &[])
+    };
+    let (host, uri) = (
+        |it: &str| SanType::DnsName(it.try_into().unwrap()),
+        |it: &str| SanType::URI(it.try_into().unwrap()),
+    );
+    for common_counts in [false, true] {
+        let directory = tempfile::tempdir().unwrap();
+        let running = secure_with(&authority, directory.path(), ClientAuth::Optional, common_counts).await;
+        let nobody = authority.connector(None, &[]);
+        for user in ["ann", "web.example", "bob@example.org", "spiffe:%2F%2Fa%2Fb", "127.0.0.1", "localhost"]
+        {
+            ask(running.address, &nobody, "PUT", &format!("/v1/auth/users/{user}"), b"").await;
+        }
+        let init = format!(r#"{{"token":"cor_{}"}}"#, "a".repeat(43));
+        assert!(
+            ask(running.address, &nobody, "POST", "/v1/auth/init", init.as_bytes())
+                .await
+                .starts_with("HTTP/1.1 201")
+        );
+        for (connector, says) in [
+            (client("ann", &[host("other"), host("web.example")]), "\"user:web.example\""),
+            (
+                client("x", &[SanType::Rfc822Name("bob@example.org".try_into().unwrap())]),
+                "\"user:bob@example.org\"",
+            ),
+            (client("x", &[uri("spiffe://a/b")]), "\"user:spiffe://a/b\""),
+            (client("x", &[uri("coracle:user:ann")]), "\"user:ann\""),
+            (client("ann", &[]), if common_counts { "\"user:ann\"" } else { "only with --tls-client-cn" }),
+            (client("user:ann", &[]), "HTTP/1.1 401"),
+            (client("cluster", &[]), "HTTP/1.1 401"),
+            (client("x", &[SanType::IpAddress([127, 0, 0, 1].into())]), "HTTP/1.1 401"),
+            (nobody, "HTTP/1.1 401"),
+        ] {
+            let answer = ask(running.address, &connector, "GET", "/v1/auth/me", b"").await;
+            assert!(answer.contains(says), "{says}: {answer}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn required_certificates_are_required() {
+    let (authority, foreign) = (TestCa::new(), TestCa::new());
+    let directory = tempfile::tempdir().unwrap();
+    let running = secure(&authority, directory.path(), ClientAuth::Required).await;
+    let (certificate, key) = authority.sign("ann");
+    let ann = authority.connector(Some((&certificate, &key)), &[]);
+    assert!(ask(running.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
+    let (certificate, key) = foreign.sign("ann");
+    for refused in [authority.connector(None, &[]), authority.connector(Some((&certificate, &key)), &[])] {
+        assert_eq!(ask(running.address, &refused, "GET", "/version", b"").await, "");
+    }
+    // Plain HTTP on the TLS port is told so, and hurts nobody.
+    let mut plain = crate::support::client::Client::connect(running.address).await;
+    plain.send(b"GET /version HTTP/1.1\r\nHost: localhost\r\n\r\n").await;
+    assert!(plain.head().await.is_some());
+    assert!(ask(running.address, &ann, "GET", "/version", b"").await.starts_with("HTTP/1.1 200"));
+}
+
+#[tokio::test]
+async fn invalid_certificate_files_are_named() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("nonsense.pem"), "nonsense").unwrap();
+    for name in ["missing.pem", "nonsense.pem"] {
+        let file = directory.path().join(name);
+        let mut config = coracle_server::Config::default();
+        config.data = directory.path().join("data");
+        config.listen = "127.0.0.1:0".parse().unwrap();
+        config.peer_listen = config.listen;
+        (config.tls_cert, config.tls_key) = (Some(file.clone()), Some(file.clone()));
+        let Err(error) = coracle_server::Server::start(config).await else {
+            panic!("started without a certificate")
+        };
+        assert!(error.to_string().contains(file.to_str().unwrap()), "{error}");
+        assert!(!directory.path().join("data").exists(), "nothing was changed");
+    }
+}
+
+/// `alias_status` is the status of a request for a host name that the node does not know.
+async fn over_h2(
+    io: impl tokio::io::AsyncRead + tokio::io::AsyncWrite + Send + Unpin + 'static,
+    alias_status: u16,
+) {
+    let (mut sender, connection) =
+        hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(io)).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let mut calls = Vec::new();
+    for i in 0..50 {
+        let request = http::Request::put(format!("http://localhost/v1/kv/h2/{i}"))
+            .body(Full::new(bytes::Bytes::from_static(b"multiplexed")))
+            .unwrap();
+        calls.push(sender.send_request(request));
+    }
+    for call in calls {
+        assert_eq!(call.await.unwrap().status(), 201);
+    }
+    let request = http::Request::get("http://localhost/v1/kv/h2/7").body(Full::default()).unwrap();
+    let answer = sender.send_request(request).await.unwrap();
+    assert_eq!(answer.into_body().collect().await.unwrap().to_bytes(), "multiplexed");
+    let request = http::Request::get("http://evil.example/v1/kv/h2/7").body(Full::default()).unwrap();
+    assert_eq!(sender.send_request(request).await.unwrap().status(), alias_status);
+    drop(sender);
+    let _ = connection.await;
+}
+
+#[tokio::test]
+async fn http2_on_both_ports() {
+    let running = start(|_| {}).await;
+    over_h2(TcpStream::connect(running.address).await.unwrap(), 421).await;
+    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let running = secure(&authority, directory.path(), ClientAuth::None).await;
+    let stream = connect(running.address, &authority.connector(None, &[b"h2"])).await.unwrap();
+    assert_eq!(stream.get_ref().1.alpn_protocol(), Some(&b"h2"[..]));
+    over_h2(stream, 200).await;
+}

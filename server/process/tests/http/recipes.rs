@@ -1,0 +1,7 @@
+//! Tests of waits, topics, subscriptions and services.
+
+mod cancellation;
+mod services;
+mod subscriptions;
+mod topics;
+mod waits;

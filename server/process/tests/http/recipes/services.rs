@@ -1,0 +1,81 @@
+//! Tests of the defaults for registrations and drains, and of the pool that the server caches between picks.
+
+use std::collections::BTreeSet;
+
+use coracle_api::Instant;
+use coracle_app::App;
+use coracle_app::resources::service;
+use coracle_app::wait::deferred::Deferred;
+use coracle_recipes::service::{Filter, PickRequest, Strategy};
+use coracle_server::Config;
+use futures::FutureExt;
+use serde_json::Value;
+
+use crate::support::client::Client;
+use crate::support::server::start;
+
+fn moment(instance: &Value, member: &str) -> u64 {
+    instance[member].as_str().unwrap().parse::<Instant>().unwrap().unix_ms()
+}
+
+#[tokio::test]
+async fn instance_id_and_drain_time_have_defaults() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let mut ids = Vec::new();
+    for _ in 0..2 {
+        let made = client.post("/v1/services/web/instances", br#"{"address":"10.0.0.7","port":80}"#).await;
+        assert_eq!(made.status, 201);
+        ids.push(made.json()["id"].as_str().unwrap().to_owned());
+    }
+    assert!(!ids[0].is_empty() && ids[0] != ids[1], "{ids:?}");
+
+    let before = client.get(&format!("/v1/services/web/instances/{}", ids[0])).await.json();
+    let drained = client.post(&format!("/v1/services/web/instances/{}/drain", ids[0]), b"").await.json();
+    assert_eq!(drained["status"], "draining");
+    let left = moment(&drained, "leaves") - moment(&before, "registered");
+    // Behind the registration, on a machine that may be slow.
+    assert!((30_000..90_000).contains(&left), "{left} ms");
+}
+
+/// Only the first pick after a change is notified of it, and that pick may be canceled while it updates the pool.
+#[tokio::test]
+async fn a_canceled_pick_leaves_no_stale_pool() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let (app, filter) = (App::new(running.server.node().clone(), Config::default()), Filter::default());
+    let wish = PickRequest {
+        strategy: Strategy::Random,
+        key: "".into(),
+        zone: None,
+        count: 1,
+        exclude: BTreeSet::new(),
+    };
+    let pick = || service::pick(&app, "web", &filter, wish.clone(), None);
+    for port in 1..=20 {
+        let instance = format!(r#"{{"address":"10.0.0.7","port":{port}}}"#);
+        client.put("/v1/services/web/instances/a", instance.as_bytes()).await;
+        // Without history the pool is laid out anew, by another thread.
+        assert_eq!(client.post("/v1/maintenance/compact?keep=0", b"").await.status, 200);
+        drop(pick().now_or_never());
+        let Ok(Deferred::Ready((picked, _))) = pick().await else { panic!("there is one") };
+        assert_eq!(picked.candidates[0].instance.description.port, port);
+    }
+}
+
+#[tokio::test]
+async fn instance_addresses_must_be_connectable() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    for (addresses, is_taken) in [
+        ("0.0.0.0 :: 0:0::0 ::ffff:0.0.0.0 255.255.255.255 224.0.0.1 ff02::1 [::1] http://web", false),
+        ("10.0.0.300 10.0.0 10.0.0.1.2 10.0.0.1. 010.0.0.1 0x7f.1 0 8080 . a..b .web", false),
+        ("10.0.0.255 127.0.0.1 ::1 web web.1 my_web.example. 10.0.0.1.example 482915730664", true),
+    ] {
+        for address in addresses.split(' ') {
+            let said = format!(r#"{{"address":"{address}"}}"#);
+            let answer = client.post("/v1/services/web/instances", said.as_bytes()).await;
+            assert_eq!(answer.status, if is_taken { 201 } else { 400 }, "{address}");
+        }
+    }
+}

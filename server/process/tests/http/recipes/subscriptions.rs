@@ -1,0 +1,72 @@
+//! Tests of durable subscriptions: their lag, and deliveries when their mode changes.
+
+use crate::support::client::{Client, Frames};
+use crate::support::server::start;
+
+/// A list reports the same lag for each subscription as a single read, also on pages of past revisions.
+#[tokio::test]
+async fn a_list_reports_each_subscriptions_lag() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let items = vec![serde_json::json!({ "value": "x", "key": "mine" }); 300];
+    let items = serde_json::to_vec(&serde_json::json!({ "items": items })).unwrap();
+    for number in 0..8_u64 {
+        client.post("/v1/topics/t/messages?batch=true", &items).await;
+        let filter = if number.is_multiple_of(2) { "mine" } else { "yours" };
+        let body = format!(r#"{{"filter":"{filter}"}}"#);
+        client.put(&format!("/v1/topics/t/subscriptions/s{number}"), body.as_bytes()).await;
+    }
+    let lag = |shown: &serde_json::Value| shown["lag"].as_u64().unwrap();
+    let expected = |number: u64| if number.is_multiple_of(2) { (7 - number) * 300 } else { 0 };
+    let first = client.get("/v1/topics/t/subscriptions?limit=3").await.json();
+    // What is published between two pages is on none of them.
+    client.post("/v1/topics/t/messages?batch=true", &items).await;
+    let cursor = first["next_cursor"].as_str().unwrap();
+    let second = client.get(&format!("/v1/topics/t/subscriptions?limit=1000&cursor={cursor}")).await.json();
+    let pages = [&first, &second].into_iter().flat_map(|page| page["items"].as_array().unwrap());
+    let lags: Vec<u64> = pages.map(lag).collect();
+    assert_eq!(lags, (0..8).map(expected).collect::<Vec<_>>());
+    let one = client.get("/v1/topics/t/subscriptions/s2").await.json();
+    assert_eq!((lag(&one), one.get("last_read")), (expected(2) + 300, None));
+    client.post("/v1/topics/t/subscriptions/s2/receive", b"").await;
+    assert!(client.get("/v1/topics/t/subscriptions/s2").await.json()["last_read"].is_string());
+}
+
+/// When a subscription becomes shared, the receivers that waited behind the first one are served.
+#[tokio::test]
+async fn sharing_a_subscription_serves_its_waiters() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let jobs = "/v1/topics/jobs/subscriptions/w";
+    client.put(jobs, br#"{"mode":"exclusive"}"#).await;
+    let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
+    client.post(&format!("{jobs}/receive?session={session}"), b"").await;
+    let path = format!("{jobs}/receive?hold=true&ttl=30s");
+    let mut held = Frames::open(running.address, "POST", &path, &[]).await;
+    while held.next_non_progress().await["type"] != "waiting" {}
+    client.put(jobs, br#"{"mode":"shared"}"#).await;
+    client.post("/v1/topics/jobs/messages", b"hello").await;
+    let delivered = loop {
+        let frame = held.next_non_progress().await;
+        if frame["type"] == "delivered" {
+            break frame;
+        }
+    };
+    assert_eq!(delivered["items"][0]["value"], "hello");
+}
+
+/// A clean shutdown of a worker does not count as a failed delivery of the messages that it had not started.
+#[tokio::test]
+async fn closing_a_stream_requeues_without_counting_a_delivery() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let jobs = "/v1/topics/jobs/subscriptions/w";
+    client.put(jobs, br#"{"max_deliveries":2}"#).await;
+    client.post("/v1/topics/jobs/messages", b"slow").await;
+    for _ in 0..4 {
+        let session = client.post("/v1/sessions?ttl=1h", b"").await.json()["id"].as_str().unwrap().to_owned();
+        let got = client.post(&format!("{jobs}/receive?session={session}"), b"").await.json();
+        assert_eq!(got["items"][0]["deliveries"], 1, "{got}");
+        assert_eq!(client.call("DELETE", &format!("/v1/sessions/{session}"), &[], b"").await.status, 200);
+    }
+}

@@ -1,0 +1,79 @@
+//! Runs a single-node server in the test process, on its own ports.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use coracle_server::{Config, Server};
+use coracle_store::Revision;
+use tempfile::TempDir;
+use tokio::time::Instant;
+
+use crate::support::client::{Client, PATIENCE, RawResponse};
+
+/// A running server and its directory.
+pub struct TestServer {
+    pub server: Server,
+    pub address: SocketAddr,
+    _data: TempDir,
+}
+
+/// Starts a single-node cluster with settings for tests.
+pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
+    let data = tempfile::tempdir().unwrap();
+    let mut config = Config::default();
+    config.data = data.path().join("data");
+    config.listen = "127.0.0.1:0".parse().unwrap();
+    config.peer_listen = "127.0.0.1:0".parse().unwrap();
+    config.segment_bytes = Some("1MiB".parse().unwrap());
+    change(&mut config);
+    let server = Server::start(config).await.unwrap();
+    let address = server.address();
+    ready(&server).await;
+    TestServer { server, address, _data: data }
+}
+
+impl TestServer {
+    /// The revision and the hash of the replicated state.
+    pub fn state(&self) -> (Revision, u128) {
+        self.server.node().read(|store| (store.revision(), store.hash()))
+    }
+
+    /// Sends one request on a new connection and checks the status of the response.
+    pub async fn expect(
+        &self,
+        status: u16,
+        method: &str,
+        path: &str,
+        body: impl Into<Vec<u8>>,
+    ) -> RawResponse {
+        let answer = Client::connect(self.address).await.call(method, path, &[], &body.into()).await;
+        assert_eq!(answer.status, status, "{method} {path}: {}", answer.text());
+        answer
+    }
+
+    /// Opens a session that outlives the test and returns its id.
+    pub async fn session(&self) -> String {
+        let opened = self.expect(201, "POST", "/v1/sessions?ttl=1h", "").await.json();
+        opened["id"].as_str().unwrap().to_owned()
+    }
+
+    /// Returns the number of waiting requests.
+    pub async fn parked(&self) -> u64 {
+        let metrics = Client::connect(self.address).await.get("/metrics").await.text();
+        let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests ")).unwrap();
+        line.rsplit(' ').next().unwrap().parse().unwrap()
+    }
+
+    /// Waits until `count` requests are waiting.
+    pub async fn until_parked(&self, count: u64) {
+        let end = Instant::now() + PATIENCE;
+        while self.parked().await < count {
+            assert!(Instant::now() < end, "{count} shall wait");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+}
+
+async fn ready(server: &Server) {
+    server.node().read_barrier(Instant::now() + PATIENCE).await.expect("the node leads");
+}

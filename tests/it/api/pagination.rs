@@ -1,0 +1,67 @@
+//! Paginated lists whose pages come from different nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::wait;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_show_one_revision_while_writes_go_on() {
+    let cluster = Cluster::start(3).await;
+    let http = cluster.nodes[0].http();
+    for n in 0..40 {
+        http.put(&format!("/v1/kv/page/{n:02}"), "old").expect(201).await;
+    }
+    for (query, descending) in
+        [("prefix=page/", false), ("prefix=page/&order=desc", true), ("start=page/&end=page0", false)]
+    {
+        let (mut seen, mut cursor, mut revisions, mut pages) =
+            (Vec::new(), String::new(), BTreeSet::new(), 0);
+        loop {
+            // Each page from another node, and a change before each.
+            let node = cluster.nodes[pages % 3].http();
+            let page = node.get(&format!("/v1/kv?{query}&limit=7{cursor}")).expect(200).await.json();
+            let items = page["items"].as_array().expect("items");
+            seen.extend(items.iter().map(|item| item["key"].as_str().expect("a key").to_owned()));
+            assert!(items.iter().all(|item| item["value"] == "old"), "{page}");
+            revisions.insert(page["revision"].as_u64());
+            http.delete(&format!("/v1/kv/page/{:02}", 39 - pages)).expect(200).await;
+            http.put(&format!("/v1/kv/page/{:02}-new", 10 + pages), "new").send().await.expect("an answer");
+            pages += 1;
+            let Some(next) = page["next_cursor"].as_str() else { break };
+            cursor = format!("&cursor={next}");
+        }
+        let mut expected: Vec<String> = (0..40).map(|n| format!("page/{n:02}")).collect();
+        if descending {
+            expected.reverse();
+        }
+        assert_eq!(seen, expected, "{query}");
+        assert_eq!(revisions.len(), 1);
+        assert_eq!(pages, 6);
+        http.delete("/v1/kv?prefix=page/").expect(200).await;
+        for n in 0..40 {
+            http.put(&format!("/v1/kv/page/{n:02}"), "old").expect(201).await;
+        }
+    }
+    let page = http.get("/v1/kv?prefix=page/&limit=7").expect(200).await;
+    let cursor = page.string("next_cursor");
+    // A cursor of another list, and one that nobody gave.
+    for path in [
+        format!("/v1/kv?prefix=other/&cursor={cursor}"),
+        format!("/v1/kv?prefix=page/&cursor={cursor}x"),
+        "/v1/kv?prefix=page/&cursor=AAAA".to_owned(),
+        format!("/v1/kv?prefix=page/&cursor={cursor}&revision=3"),
+    ] {
+        http.get(&path).expect_error(400, "invalid_argument").await;
+    }
+    http.put("/v1/kv/page/x", "y").expect(201).await;
+    http.post("/v1/maintenance/compact?keep=0", "").expect(200).await;
+    // This node may be one that has not applied it yet, and still has the page as it was.
+    wait::until("the page is forgotten", Duration::from_secs(20), || async {
+        let reply = http.get(&format!("/v1/kv?prefix=page/&limit=7&cursor={cursor}")).send().await?;
+        anyhow::ensure!(reply.status == 410 && reply.code() == "cursor_expired", "{reply:?}");
+        anyhow::Ok(())
+    })
+    .await;
+}

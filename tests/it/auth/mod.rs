@@ -1,0 +1,45 @@
+//! Tests clusters with authentication enabled: the command line, bootstrap, and revoked permissions.
+#![cfg(target_os = "linux")]
+
+mod bootstrap;
+mod commands;
+mod replication;
+mod revocation;
+mod rotation;
+mod secret_leaks;
+
+use crate::supervisor::fixture::Scene;
+
+/// `c` is the program, `admin` the same as the administrator, and `fails` prints the exit code and what was said.
+const WORDS: &str = r#"set -e; c() { coracle "$@"; }; admin() { coracle --token-file admin.token "$@"; }
+quiet() { "$@" >/dev/null; }; fails() { "$@" 2>err >/dev/null || echo $?; cat err; };"#;
+
+/// What a line prints that must end well.
+fn run(scene: &Scene, line: &str) -> String {
+    let output = scene.command(&format!("{WORDS} {line}")).output().expect("a shell");
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).expect("text")
+}
+
+/// Each line prints what stands beside it, where `…` is any text.
+fn prints(scene: &Scene, lines: &[(&str, &str)]) {
+    for (line, expected) in lines {
+        let printed = run(scene, line);
+        let mut parts = expected.split('…');
+        let rest = printed.strip_prefix(parts.next().expect("a first part"));
+        let rest = parts.fold(rest, |rest, part| Some(rest?.split_once(part)?.1));
+        assert!(rest.is_some_and(|rest| rest.is_empty() || expected.ends_with('…')), "{line}: {printed:?}");
+    }
+}
+
+async fn closed() -> Scene {
+    let scene = Scene::new().await;
+    run(&scene, "c init");
+    scene
+}
+
+/// A role and a token of this name, which is also that of the token's file.
+fn allow(scene: &Scene, name: &str, rules: &[&str]) {
+    let rules = rules.iter().map(|rule| format!("--allow '{rule}'")).collect::<Vec<_>>().join(" ");
+    run(scene, &format!("admin role set {name} {rules}; admin token new {name} --role {name} --save {name}"));
+}

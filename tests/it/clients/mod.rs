@@ -1,0 +1,5 @@
+//! Tests of the command line and the Rust client against real nodes.
+
+mod bench;
+mod cli;
+mod rust;

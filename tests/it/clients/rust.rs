@@ -1,0 +1,221 @@
+//! Tests the Rust client against a real node, with claims that share a session or are abandoned, broken or dropped in
+//! unusual contexts.
+
+use std::time::Duration;
+
+use coracle_client::api::{Code, SubscriptionConfig};
+use coracle_client::{Acquire, Coracle, Error, LossReason, Session};
+use coracle_tests::cluster::Cluster;
+use coracle_tests::wait;
+use futures::FutureExt;
+use serde_json::json;
+use tokio::time::timeout;
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+/// A ttl by which nothing expires, and no renewal is due, within a test.
+const LONG: Duration = Duration::from_hours(1);
+
+async fn start() -> (Cluster, Coracle, Session) {
+    let cluster = Cluster::start(1).await;
+    let client = Coracle::connect([cluster.nodes[0].url()]).await.unwrap();
+    let session = client.session().ttl(LONG).open().await.unwrap();
+    (cluster, client, session)
+}
+
+/// A claim of each family on the name `x`.
+fn claims(client: &Coracle) -> [Acquire; 3] {
+    [client.lock("x"), client.semaphore("x").limit(1), client.election("x").campaign("me")]
+        .map(|claim| claim.ttl(LONG))
+}
+
+/// Wait until the session has so many holds, and so many places in lines.
+async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
+    wait::until("the holds and places of the session", PATIENCE, || async {
+        let shown = client.sessions().show(session.id()).await.unwrap();
+        if (shown.holds.len(), shown.waits.len()) == counts { Ok(()) } else { Err(format!("{shown:?}")) }
+    })
+    .await;
+}
+
+/// Drop a call that is still waiting when `moment` has come.
+async fn give_up(call: impl Future, moment: impl Future) {
+    tokio::select! {
+        _ = call => panic!("it has to wait"),
+        _ = moment => {}
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_claim_leaves_the_hold_of_its_session_alone() {
+    let (_cluster, client, session) = start().await;
+    let lock = client.lock("x").session(&session);
+    let held = lock.clone().acquire().await.unwrap();
+    assert_eq!(lock.shared().acquire().await.unwrap_err().code(), Some(Code::WouldDeadlock));
+    held.release().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_that_is_given_up_leaves_the_hold_of_its_session_alone() {
+    let (_cluster, client, session) = start().await;
+    for claim in claims(&client).map(|claim| claim.session(&session)) {
+        let held = claim.clone().acquire().await.unwrap();
+        drop(claim.clone().acquire().now_or_never());
+        for ms in 0..3 {
+            drop(timeout(Duration::from_millis(ms), claim.clone().acquire()).await);
+        }
+        let again = claim.acquire().await.unwrap();
+        assert_eq!(again.token(), held.token());
+        again.release().await.unwrap();
+        held.release().await.unwrap();
+        has(&client, &session, (0, 0)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dropped_guard_does_not_end_the_next_hold() {
+    let (_cluster, client, session) = start().await;
+    for claim in claims(&client).into_iter().flat_map(|own| [own.clone().session(&session), own]) {
+        for _ in 0..3 {
+            drop(claim.clone().acquire().await.unwrap());
+            claim.clone().acquire().await.unwrap().release().await.unwrap();
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_wait_keeps_neither_position_nor_grant() {
+    let (_cluster, client, session) = start().await;
+    let (locks, both) = (client.locks(), json!({"items": [{"name": "x"}, {"name": "y"}]}));
+    let both = serde_json::from_value(both).unwrap();
+    for (count, is_granted) in [(1, false), (1, true), (2, false), (2, true)] {
+        let other = client.lock("x").acquire().await.unwrap();
+        let mut call = match count {
+            1 => client.lock("x").session(&session).wait(LONG).acquire().map(drop).boxed(),
+            _ => locks.acquire_all(session.id(), &both, PATIENCE).map(drop).boxed(),
+        };
+        give_up(&mut call, has(&client, &session, (0, count))).await;
+        if is_granted {
+            other.release().await.unwrap();
+            has(&client, &session, (count, 0)).await;
+        }
+        drop(call);
+        has(&client, &session, (0, 0)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_barrier_entry_can_be_repeated_immediately() {
+    let (cluster, client, session) = start().await;
+    cluster.nodes[0].http().put("/v1/barriers/b", r#"{"kind":"cyclic","parties":2}"#).send().await.unwrap();
+    let barrier = client.barrier("b");
+    let waits_after = async |generation| {
+        let look = || async {
+            let shown = cluster.nodes[0].http().get("/v1/barriers/b").expect(200).await;
+            let now = shown.number("generation");
+            if shown.number("waiting") == 1 && now > generation { Ok(now) } else { Err(shown.text()) }
+        };
+        wait::until("one waits", PATIENCE, look).await
+    };
+    let enter = barrier.enter("a").wait(LONG);
+    for enter in [enter.clone(), enter.clone().session(&session), enter.ttl(LONG)] {
+        let mut first = 0;
+        Box::pin(give_up(enter.clone().wait_for_all(), async { first = waits_after(0).await })).await;
+        let last = waits_after(first).then(|_| barrier.enter("b").wait_for_all());
+        tokio::try_join!(enter.wait_for_all(), last).unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn broken_lock_is_reported_on_release_and_to_listeners() {
+    let (_cluster, client, session) = start().await;
+    for lock in [client.lock("x").ttl(LONG), client.lock("x").session(&session)] {
+        let held = lock.clone().acquire().await.unwrap();
+        client.locks().break_holds("x", "test").await.unwrap();
+        assert!(matches!(held.release().await, Err(Error::ClaimLost { .. })));
+
+        let held = lock.acquire().await.unwrap();
+        // By then a long poll waits, as a rule. The break must be heard either way.
+        give_up(held.lost(), tokio::time::sleep(Duration::from_millis(1200))).await;
+        client.locks().break_holds("x", "test").await.unwrap();
+        assert_eq!(timeout(PATIENCE, held.lost()).await, Ok(LossReason::Revoked));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_group_member_does_not_rejoin() {
+    let (_cluster, client, _) = start().await;
+    let group = client.group("crew");
+    let _other = group.join("other").start().await.unwrap();
+    for reports in [false, true] {
+        let member = group.join("w").ttl(LONG).start().await.unwrap();
+        group.remove("w").await.unwrap();
+        if reports {
+            member.report(50);
+        }
+        timeout(PATIENCE, member.removed()).await.expect("it is told");
+        assert_eq!(group.show().await.unwrap().size, 1);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_wait_for_a_job_is_no_part_of_its_visibility() {
+    let (_cluster, client, _) = start().await;
+    let (queue, visibility) = (client.queue("q"), Duration::from_secs(4));
+    let send = tokio::time::sleep(visibility).then(|()| queue.send("x").into_future());
+    let receive = queue.receive().visibility(visibility).wait(LONG).into_future();
+    let job = tokio::try_join!(receive, send).unwrap().0.remove(0);
+    give_up(job.lost(), tokio::time::sleep(visibility / 2)).await;
+    job.ack().await.unwrap();
+}
+
+#[tokio::test]
+async fn a_consumer_whose_calls_are_dropped_gets_each_message_once() {
+    let (_cluster, client, _) = start().await;
+    let (topic, subscription) = (client.topic("t"), client.topic("t").subscription("s"));
+    subscription.configure(&SubscriptionConfig::default()).await.unwrap();
+    let mut consume = subscription.receive().visibility(LONG).consume();
+    for (number, text) in ["a", "b", "c"].into_iter().enumerate() {
+        topic.publish(text).await.unwrap();
+        assert!(number == 0 || consume.next().now_or_never().is_none());
+        let delivery = timeout(PATIENCE, consume.next()).await.unwrap().unwrap();
+        assert_eq!((delivery.bytes(), delivery.deliveries()), (text.as_bytes(), 1));
+        consume.done(delivery);
+    }
+    consume.flush().await.unwrap();
+    assert_eq!(subscription.show().await.unwrap().in_flight, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guard_that_is_dropped_outside_of_a_runtime_is_released() {
+    let (_cluster, client, session) = start().await;
+    let held = client.lock("x").session(&session).acquire().await.unwrap();
+    std::thread::spawn(move || drop(held)).join().unwrap();
+    has(&client, &session, (0, 0)).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_guard_is_released_when_its_runtime_ends() {
+    use tokio::runtime::Builder;
+    let (cluster, client, _) = start().await;
+    for (mut builder, outlives) in [
+        (Builder::new_current_thread(), false),
+        (Builder::new_multi_thread(), false),
+        (Builder::new_multi_thread(), true),
+    ] {
+        let own = Coracle::builder().endpoints([cluster.nodes[0].url()]).build().unwrap();
+        let main = async move { outlives.then_some(own.lock("x").ttl(LONG).acquire().await.unwrap()) };
+        let program = move || builder.enable_all().build().unwrap().block_on(main);
+        drop(std::thread::spawn(program).join().unwrap());
+        client.lock("x").wait(PATIENCE).acquire().await.unwrap().release().await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn peek_continues_after_a_page_of_large_messages() {
+    let (cluster, client, _) = start().await;
+    for _ in 0..12 {
+        cluster.nodes[0].http().post("/v1/queues/q/messages", vec![b'x'; 1_000_000]).expect(201).await;
+    }
+    assert_eq!(client.queue("q").peek(None, 11).await.unwrap().len(), 11);
+}

@@ -1,0 +1,95 @@
+//! Tests nodes that impersonate a member by accident: cloned machines, and nodes of other clusters.
+
+use std::fs;
+use std::time::Duration;
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::files;
+use coracle_tests::node::{Node, START_TIMEOUT};
+use coracle_tests::wait;
+
+async fn writes(node: &Node) {
+    wait::until("a write", START_TIMEOUT, || async {
+        let reply = node.http().put("/v1/kv/a", "1").timeout(Duration::from_secs(3)).send().await?;
+        anyhow::ensure!(reply.status < 300, "{reply:?}");
+        anyhow::Ok(())
+    })
+    .await;
+}
+
+/// A copy would vote twice, and lead where nobody finds it.
+#[tokio::test(flavor = "multi_thread")]
+async fn cloned_node_is_reported_and_stops() {
+    let mut cluster = Cluster::start(3).await;
+    let (leader, copied) = (cluster.leader().await, cluster.follower().await);
+    cluster.nodes[copied].terminate().await;
+    let mut copy = Node::new("copy", cluster.folder());
+    copy.name.clone_from(&cluster.nodes[copied].name);
+    files::copy(cluster.nodes[copied].data(), copy.data());
+    cluster.nodes[copied].restart().await;
+
+    copy.start();
+    // The election for which it has its chance.
+    cluster.nodes[leader].kill9();
+    assert!(!copy.wait_for_exit(START_TIMEOUT).await.success());
+    let at = cluster.nodes[copied].peer_address();
+    let output = copy.log();
+    assert!(output.contains(&format!("another process runs as this member at {at}")), "{output}");
+    assert!(output.contains("--join"), "{output}");
+    cluster.nodes[leader].restart().await;
+    for node in &cluster.nodes {
+        writes(node).await;
+    }
+    let noticed = |node: &Node| node.log().contains("two processes run as one member");
+    assert!(cluster.nodes.iter().any(noticed));
+    assert!(cluster.nodes[copied].is_running());
+}
+
+/// One machine has lost its volume and founded a cluster of its own; then the others restart, one after the other.
+#[tokio::test(flavor = "multi_thread")]
+async fn foreign_node_does_not_stop_members_with_data() {
+    let mut cluster = Cluster::start(3).await;
+    writes(&cluster.nodes[0]).await;
+    for node in &mut cluster.nodes {
+        node.kill9();
+    }
+    let lost = &mut cluster.nodes[2];
+    fs::remove_dir_all(lost.data()).expect("wiped");
+    lost.clear_arguments();
+    lost.restart().await;
+    cluster.nodes[0].start();
+    let warned = "n3 at 127.0.0.1";
+    wait::until("the stranger is noticed", START_TIMEOUT, || async {
+        let log = cluster.nodes[0].log();
+        anyhow::ensure!(log.contains(warned) && log.contains("without --initial-cluster"), "{log}");
+        anyhow::Ok(())
+    })
+    .await;
+    cluster.nodes[1].start();
+    cluster.ready().await;
+    writes(&cluster.nodes[0]).await;
+    assert!(cluster.nodes.iter_mut().all(Node::is_running));
+}
+
+/// One of three was told something else: it stops and says what, and the others go on.
+#[tokio::test(flavor = "multi_thread")]
+async fn bootstrap_typo_stops_only_the_misconfigured_node() {
+    let mut cluster = Cluster::prepare(3);
+    cluster.nodes[2].add_args(&["--cluster-token", "slip"]);
+    // In the order in which the right ones meet the wrong one first.
+    cluster.nodes[2].start();
+    cluster.nodes[0].start();
+    wait::until("they have met", START_TIMEOUT, || async {
+        let log = cluster.nodes[0].log();
+        anyhow::ensure!(log.contains("--cluster-token differs"), "{log}");
+        anyhow::Ok(())
+    })
+    .await;
+    cluster.nodes[1].start();
+    assert!(!cluster.nodes[2].wait_for_exit(START_TIMEOUT).await.success());
+    let output = cluster.nodes[2].log();
+    assert!(output.contains("--cluster-token differs") && !output.contains("slip"), "{output}");
+    cluster.ready().await;
+    writes(&cluster.nodes[1]).await;
+    assert!(cluster.nodes[0].is_running() && cluster.nodes[1].is_running());
+}

@@ -1,0 +1,219 @@
+//! Tests `--join`. The node discovers omitted settings, retries after transient errors, and exits on permanent ones.
+
+use std::fs;
+use std::path::Path;
+use std::time::Duration;
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::HttpClient;
+use coracle_tests::node::Node;
+use coracle_tests::{ports, program, wait};
+use serde_json::Value;
+
+/// Waits until the node has written this into its log.
+async fn wait_for_log(node: &mut Node, words: &str) {
+    wait::until(&format!("{} says {words:?}", node.name), Duration::from_secs(20), || async {
+        anyhow::ensure!(node.log().contains(words), "{}", node.log());
+        anyhow::Ok(())
+    })
+    .await;
+}
+
+async fn members(cluster: &Cluster) -> Vec<Value> {
+    let members = cluster.nodes[0].http().get("/v1/members").expect(200).await.json();
+    members["items"].as_array().cloned().unwrap_or_default()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn joining_node_waits_for_the_cluster_and_logs_why() {
+    let mut cluster = Cluster::prepare(1);
+    let nobody = format!("http://127.0.0.1:{}", ports::reserve());
+    let urls = format!("{nobody},{}", cluster.nodes[0].url());
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &urls]);
+    node.start();
+    wait_for_log(&mut node, "connection refused at").await;
+    assert!(node.log().contains(&nobody), "{}", node.log());
+    // Whoever waits can be told to stop.
+    node.terminate().await;
+    node.start();
+    cluster.nodes[0].restart().await;
+    node.ready().await;
+    assert_eq!(members(&cluster).await.len(), 2);
+}
+
+/// It ran on for ever, and said that a leader would be elected.
+#[tokio::test(flavor = "multi_thread")]
+async fn removed_learner_exits() {
+    let cluster = Cluster::start(1).await;
+    let url = cluster.nodes[0].url();
+    let mut learner = Node::new("n2", cluster.folder()).with_args(&["--join", &url, "--learner"]);
+    learner.restart().await;
+    assert_eq!(coracle(&url, "cluster remove n2").0, Some(0));
+    assert!(learner.wait_for_exit(wait::TIMEOUT).await.success(), "{}", learner.log());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn wrong_join_url_is_explained() {
+    let cluster = Cluster::start(1).await;
+    let peers = format!("http://{}", cluster.nodes[0].peer_address());
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &peers]);
+    assert!(node.expect_start_failure().await.contains("peer port"));
+    node.clear_arguments();
+    node.add_args(&["--join", &format!("http://localhost:{}", node.listen)]);
+    assert!(node.expect_start_failure().await.contains("points to the joining node itself"));
+    assert_eq!(members(&cluster).await.len(), 1);
+
+    // Somebody has tried it alone before.
+    node.clear_arguments();
+    node.restart().await;
+    node.terminate().await;
+    node.add_args(&["--join", &cluster.nodes[0].url()]);
+    assert!(node.expect_start_failure().await.contains("holds its own cluster"));
+    fs::remove_dir_all(node.data()).expect("ours");
+    node.restart().await;
+}
+
+/// Ends when it is dropped.
+struct Process(std::process::Child);
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// A node that nobody names.
+fn nameless(data: &Path, join: Option<&str>) -> (Process, HttpClient) {
+    let (listen, peers) = (ports::reserve(), ports::reserve());
+    let mut command = std::process::Command::new(program::path());
+    command.arg("serve").arg("--data").arg(data);
+    command.args(["--listen", &format!("127.0.0.1:{listen}")]);
+    command.args(["--peer-listen", &format!("127.0.0.1:{peers}")]);
+    if let Some(join) = join {
+        command.args(["--join", join]);
+    }
+    let process = Process(command.spawn().expect("it runs"));
+    (process, HttpClient::new(&format!("http://127.0.0.1:{listen}")))
+}
+
+async fn name(http: &HttpClient) -> String {
+    wait::until("it is a member", Duration::from_secs(40), || async {
+        let status = http.get("/v1/cluster").send().await?.json();
+        anyhow::ensure!(status["leader"].is_string() && status["role"] == "voter", "{status}");
+        Ok::<_, anyhow::Error>(status["name"].as_str().unwrap_or_default().to_owned())
+    })
+    .await
+}
+
+/// Who gives no name gets one, also when several ask at once, and keeps it wherever it is started.
+#[tokio::test(flavor = "multi_thread")]
+async fn new_members_take_the_first_free_names() {
+    let cluster = Cluster::start(1).await;
+    let data = ["a", "b"].map(|name| cluster.folder().join(name));
+    let url = cluster.nodes[0].url();
+    let nodes = data.each_ref().map(|data| nameless(data, Some(&url)));
+    let names = [name(&nodes[0].1).await, name(&nodes[1].1).await];
+    let mut sorted = names.clone();
+    sorted.sort();
+    assert_eq!(sorted, ["n2", "n3"]);
+    drop(nodes);
+    let again = data.each_ref().map(|data| nameless(data, None));
+    assert_eq!([name(&again[0].1).await, name(&again[1].1).await], names);
+}
+
+fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
+    let output = std::process::Command::new(program::path())
+        .args(line.split(' '))
+        .env("CORACLE_URL", url)
+        .output()
+        .expect("the program starts");
+    let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    (output.status.code(), format!("{out}{err}"))
+}
+
+/// `replace` while the member lives, then for the dead one: whoever joins takes its place, and the command sees it vote.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dead_member_is_replaced_by_one_command() {
+    let mut cluster = Cluster::start(3).await;
+    let gone = cluster.follower().await;
+    let url = cluster.nodes[(gone + 1) % 3].url();
+    let name = cluster.nodes[gone].name.clone();
+    let (code, output) = coracle(&url, &format!("cluster replace {name}"));
+    assert_eq!(code, Some(4), "{output}");
+    assert!(output.contains("it is still running"), "{output}");
+
+    cluster.nodes[gone].kill9();
+    // It is called as the dead one, and waits for its place.
+    let folder = cluster.folder().join("new");
+    let mut new = Node::new(&name, &folder).with_args(&["--join", &url]);
+    new.start();
+    wait_for_log(&mut new, "cluster replace").await;
+    let line = format!("cluster replace {name} -o json");
+    let (code, output) = tokio::task::spawn_blocking(move || coracle(&url, &line)).await.expect("no panic");
+    assert_eq!(code, Some(0), "{output}");
+    assert!(output.contains("\"role\": \"voter\""), "{output}");
+    new.ready().await;
+    cluster.nodes[gone] = new;
+    let http = cluster.nodes[gone].http();
+    let members = http.get("/v1/members").expect(200).await.json();
+    let voters = members["items"].as_array().into_iter().flatten().filter(|member| member["role"] == "voter");
+    assert_eq!(voters.count(), 3, "{members}");
+}
+
+/// What `cluster join` admits can be started, and asked again it is the same member.
+#[tokio::test(flavor = "multi_thread")]
+async fn previously_admitted_member_can_start() {
+    let cluster = Cluster::start(1).await;
+    let url = cluster.nodes[0].url();
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &url]);
+    let (peer, client) = (node.peer_address(), node.url());
+    let (code, output) =
+        coracle(&url, &format!("cluster join n2 --peer {peer} --client-url {client} -o table"));
+    assert_eq!(code, Some(0), "{output}");
+    assert!(
+        output.contains(&format!("coracle serve --join {url} --name n2 --listen {}", node.address())),
+        "{output}"
+    );
+    node.restart().await;
+    assert_eq!(members(&cluster).await.len(), 2);
+}
+
+/// Guards hold for members as for everything else, and a retry has the first effect.
+#[tokio::test(flavor = "multi_thread")]
+async fn membership_changes_are_guarded_and_idempotent() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    let admit =
+        || http.post("/v1/members", r#"{"name":"n2","peer":"127.0.0.1:9"}"#).header("idempotency-key", "k1");
+    let first = admit().expect(201).await;
+    let again = admit().expect(201).await;
+    assert_eq!((again.string("id"), again.header("idempotency-replayed")), (first.string("id"), "true"));
+    let path = format!("/v1/members/{}", first.string("id"));
+    http.delete(&path).header("if-held", "locks/nobody; token=1").expect_error(412, "fence_stale").await;
+    http.delete(&path).header("idempotency-key", "k2").expect(200).await;
+    http.delete(&path).header("idempotency-key", "k2").expect(200).await;
+    http.delete(&path).expect_error(404, "member_not_found").await;
+}
+
+/// What one node answers is never taken for the health of another.
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_member_is_unhealthy_when_another_node_has_its_address() {
+    let mut cluster = Cluster::prepare(3);
+    let first = cluster.nodes[0].url();
+    cluster.nodes[2].add_args(&["--advertise-url", &first]);
+    for node in &mut cluster.nodes {
+        node.start();
+    }
+    cluster.ready().await;
+    wait::until("n3 has told its URL", Duration::from_secs(20), || async {
+        let members = members(&cluster).await;
+        anyhow::ensure!(members.iter().all(|member| member["client_url"] != ""), "{members:?}");
+        anyhow::Ok(())
+    })
+    .await;
+    cluster.nodes[2].kill9();
+    let (code, output) = coracle(&first, "cluster health -o table");
+    assert_eq!(code, Some(5), "{output}");
+    assert!(output.contains("n1 answers there"), "{output}");
+}

@@ -1,0 +1,9 @@
+//! Tests of bootstrap, membership changes and cluster-wide settings.
+
+mod foreign_nodes;
+mod identity;
+mod join;
+mod membership;
+mod scenarios;
+mod settings;
+mod timeouts;

@@ -1,0 +1,146 @@
+//! Checks the invariants that must hold after each step.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::Duration;
+
+use anyhow::{Ok, ensure};
+use coracle_tests::http::HttpClient;
+use coracle_tests::node::Node;
+use coracle_tests::wait;
+use serde_json::Value;
+
+use super::operator::Operator;
+
+const LONG: Duration = Duration::from_mins(2);
+
+/// Every member is ready and has every write once; all have one state; the cluster has the members that the operator
+/// gave it.
+pub async fn at_all(operator: &mut Operator) {
+    operator.ready().await;
+    let (written, _held) = operator.writes.hold().await;
+    for node in &operator.members {
+        has_all(node, written, &operator.gone).await;
+    }
+    one_state(operator).await;
+    as_wanted(operator).await;
+}
+
+/// Waits until a node serves. On a busy machine one that gets its data takes a while.
+pub async fn serves(node: &mut Node) {
+    wait::until(&format!("{} is ready", node.name), LONG, || {
+        assert!(node.is_running(), "{} has ended: {}", node.name, node.log_since_start());
+        let ready = node.http().get("/readyz").timeout(Duration::from_secs(5)).send();
+        async {
+            let reply = ready.await?;
+            ensure!(reply.status == 200, "{reply:?}");
+            Ok(())
+        }
+    })
+    .await;
+}
+
+/// Linearizable reads of all keys and messages.
+async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
+    let (name, http) = (&node.name, node.http());
+    let mut found = BTreeMap::<u64, u64>::new();
+    let keys = all(http, "/v1/kv?prefix=life/").await;
+    for key in &keys {
+        assert_eq!(key["version"], 1, "{name} has applied a write twice: {key}");
+    }
+    let messages = all(http, "/v1/queues/life/messages?state=ready").await;
+    for value in keys.iter().chain(&messages).map(|item| &item["value"]) {
+        let number = value.as_u64().or_else(|| value.as_str()?.parse().ok());
+        *found.entry(number.unwrap_or_else(|| panic!("no number: {value}"))).or_default() += 1;
+    }
+    let is_gone = |number: &u64| gone.iter().any(|range| range.contains(number));
+    let lost = (0..written).filter(|number| !found.contains_key(number) && !is_gone(number));
+    let lost: Vec<u64> = lost.collect();
+    assert!(lost.is_empty(), "{name} lacks {} of {written} acknowledged writes: {lost:?}", lost.len());
+    let more: Vec<_> = found.iter().filter(|(number, times)| **number >= written || **times > 1).collect();
+    assert!(more.is_empty(), "{name} has more than {written} writes once: {more:?}");
+}
+
+/// All pages of a list.
+async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
+    let (mut items, mut cursor) = (Vec::new(), String::new());
+    loop {
+        // On a busy machine an election may come in between.
+        let mut page = wait::until("a page of all that was written", LONG, || async {
+            let reply = http.get(&format!("{path}&limit=1000{cursor}")).send().await?;
+            ensure!(reply.status == 200, "{reply:?}");
+            Ok(reply.json())
+        })
+        .await;
+        if let Value::Array(more) = page["items"].take() {
+            items.extend(more);
+        }
+        match page["next_cursor"].as_str() {
+            Some(next) => cursor = format!("&cursor={next}"),
+            None => return items,
+        }
+    }
+}
+
+/// Nobody writes now: all come to one revision, and at one revision there is one state.
+async fn one_state(operator: &Operator) {
+    wait::until("all members are at one revision", LONG, || async {
+        let mut states = BTreeMap::<u64, String>::new();
+        for node in &operator.members {
+            let (revision, hash) = node.state().await?;
+            let other = states.entry(revision).or_insert_with(|| hash.clone());
+            assert_eq!(*other, hash, "{} has another state at revision {revision}", node.name);
+        }
+        ensure!(states.len() == 1, "{states:?}");
+        Ok(())
+    })
+    .await;
+}
+
+/// The cluster is what the operator has made of it.
+async fn as_wanted(operator: &Operator) {
+    let wanted: BTreeSet<String> = operator.members.iter().map(|node| node.name.clone()).collect();
+    let of = |listed: &Value, role: &str| {
+        let items = listed["items"].as_array().into_iter().flatten();
+        let there = items.filter(|item| item["state"] == "up" && item["role"] == role);
+        there.filter_map(|item| Some(item["name"].as_str()?.to_owned())).collect::<BTreeSet<String>>()
+    };
+    wait::until("the cluster has the members it was given", LONG, || async {
+        for node in &operator.members {
+            let listed = node.http().get("/v1/members").send().await?.json();
+            let (voters, learners) = (of(&listed, "voter"), of(&listed, "learner"));
+            let count = listed["items"].as_array().map_or(0, Vec::len);
+            let is_wanted =
+                learners == operator.learners && &voters | &learners == wanted && count == wanted.len();
+            ensure!(is_wanted, "{wanted:?} with learners {:?}, and not {listed}", operator.learners);
+            let settings = node.status().await?["settings"].clone();
+            let quota = operator.quota_gib.map(|gib| gib << 30);
+            ensure!(quota.is_none_or(|bytes| settings["quota_bytes"] == bytes), "{quota:?}: {settings}");
+        }
+        Ok(())
+    })
+    .await;
+}
+
+/// What a node says that does not serve: in its log since it was started, or at `/readyz`.
+const CAUSES: &[&str] = &[
+    "are needed. Cannot reach",
+    "catching up",
+    "installing a snapshot",
+    "rejected by member",
+    "is missing acknowledged writes",
+    "went backwards",
+    "not a member yet",
+];
+
+/// Waits until a node that cannot serve has named a cause.
+pub async fn wait_for_cause(node: &mut Node) {
+    wait::until(&format!("{} says why it does not serve", node.name), LONG, || async {
+        let ready = node.http().get("/readyz?verbose").timeout(Duration::from_secs(4)).send().await;
+        assert!(!ready.as_ref().is_ok_and(|reply| reply.status == 200), "{} must not serve", node.name);
+        let output = node.log_since_start() + &ready.map(|reply| reply.text()).unwrap_or_default();
+        ensure!(CAUSES.iter().any(|cause| output.contains(cause)), "{output}");
+        Ok(())
+    })
+    .await;
+}

@@ -1,0 +1,183 @@
+//! Models an operator: the members that the operator knows about, and the commands typed so far.
+
+use std::collections::BTreeSet;
+use std::fmt::Write as _;
+use std::ops::Range;
+use std::path::Path;
+use std::process::Stdio;
+
+use coracle_tests::node::Node;
+use coracle_tests::wait::TIMEOUT;
+use coracle_tests::{files, program};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use tempfile::TempDir;
+use tokio::process::Command;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::invariants;
+use super::writes::Writes;
+
+/// So little that who was away needs a snapshot now and then.
+const SMALL: [&str; 6] =
+    ["--segment-bytes", "1MiB", "--keep-log-entries", "100", "--checkpoint-interval", "1s"];
+
+pub struct Operator {
+    pub random: StdRng,
+    pub members: Vec<Node>,
+    /// Names of those that only follow.
+    pub learners: BTreeSet<String>,
+    /// As last set.
+    pub quota_gib: Option<u64>,
+    pub writes: Writes,
+    /// Writes since a backup that was restored: some of them are there.
+    pub gone: Vec<Range<u64>>,
+    seed: u64,
+    named: usize,
+    typed: String,
+    folder: TempDir,
+}
+
+impl Operator {
+    pub fn of(seed: u64) -> Self {
+        Self {
+            random: StdRng::seed_from_u64(seed),
+            members: Vec::new(),
+            learners: BTreeSet::new(),
+            quota_gib: None,
+            writes: Writes::start(),
+            gone: Vec::new(),
+            seed,
+            named: 0,
+            typed: String::new(),
+            folder: TempDir::with_prefix("coracle-life-").expect("a temporary folder"),
+        }
+    }
+
+    /// What has been typed, in the folder of the data.
+    pub fn story(&self) -> String {
+        self.typed.replace(&format!("{}/", self.folder.path().display()), "")
+    }
+
+    pub fn types(&mut self, line: &str) {
+        writeln!(self.typed, "{line}").expect("a text");
+    }
+
+    /// One of the members, by its index.
+    pub fn any(&mut self) -> usize {
+        self.random.random_range(0..self.members.len())
+    }
+
+    pub fn votes(&self, index: usize) -> bool {
+        !self.learners.contains(&self.members[index].name)
+    }
+
+    /// How many voters the others can do without.
+    pub fn spare(&self) -> usize {
+        (self.members.len() - self.learners.len()).div_ceil(2) - 1
+    }
+
+    /// A machine of its own, with a name that nobody had before.
+    pub fn new_node(&mut self) -> Node {
+        self.named += 1;
+        Node::new(&format!("n{}", self.named), self.folder.path()).with_args(&SMALL)
+    }
+
+    /// Other arguments than those it was started with.
+    pub fn rewrite(&mut self, index: usize, arguments: &[&str]) {
+        self.members[index].clear_arguments();
+        self.members[index].add_args(&[&SMALL, arguments].concat());
+    }
+
+    /// Starts a node, new or a member.
+    pub fn serve(&mut self, node: &mut Node) {
+        let line: Vec<_> =
+            node.command_line().iter().map(|word| word.to_string_lossy().into_owned()).collect();
+        let machine = node.data().file_name().expect("a folder").to_string_lossy();
+        self.types(&format!("coracle {} >>{machine}.log 2>&1 & {machine}=$!", line.join(" ")));
+        node.start();
+    }
+
+    pub fn start(&mut self, index: usize) {
+        let mut node = self.members.remove(index);
+        self.serve(&mut node);
+        self.members.insert(index, node);
+    }
+
+    /// `kill -9`, or SIGTERM, whichever comes.
+    pub async fn stop(&mut self, index: usize) {
+        let killed = self.random.random();
+        let name = &self.members[index].name;
+        let line = if killed { format!("kill -9 ${name}") } else { format!("kill ${name}; wait ${name}") };
+        self.types(&line);
+        if killed { self.members[index].kill9() } else { self.members[index].terminate().await }
+    }
+
+    /// Throws a folder away.
+    pub fn empties(&mut self, folder: &Path) {
+        self.types(&format!("rm -r {}", folder.display()));
+        std::fs::remove_dir_all(folder).expect("a folder of ours");
+    }
+
+    pub fn copies(&mut self, from: &Path, to: &Path) {
+        self.types(&format!("cp -r {} {}", from.display(), to.display()));
+        files::copy(from, to);
+    }
+
+    /// Waits until all members are ready.
+    pub async fn ready(&mut self) {
+        for node in &mut self.members {
+            invariants::serves(node).await;
+        }
+    }
+
+    /// Where the members that run are, for the command line.
+    pub fn urls(&mut self) -> String {
+        let running = self.members.iter_mut().filter_map(|node| node.is_running().then(|| node.url()));
+        running.collect::<Vec<_>>().join(",")
+    }
+
+    /// Asks for a change of the cluster, which must be made.
+    pub async fn asks(&mut self, command: &str) {
+        self.tries(command).await.unwrap_or_else(|output| panic!("cluster {command}: {output}"));
+    }
+
+    /// Asks for a change of the cluster. If it is refused, that is answered.
+    pub async fn tries(&mut self, command: &str) -> Result<(), String> {
+        let line = format!("-u {} cluster {command}", self.urls());
+        self.types(&format!("coracle {line}"));
+        run(line).await
+    }
+
+    /// Makes a new cluster out of a data directory.
+    pub async fn recovers(&mut self, from: &Path, data: &Path) {
+        let line = format!("recover --from {} --data {}", from.display(), data.display());
+        self.types(&format!("coracle {line}"));
+        run(line).await.unwrap_or_else(|output| panic!("recover: {output}"));
+    }
+
+    /// Asks for a change of the cluster while something else is typed in another terminal.
+    pub fn begins(&mut self, command: &str) -> JoinHandle<Result<(), String>> {
+        let line = format!("-u {} cluster {command}", self.urls());
+        self.types(&format!("coracle {line} &"));
+        tokio::spawn(run(line))
+    }
+}
+
+async fn run(line: String) -> Result<(), String> {
+    let mut process = Command::new(program::path());
+    process.args(line.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
+    let output = timeout(TIMEOUT, process.output()).await.map_err(|_| "no end in time".to_owned())?;
+    let output = output.map_err(|error| error.to_string())?;
+    let said = || format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    if output.status.success() { Ok(()) } else { Err(said()) }
+}
+
+impl Drop for Operator {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("---- what was typed, in an empty folder (SEED={}) ----\n{}", self.seed, self.story());
+        }
+    }
+}

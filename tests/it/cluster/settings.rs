@@ -1,0 +1,176 @@
+//! Tests cluster settings. One member's flags do not change them, and each setting can be reset to its default.
+
+use std::process::Command;
+
+use anyhow::ensure;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::node::Node;
+use coracle_tests::program;
+use coracle_tests::wait;
+use coracle_tests::wait::{TIMEOUT, until};
+use serde_json::Value;
+
+const GIB: u64 = 1 << 30;
+/// In the log of a node whose flags are not in force.
+const DIFFERS: &str = "this node's flag differs from the cluster setting";
+
+/// Stops a node and starts it with these flags.
+async fn restart(cluster: &mut Cluster, index: usize, flags: &[&str]) {
+    let founder = |node: &Node| format!("{}={}", node.name, node.peer_address());
+    let founders = cluster.nodes.iter().map(founder).collect::<Vec<_>>().join(",");
+    let node = &mut cluster.nodes[index];
+    node.terminate().await;
+    node.clear_arguments();
+    node.add_args(&["--initial-cluster", &founders]);
+    node.add_args(flags);
+    node.restart().await;
+}
+
+async fn restart_all(cluster: &mut Cluster, flags: &[&str]) {
+    for index in 0..cluster.nodes.len() {
+        restart(cluster, index, flags).await;
+    }
+}
+
+async fn settings(node: &Node) -> Value {
+    node.status().await.expect("the node answers")["settings"].clone()
+}
+
+async fn has(node: &Node, name: &str, value: u64) {
+    until(&format!("{name} is {value} at {}", node.name), TIMEOUT, || async {
+        let settings = node.status().await?["settings"].clone();
+        ensure!(settings[name] == value, "{settings}");
+        Ok(())
+    })
+    .await;
+}
+
+async fn lead(cluster: &mut Cluster, index: usize) {
+    let id = cluster.nodes[index].status().await.expect("it answers")["member_id"].clone();
+    let path = format!("/v1/members/{}/transfer", id.as_str().expect("an id"));
+    cluster.nodes[index].http().post(&path, "").expect(200).await;
+    assert_eq!(cluster.leader().await, index);
+}
+
+/// Each of the flags was that of the whole cluster as soon as this member led: writes were refused, old revisions gone.
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_of_one_member_are_ignored_with_a_warning() {
+    let mut cluster = Cluster::start(3).await;
+    let before = settings(&cluster.nodes[0]).await;
+    let one = cluster.follower().await;
+    restart(&mut cluster, one, &["--quota", "1KiB", "--history-count", "10"]).await;
+    lead(&mut cluster, one).await;
+    until("it says what differs", TIMEOUT, || async {
+        let log = cluster.nodes[one].log();
+        let told = log.lines().filter(|line| line.contains(DIFFERS)).count();
+        ensure!(told == 2 && log.contains("--quota") && log.contains("--history-count"), "{log}");
+        Ok(())
+    })
+    .await;
+    assert_eq!(settings(&cluster.nodes[one]).await, before);
+    cluster.nodes[one].http().put("/v1/kv/a", vec![b'x'; 2000]).expect(201).await;
+}
+
+/// A default that was given was nobody's wish, and a flag that was taken away stayed for ever.
+#[tokio::test(flavor = "multi_thread")]
+async fn flags_of_all_voters_take_effect_and_defaults_can_be_restored() {
+    let mut cluster = Cluster::start_with(3, &["--quota", "1KiB"]).await;
+    has(&cluster.nodes[0], "quota_bytes", 1024).await;
+    let large = || vec![b'x'; 2000];
+    cluster.nodes[0].http().put("/v1/kv/a", large()).expect_error(507, "quota_exceeded").await;
+    let change = r#"{"quota_bytes":2147483648}"#;
+    let refused =
+        cluster.nodes[1].http().post("/v1/settings", change).expect_error(409, "set_by_flags").await;
+    assert_eq!(refused.string("flags"), "--quota 1KiB");
+
+    restart_all(&mut cluster, &["--quota", "2GiB"]).await;
+    has(&cluster.nodes[0], "quota_bytes", 2 * GIB).await;
+    cluster.nodes[0].http().put("/v1/kv/a", large()).expect(201).await;
+
+    // Without a flag all stays, until the command says otherwise.
+    restart_all(&mut cluster, &[]).await;
+    assert_eq!(settings(&cluster.nodes[2]).await["quota_bytes"], 2 * GIB);
+    let mut command = Command::new(program::path());
+    command.args(["-u", &cluster.nodes[2].url(), "cluster", "set", "--quota", "3GiB", "--history-age", "1h"]);
+    let output = command.args(["-o", "table"]).output().expect("the program starts");
+    let shown = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && shown.contains("3GiB") && shown.contains("1h"), "{output:?}");
+    for node in &cluster.nodes {
+        has(node, "quota_bytes", 3 * GIB).await;
+        assert_eq!(settings(node).await["history_age"], "1h");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_setting_that_outlasts_its_flag_is_logged() {
+    let mut cluster = Cluster::start_with(1, &["--history-count", "77"]).await;
+    let node = &mut cluster.nodes[0];
+    node.terminate().await;
+    node.clear_arguments();
+    node.restart().await;
+    let is_about_it = |line: &str| {
+        line.contains("stays in force") && line.contains("--history-count") && line.contains("77")
+    };
+    wait::until("the log line", wait::TIMEOUT, || async {
+        node.log_since_start().lines().any(is_about_it).then_some(()).ok_or("none")
+    })
+    .await;
+}
+
+/// Each names one setting, through all members at once: none takes back what another has done.
+#[tokio::test(flavor = "multi_thread")]
+async fn concurrent_setting_changes_are_merged() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.leader().await;
+    let https = cluster.clients();
+    for round in 1..=20_u64 {
+        let change = |index: usize, name: &str| {
+            let body = format!(r#"{{"{name}":{}}}"#, GIB + round);
+            https[index].post("/v1/settings", body).expect(200)
+        };
+        tokio::join!(change(0, "quota_bytes"), change(1, "history_count"), change(2, "history_bytes"));
+        let after = https[0].post("/v1/settings", r#"{"history_age":"5m"}"#).expect(200).await;
+        for name in ["quota_bytes", "history_count", "history_bytes"] {
+            assert_eq!(after.number(name), GIB + round, "{name}: {after:?}");
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_cluster_takes_what_its_members_agree_on() {
+    let mut cluster = Cluster::prepare(3);
+    for (node, count) in cluster.nodes.iter_mut().zip(["7", "7", "8"]) {
+        node.add_args(&["--history-age", "1h", "--history-count", count]);
+    }
+    // The third is not there yet.
+    for node in &mut cluster.nodes[..2] {
+        node.start();
+    }
+    cluster.ready().await;
+    let founded = settings(&cluster.nodes[0]).await;
+    assert_eq!((&founded["history_age"], &founded["history_count"]), (&"1h".into(), &7.into()), "{founded}");
+    cluster.nodes[2].restart().await;
+    until("the third says what differs", TIMEOUT, || async {
+        let log = cluster.nodes[2].log();
+        ensure!(log.contains(DIFFERS), "{log}");
+        Ok(())
+    })
+    .await;
+    assert_eq!(settings(&cluster.nodes[2]).await, founded);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_settings_is_guarded_and_made_once() {
+    let cluster = Cluster::start(1).await;
+    let http = cluster.nodes[0].http();
+    http.post("/v1/settings", "{}").expect_error(400, "invalid_argument").await;
+    http.post("/v1/settings", r#"{"quota":1}"#).expect_error(400, "invalid_argument").await;
+    let guarded =
+        http.post("/v1/settings", r#"{"history_count":5}"#).header("if-held", "locks/deploy; token=7");
+    guarded.expect_error(412, "fence_stale").await;
+    let once = || http.post("/v1/settings", r#"{"history_count":6}"#).header("idempotency-key", "one");
+    assert_eq!(once().expect(200).await.number("history_count"), 6);
+    http.post("/v1/settings", r#"{"history_count":7}"#).expect(200).await;
+    let again = once().expect(200).await;
+    assert_eq!((again.header("idempotency-replayed"), again.number("history_count")), ("true", 7));
+}

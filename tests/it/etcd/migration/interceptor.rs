@@ -1,0 +1,76 @@
+//! Provides a forwarder that interferes with one selected request.
+
+use std::io;
+use std::sync::{Arc, Mutex};
+
+use coracle_tests::http::TestRequest;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+
+pub enum Mishap {
+    /// The connection ends in place of the answer.
+    LostAnswer,
+    /// Somebody else is quicker with this call.
+    Overtaken(Box<TestRequest>),
+}
+
+pub struct Tap {
+    pub url: String,
+    /// Requests to let pass, and what happens to the next.
+    ahead: Arc<Mutex<(usize, Option<Mishap>)>>,
+}
+
+impl Tap {
+    /// To `HOST:PORT`, until the test ends. Only posts to `path` count.
+    pub async fn to(target: String, path: &str, passing: usize, mishap: Mishap) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let ahead = Arc::new(Mutex::new((passing, Some(mishap))));
+        let (shared, line) = (ahead.clone(), format!("POST {path} "));
+        tokio::spawn(async move {
+            while let Ok((near, _)) = listener.accept().await {
+                tokio::spawn(forward(near, target.clone(), line.clone(), shared.clone()));
+            }
+        });
+        Self { url, ahead }
+    }
+
+    pub fn has_struck(&self) -> bool {
+        self.ahead.lock().unwrap().1.is_none()
+    }
+}
+
+async fn forward(
+    mut near: TcpStream,
+    target: String,
+    line: String,
+    ahead: Arc<Mutex<(usize, Option<Mishap>)>>,
+) -> io::Result<()> {
+    let mut far = TcpStream::connect(target).await?;
+    let (mut asked, mut answered, mut is_lost) = (vec![0; 1 << 16], vec![0; 1 << 16], false);
+    let strike = || match &mut *ahead.lock().unwrap() {
+        (0, mishap) => mishap.take(),
+        (passing, _) => {
+            *passing -= 1;
+            None
+        }
+    };
+    loop {
+        tokio::select! {
+            read = near.read(&mut asked) => {
+                let piece = &asked[..read?];
+                match piece.starts_with(line.as_bytes()).then(strike).flatten() {
+                    Some(Mishap::LostAnswer) => is_lost = true,
+                    Some(Mishap::Overtaken(call)) => assert!(call.send().await.unwrap().status < 300),
+                    None if piece.is_empty() => return Ok(()),
+                    None => {}
+                }
+                far.write_all(piece).await?;
+            }
+            read = far.read(&mut answered) => match read? {
+                bytes if bytes == 0 || is_lost => return Ok(()),
+                bytes => near.write_all(&answered[..bytes]).await?,
+            },
+        }
+    }
+}

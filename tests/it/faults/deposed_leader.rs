@@ -1,0 +1,120 @@
+//! Tests a leader that is paused just long enough to be replaced. Neither requests buffered in its sockets nor earlier
+//! responses from its followers may make it return outdated data.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::Duration;
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::HttpClient;
+use coracle_tests::rounds::Rounds;
+use coracle_tests::seed;
+use coracle_tests::wait;
+
+const WRITERS: usize = 64;
+const SESSIONS: usize = 8;
+
+/// The highest revision that anybody was told of.
+type Told = Arc<AtomicU64>;
+
+async fn write(nodes: Vec<HttpClient>, writer: usize, told: Told, stop: Arc<AtomicBool>) {
+    let (path, mut node) = (format!("/v1/kv/w{writer}"), writer);
+    while !stop.load(Ordering::Relaxed) {
+        let call = nodes[node % nodes.len()].put(&path, "x").timeout(Duration::from_millis(700));
+        match call.send().await {
+            Ok(reply) if reply.status < 300 => drop(told.fetch_max(reply.revision(), Ordering::SeqCst)),
+            _ => node += 1,
+        }
+    }
+}
+
+/// Read at a node, which must know everything that anybody was told of before.
+async fn read(node: HttpClient, told: Told) -> Result<(), String> {
+    let before = told.load(Ordering::SeqCst);
+    match node.get("/v1/kv/w0").timeout(Duration::from_secs(10)).send().await {
+        Ok(reply) if reply.status == 200 && reply.revision() < before => {
+            Err(format!("read at revision {}, after {before} was acknowledged", reply.revision()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// End a session at one node, then renew it at another.
+async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
+    wait::until("a session is ended without the paused leader", Duration::from_secs(20), || async {
+        let reply = other.delete(&format!("/v1/sessions/{session}")).send().await?;
+        anyhow::ensure!([200, 404, 410].contains(&reply.status), "{reply:?}");
+        anyhow::Ok(())
+    })
+    .await;
+    let renewal = old.post(&format!("/v1/sessions/{session}/renew"), "").timeout(Duration::from_secs(10));
+    match renewal.send().await {
+        Ok(reply) if reply.status == 200 => Err(format!("a session that has ended was renewed: {reply:?}")),
+        _ => Ok(()),
+    }
+}
+
+/// Take a lock from a session at one node, then renew the session at another, which must not say that it is held.
+async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
+    wait::until("a lock is broken without the paused leader", Duration::from_secs(20), || async {
+        let reply = other.delete(&format!("/v1/locks/{session}")).send().await?;
+        anyhow::ensure!([200, 404].contains(&reply.status), "{reply:?}");
+        anyhow::Ok(())
+    })
+    .await;
+    let renewal = old.post(&format!("/v1/sessions/{session}/renew"), "").timeout(Duration::from_secs(10));
+    match renewal.send().await {
+        Ok(reply) if reply.status == 200 && reply.json()["holds"] != serde_json::json!([]) => {
+            Err(format!("a lock that is broken was told as held: {reply:?}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replaced_leader_returns_no_outdated_data() {
+    let mut cluster = Cluster::start(3).await;
+    let (told, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
+    let writers: Vec<_> = (0..WRITERS)
+        .map(|writer| tokio::spawn(write(cluster.clients(), writer, told.clone(), stop.clone())))
+        .collect();
+    let mut rounds = Rounds::of(3);
+    while rounds.another() {
+        let leader = cluster.leader().await;
+        let (old, other) = (cluster.nodes[leader].http(), cluster.nodes[(leader + 1) % 3].http());
+        let mut asked = Vec::new();
+        for _ in 0..SESSIONS {
+            let session = other.post("/v1/sessions?ttl=1m", "").expect(201).await.string("id");
+            other.post(&format!("/v1/locks/{session}/acquire?session={session}"), "").expect(200).await;
+            asked.push((other.clone(), old.clone(), session));
+        }
+        let old = old.clone();
+        cluster.nodes[leader].pause();
+        let mut answers = Vec::new();
+        for (n, (other, old, session)) in asked.into_iter().enumerate() {
+            answers.push(if n % 2 == 0 {
+                tokio::spawn(end_and_renew(other, old, session))
+            } else {
+                tokio::spawn(break_and_renew(other, old, session))
+            });
+        }
+        // As long as an election takes, and a little: the time itself is the fault.
+        for _ in 0..seed::next_in(75..125) {
+            answers.push(tokio::spawn(read(old.clone(), told.clone())));
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        cluster.nodes[leader].resume();
+        for _ in 0..50 {
+            answers.push(tokio::spawn(read(old.clone(), told.clone())));
+            tokio::task::yield_now().await;
+        }
+        for answer in answers {
+            assert_eq!(answer.await.expect("no panic"), Ok(()), "round {}", rounds.begun());
+        }
+    }
+    stop.store(true, Ordering::Relaxed);
+    for writer in writers {
+        writer.await.expect("no panic");
+    }
+    cluster.converged().await;
+}

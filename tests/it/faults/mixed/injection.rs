@@ -1,0 +1,167 @@
+//! Injects faults into nodes, and recovers the nodes afterwards.
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use coracle_tests::cluster::Cluster;
+use coracle_tests::peer_links::PeerLinks;
+use coracle_tests::wait::{self, TIMEOUT};
+
+pub const NODES: usize = 3;
+/// So little log that whoever is new or was absent needs a snapshot, and all history for the checkers.
+const SETTINGS: [&str; 5] = [
+    "--segment-bytes=1MiB",
+    "--keep-log-entries=100",
+    "--checkpoint-interval=1s",
+    "--history-age=1h",
+    "--history-count=1000000",
+];
+/// Longer than a leader keeps its log for a member that is silent.
+const ABSENCE: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy, Debug)]
+pub enum Fault {
+    Kill,
+    KillAll,
+    Terminate,
+    Pause,
+    /// From all its peers.
+    CutOff,
+    /// It cannot call the next node, which can call it.
+    CutOne,
+    /// It is asked to lead.
+    Transfer,
+    /// It is dead for so long that it needs a snapshot.
+    Absence,
+    /// It dies and is removed; a new member with an empty directory joins at its addresses.
+    Replace,
+}
+
+impl Fault {
+    /// Rounds begin with these in turn, when all is well.
+    pub const FIRST: [Self; 9] = [
+        Self::CutOff,
+        Self::KillAll,
+        Self::Pause,
+        Self::Replace,
+        Self::Terminate,
+        Self::CutOne,
+        Self::Transfer,
+        Self::Kill,
+        Self::Absence,
+    ];
+    /// These can come on top of any other.
+    pub const FURTHER: [Self; 6] =
+        [Self::Kill, Self::Terminate, Self::Pause, Self::CutOff, Self::CutOne, Self::Transfer];
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Up,
+    Paused,
+    Down,
+}
+
+/// A cluster, and what has been done to it.
+pub struct Victims {
+    pub cluster: Cluster,
+    cables: PeerLinks,
+    members: [u64; NODES],
+    states: [State; NODES],
+}
+
+impl Victims {
+    pub async fn start() -> Self {
+        let mut cluster = Cluster::prepare(NODES);
+        let cables = PeerLinks::install(&mut cluster).await;
+        cluster.nodes.iter_mut().for_each(|node| node.add_args(&SETTINGS));
+        // Founders are numbered in the order of their names.
+        let mut victims = Self { cluster, cables, members: [1, 2, 3], states: [State::Down; NODES] };
+        victims.recover().await;
+        victims
+    }
+
+    pub fn is_up(&self, node: usize) -> bool {
+        self.states[node] == State::Up
+    }
+
+    /// Answers whether it has happened: a cluster in trouble may refuse a transfer.
+    pub async fn suffer(&mut self, fault: Fault, node: usize) -> bool {
+        let (victim, member) = (&mut self.cluster.nodes[node], self.members[node]);
+        match fault {
+            Fault::Kill => self.kill(node),
+            Fault::KillAll => (0..NODES).for_each(|node| self.kill(node)),
+            Fault::Terminate => {
+                victim.terminate().await;
+                self.states[node] = State::Down;
+            }
+            Fault::Pause => {
+                victim.pause();
+                self.states[node] = State::Paused;
+            }
+            Fault::CutOff => self.cables.isolate(node, member),
+            Fault::CutOne => self.cables.cut(member, (node + 1) % NODES),
+            Fault::Transfer => {
+                let call = victim.http().post(&format!("/v1/members/{member}/transfer"), "");
+                return call
+                    .timeout(Duration::from_secs(3))
+                    .send()
+                    .await
+                    .is_ok_and(|reply| reply.status == 200);
+            }
+            Fault::Absence => {
+                self.kill(node);
+                tokio::time::sleep(ABSENCE).await;
+            }
+            Fault::Replace => self.replace(node).await,
+        }
+        true
+    }
+
+    /// End all faults, and wait until every node serves.
+    pub async fn recover(&mut self) {
+        self.cables.heal();
+        for (node, state) in self.cluster.nodes.iter_mut().zip(&mut self.states) {
+            match std::mem::replace(state, State::Up) {
+                State::Up => {}
+                State::Paused => node.resume(),
+                State::Down => node.start(),
+            }
+        }
+        for node in &mut self.cluster.nodes {
+            node.ready().await;
+        }
+    }
+
+    fn kill(&mut self, node: usize) {
+        let victim = &mut self.cluster.nodes[node];
+        assert!(victim.is_running(), "{} has ended by itself", victim.name);
+        victim.kill9();
+        self.states[node] = State::Down;
+    }
+
+    async fn replace(&mut self, node: usize) {
+        self.kill(node);
+        let other = self.cluster.nodes[(node + 1) % NODES].http().clone();
+        wait::until("the dead member is removed", TIMEOUT, || async {
+            let reply = other.delete(&format!("/v1/members/{}", self.members[node])).send().await?;
+            ensure!(reply.status == 200 || reply.code() == "member_not_found", "{reply:?}");
+            Ok(())
+        })
+        .await;
+        let new = &mut self.cluster.nodes[node];
+        std::fs::remove_dir_all(new.data()).unwrap();
+        new.clear_arguments();
+        new.add_args(&SETTINGS);
+        new.add_args(&["--join", other.base(), "--advertise-peer", self.cables.address(node)]);
+        self.recover().await;
+        self.members[node] = wait::until("the new member votes", TIMEOUT, || async {
+            let live = self.cluster.nodes[node].http().get("/livez").send().await?;
+            let member: u64 = live.header("coracle-member").parse()?;
+            let reply = other.get(&format!("/v1/members/{member}")).send().await?;
+            ensure!(reply.status == 200 && reply.json()["role"] != "learner", "{reply:?}");
+            Ok(member)
+        })
+        .await;
+    }
+}

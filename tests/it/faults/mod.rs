@@ -1,0 +1,7 @@
+//! Tests that kill, pause and partition nodes.
+
+mod crash;
+mod deposed_leader;
+mod mixed;
+mod no_quorum;
+mod pause;

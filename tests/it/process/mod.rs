@@ -1,0 +1,5 @@
+//! Tests of a node as a process: startup, signals and systemd.
+
+mod signals;
+mod startup;
+mod systemd;

@@ -1,0 +1,12 @@
+//! Tests of the recipes on real clusters, also while nodes crash.
+
+mod barriers;
+mod elections_crash;
+mod lock_streams;
+mod locks;
+mod queues;
+mod queues_crash;
+mod services;
+mod sessions;
+mod sessions_faults;
+mod topics;

@@ -1,0 +1,98 @@
+//! Tests that files and directories with data are accessible only to their owner.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::path::{Path, PathBuf};
+
+use coracle_tests::cluster::Cluster;
+
+use crate::tls::{mode, run};
+
+fn all(path: &Path) -> Vec<PathBuf> {
+    let inner = fs::read_dir(path).into_iter().flatten().flat_map(|entry| all(&entry.unwrap().path()));
+    inner.chain([path.to_owned()]).collect()
+}
+
+fn set(path: &Path, mode: u32) {
+    fs::set_permissions(path, Permissions::from_mode(mode)).unwrap();
+}
+
+#[track_caller]
+fn assert_private(path: &Path) {
+    let all = all(path);
+    assert!(all.len() > 2, "{all:?}");
+    for path in all {
+        assert_eq!(mode(&path), if path.is_dir() { 0o700 } else { 0o600 }, "{}", path.display());
+    }
+}
+
+fn open_up(path: &Path) {
+    for path in all(path) {
+        set(&path, if path.is_dir() { 0o755 } else { 0o644 });
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn data_directories_restores_and_exports_are_private() {
+    let mut cluster = Cluster::start(1).await;
+    let folder = cluster.folder().to_owned();
+    let node = &mut cluster.nodes[0];
+    node.http().put("/v1/kv/a/b", "x").expect(201).await;
+    let export = format!("-u {} kv export copy", node.url());
+    run(&folder, &export);
+    assert_private(&folder.join("copy"));
+    set(&folder.join("copy/a/b"), 0o640);
+    node.http().put("/v1/kv/a/b", "y").expect(200).await;
+    run(&folder, &export);
+    assert_eq!(
+        (fs::read(folder.join("copy/a/b")).unwrap(), mode(&folder.join("copy/a/b"))),
+        (b"y".into(), 0o640)
+    );
+    run(&folder, &format!("-u {} snapshot save all.snap", node.url()));
+    assert_eq!(mode(&folder.join("all.snap")), 0o600);
+    node.terminate().await;
+    assert_private(node.data());
+
+    open_up(node.data());
+    for (name, line) in [("restored", "snapshot restore all.snap"), ("recovered", "recover --from n1")] {
+        fs::create_dir(folder.join(name)).unwrap();
+        set(&folder.join(name), 0o755);
+        run(&folder, &format!("{line} --data {name}"));
+        assert_private(&folder.join(name));
+    }
+    // What is not the node's stays as it is.
+    let notes = folder.join("notes");
+    fs::write(&notes, "").unwrap();
+    set(&notes, 0o644);
+    symlink(&notes, node.data().join("notes")).unwrap();
+    node.restart().await;
+    node.terminate().await;
+    assert_eq!(mode(&notes), 0o644);
+    fs::remove_file(node.data().join("notes")).unwrap();
+    assert_private(node.data());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn foreign_directory_keeps_its_permissions() {
+    let mut cluster = Cluster::prepare(1);
+    let node = &mut cluster.nodes[0];
+    let data = node.data().to_owned();
+    fs::create_dir(&data).unwrap();
+    set(&data, 0o755);
+    fs::write(data.join("letter"), "").unwrap();
+    node.expect_start_failure().await;
+    assert_eq!(mode(&data), 0o755);
+    fs::remove_file(data.join("letter")).unwrap();
+
+    // Only root can give it away.
+    let (shared, why) = match chown(&data, Some(65_534), None) {
+        Ok(()) => (0o777, "belongs to another user"),
+        Err(_) => (0o1777, "is shared"),
+    };
+    set(&data, shared);
+    node.restart().await;
+    node.terminate().await;
+    assert!(node.log_since_start().contains(why), "{}", node.log_since_start());
+    assert_eq!(mode(&data), shared);
+    assert_private(&data.join("log"));
+}

@@ -1,0 +1,7 @@
+//! Tests of the data directory: formats of earlier releases, corruption, full disks and file permissions.
+
+mod corruption;
+mod disk_full;
+mod disk_reclaim;
+mod file_permissions;
+pub(crate) mod formats;

@@ -1,0 +1,188 @@
+//! Provides a test environment: a node, a directory with scripts, and the processes started in it.
+
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+
+use coracle_tests::cluster::Cluster;
+use coracle_tests::{program, wait};
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+
+/// A script whose work is done by a process below it, until there is a file `go` or the folder is gone. The process ids
+/// are in the files `job.pid` and `step.pid`.
+const JOB: &str = "echo $$ >job.pid; ./step; exit $?";
+const STEP: &str = "echo $$ >step.pid; while [ -e step -a ! -e go ]; do sleep 0.05 & wait; done";
+
+pub struct Scene {
+    pub cluster: Cluster,
+}
+
+impl Scene {
+    pub async fn new() -> Self {
+        let scene = Self { cluster: Cluster::start(1).await };
+        let program = program::path().canonicalize().expect("the program");
+        std::os::unix::fs::symlink(program, scene.path("coracle")).expect("a link");
+        scene.script("job", JOB);
+        scene.script("step", STEP);
+        scene
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.cluster.folder().join(name)
+    }
+
+    pub fn script(&self, name: &str, text: &str) {
+        // By another process: a file that is open for writing here, while another test forks, cannot be executed.
+        let mut write = self.command(&format!("printf '#!/bin/sh\\n%s\\n' \"$TEXT\" >{name}"));
+        assert!(write.env("TEXT", text).status().expect("a shell").success());
+        std::fs::set_permissions(self.path(name), PermissionsExt::from_mode(0o755)).expect("a script");
+    }
+
+    /// A line for a shell in the folder, where `coracle` is the program under test and talks to the node.
+    pub fn command(&self, line: &str) -> Command {
+        let path = format!("{}:{}", self.cluster.folder().display(), std::env::var("PATH").expect("PATH"));
+        // Whoever started the tests may ignore some signals.
+        let mut command = Command::new("env");
+        command.args(["--default-signal", "sh", "-c", line]).current_dir(self.cluster.folder());
+        command.env("PATH", path).env("CORACLE_URL", self.cluster.nodes[0].url()).stdin(Stdio::null());
+        command
+    }
+
+    /// Starts a program. Its standard error goes to the file `said`.
+    pub fn start(&self, line: &str) -> Process {
+        Process::of(self.command(&format!("exec 2>>said {line}")).stdout(Stdio::null()).process_group(0))
+    }
+
+    /// Starts a program that runs `./job`, and waits until that works. Answers the process of its step, too.
+    pub async fn start_job(&self, line: &str) -> (Process, i32) {
+        for name in ["go", "job.pid", "step.pid"] {
+            let _ = std::fs::remove_file(self.path(name));
+        }
+        let process = self.start(line);
+        (process, self.pid("step.pid").await)
+    }
+
+    /// Runs a line that must end well.
+    pub async fn run(&self, line: &str) {
+        assert_eq!(self.start(line).code().await, Some(0), "{line}");
+    }
+
+    pub fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.path(name)).unwrap_or_default()
+    }
+
+    pub async fn has(&self, name: &str, text: &str) {
+        eventually(&format!("{text:?} in {name}"), || self.read(name).contains(text)).await;
+    }
+
+    pub async fn pid(&self, name: &str) -> i32 {
+        self.has(name, "\n").await;
+        self.read(name).trim().parse().expect("a process id")
+    }
+
+    /// A number that the queue `q` shows. A queue that is not there is empty.
+    pub async fn queue(&self, member: &str) -> u64 {
+        let reply = self.cluster.nodes[0].http().get("/v1/queues/q").send().await.expect("an answer");
+        reply.json().get(member).and_then(Value::as_u64).unwrap_or(0)
+    }
+
+    pub async fn queue_has(&self, member: &str, expected: u64) {
+        wait::until(&format!("{member} is {expected}"), wait::TIMEOUT, || async {
+            let is = self.queue(member).await;
+            if is == expected { Ok(()) } else { Err(is) }
+        })
+        .await;
+    }
+}
+
+impl Drop for Scene {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("--- the commands said\n{}", self.read("said"));
+        }
+    }
+}
+
+/// Dropping it kills it.
+pub struct Process(pub Child);
+
+impl Process {
+    pub fn of(command: &mut Command) -> Self {
+        Self(command.spawn().expect("it starts"))
+    }
+
+    pub fn pid(&self) -> i32 {
+        self.0.id().cast_signed()
+    }
+
+    pub fn signal(&self, signal: Signal) {
+        send(self.pid(), signal);
+    }
+
+    /// SIGTERM for it and its children, as systemd sends it to a unit.
+    pub fn stop_as_unit(&self) {
+        for pid in [vec![self.pid()], children(self.pid())].concat() {
+            send(pid, Signal::TERM);
+        }
+    }
+
+    pub async fn status(&mut self) -> ExitStatus {
+        eventually("the program ends", || self.0.try_wait().expect("a child").is_some()).await;
+        self.0.wait().expect("a child")
+    }
+
+    pub async fn code(&mut self) -> Option<i32> {
+        self.status().await.code()
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+pub async fn eventually(what: &str, mut is_so: impl FnMut() -> bool) {
+    wait::until(what, wait::TIMEOUT, || std::future::ready(is_so().then_some(()).ok_or("not so"))).await;
+}
+
+pub fn send(pid: i32, signal: Signal) {
+    let _ = kill_process(Pid::from_raw(pid).expect("a process id"), signal);
+}
+
+/// A line of `/proc/PID/status`.
+pub fn status(pid: i32, name: &str) -> Option<String> {
+    let all = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    all.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))
+}
+
+pub fn parent(pid: i32) -> Option<i32> {
+    status(pid, "PPid")?.parse().ok()
+}
+
+pub fn children(pid: i32) -> Vec<i32> {
+    let all = std::fs::read_dir("/proc").expect("/proc").flatten();
+    let all = all.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
+    all.filter(|child| parent(*child) == Some(pid)).collect()
+}
+
+/// A process and those of its children that run the same file: what `killall /path/to/coracle` finds.
+pub fn namesakes(pid: i32) -> Vec<i32> {
+    let file = |pid: i32| std::fs::read_link(format!("/proc/{pid}/exe")).ok();
+    children(pid).into_iter().filter(|child| file(*child) == file(pid)).chain([pid]).collect()
+}
+
+pub fn is_gone(pid: i32) -> bool {
+    status(pid, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
+}
+
+pub fn is_stopped(pid: i32) -> bool {
+    status(pid, "State").is_some_and(|state| state.starts_with('T'))
+}
+
+pub async fn gone(pid: i32) {
+    eventually("the process is gone", || is_gone(pid)).await;
+}

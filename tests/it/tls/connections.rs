@@ -1,0 +1,265 @@
+//! Tests TLS on both ports with generated CAs, including with curl.
+
+use std::process::Command;
+use std::time::Duration;
+
+use coracle_tests::certificates::{TestCa, TestCertificate};
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::HttpClient;
+use coracle_tests::node::Node;
+use coracle_tests::{program, raw, wait};
+
+fn text(path: &std::path::Path) -> &str {
+    path.to_str().expect("a path of text")
+}
+
+/// Flags that make a node speak TLS to clients.
+fn server(identity: &TestCertificate, ca: &TestCa, auth: &str) -> Vec<String> {
+    let mut flags = vec!["--tls-cert", text(&identity.certificate), "--tls-key", text(&identity.key)];
+    let ca = ca.file();
+    if auth != "none" {
+        flags.extend(["--tls-client-ca", text(&ca), "--tls-client-auth", auth]);
+    }
+    flags.into_iter().map(str::to_owned).collect()
+}
+
+fn client(port: u16, ca: &TestCa, identity: Option<&TestCertificate>) -> HttpClient {
+    let root =
+        reqwest::Certificate::from_pem(&std::fs::read(ca.file()).expect("a file")).expect("a certificate");
+    HttpClient::with(&format!("https://127.0.0.1:{port}"), |mut builder| {
+        if let Some(identity) = identity {
+            builder = builder.identity(reqwest::Identity::from_pem(&identity.pem()).expect("an identity"));
+        }
+        builder.tls_certs_only([root])
+    })
+}
+
+/// One node that asks for client certificates so.
+async fn start(auth: &str) -> (Cluster, TestCa) {
+    let mut cluster = Cluster::prepare(1);
+    let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
+    let (user, flags) = (ca.issue("harness"), server(&ca.issue("node"), &ca, auth));
+    let node = &mut cluster.nodes[0];
+    node.add_args(&flags);
+    let http = client(node.listen, &ca, (auth != "none").then_some(&user));
+    node.set_http(http);
+    node.restart().await;
+    (cluster, ca)
+}
+
+fn curl(arguments: &[&str]) -> (bool, String) {
+    let output =
+        Command::new("curl").args(["-sS", "--max-time", "10"]).args(arguments).output().expect("curl");
+    let said =
+        String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
+    (output.status.success(), said)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn curl_talks_with_certificates() {
+    let (cluster, ca) = start("required").await;
+    let (user, ca_file) = (ca.issue("ann"), ca.file());
+    let url = format!("https://127.0.0.1:{}/v1/kv/color", cluster.nodes[0].listen);
+    let certificate =
+        ["--cacert", text(&ca_file), "--cert", text(&user.certificate), "--key", text(&user.key)];
+    let (good, output) = curl(&[&certificate[..], &["-X", "PUT", "-d", "blue", &url]].concat());
+    assert!(good && output.contains("\"version\":1"), "{output}");
+    for version in ["--http1.1", "--http2"] {
+        let (good, output) = curl(&[&certificate[..], &[version, "-w", " %{http_version}", &url]].concat());
+        assert!(good && output.starts_with("blue"), "{version}: {output}");
+        println!("{version}: {output}");
+    }
+    for (name, arguments) in [
+        ("no certificate", vec!["--cacert", text(&ca_file), &url]),
+        ("no trust", vec!["--cert", text(&user.certificate), "--key", text(&user.key), &url]),
+    ] {
+        let (good, output) = curl(&arguments);
+        assert!(!good, "{name}: {output}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn curl_speaks_http2_without_tls() {
+    let cluster = Cluster::start(1).await;
+    let url = format!("{}/livez", cluster.nodes[0].url());
+    let output = curl(&["--http2-prior-knowledge", "-w", "%{http_code} %{http_version}", &url]);
+    assert_eq!(output, (true, "ok\n200 2".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_and_tls_on_the_wrong_port_do_no_harm() {
+    let (secure, _) = start("none").await;
+    let plain = Cluster::start(1).await;
+    let request = b"GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let answer = raw::exchange(&secure.nodes[0].address(), request, Duration::from_secs(2)).await;
+    assert!(answer.statuses() == [400] && answer.closed, "{answer:?}");
+    let url = format!("https://127.0.0.1:{}/livez", plain.nodes[0].listen);
+    let (good, output) = curl(&["-k", &url]);
+    assert!(!good, "{output}");
+    secure.nodes[0].http().get("/livez").expect(200).await;
+    plain.nodes[0].http().get("/livez").expect(200).await;
+    // Every request of an idempotency key belongs to who sent it; here nobody is named.
+    assert!(!secure.nodes[0].log().contains("panicked") && !plain.nodes[0].log().contains("panicked"));
+}
+
+fn peers(identity: &TestCertificate, ca: &TestCa) -> Vec<String> {
+    let ca = ca.file();
+    [
+        "--peer-tls-cert",
+        text(&identity.certificate),
+        "--peer-tls-key",
+        text(&identity.key),
+        "--peer-tls-ca",
+        text(&ca),
+    ]
+    .into_iter()
+    .map(str::to_owned)
+    .collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn peers_trust_only_their_own_ca() {
+    let mut cluster = Cluster::prepare(3);
+    let ours = TestCa::new(&cluster.folder().join("ca"), "ours");
+    let theirs = TestCa::new(&cluster.folder().join("ca"), "theirs");
+    for index in 0..3 {
+        let flags = peers(&ours.issue(&format!("n{}", index + 1)), &ours);
+        cluster.nodes[index].add_args(&flags);
+    }
+    for node in &mut cluster.nodes {
+        node.start();
+    }
+    cluster.ready().await;
+    for node in &cluster.nodes {
+        node.http().put("/v1/kv/a", "x").send().await.expect("an answer");
+    }
+    cluster.converged().await;
+    // A node that comes back with certificates of another authority, or none, or an expired one, is no peer.
+    let node = cluster.follower().await;
+    let founders: Vec<String> =
+        cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_address())).collect();
+    let founders = ["--initial-cluster".to_owned(), founders.join(",")];
+    for (name, flags, reason) in [
+        ("another authority", peers(&theirs.issue("eve"), &theirs), "not trusted here"),
+        (
+            "another authority that trusts ours",
+            peers(&theirs.issue("eve2"), &ours),
+            "rejects our certificate",
+        ),
+        ("expired", peers(&ours.issue_expired("old"), &ours), "which has expired"),
+        ("plain", Vec::new(), "speaks TLS and this one does not"),
+    ] {
+        cluster.nodes[node].kill9();
+        cluster.nodes[node].clear_arguments();
+        cluster.nodes[node].add_args(&founders);
+        cluster.nodes[node].add_args(&flags);
+        let before = cluster.nodes[(node + 1) % 3].http().put("/v1/kv/a", name).expect(200).await.revision();
+        cluster.nodes[node].start();
+        // That takes as long as three elections, and it never learns what happened while it was away.
+        wait_for_log(&cluster.nodes[node], &["no leader", reason]).await;
+        wait_for_log(&cluster.nodes[node], &["cannot be reached", reason]).await;
+        let status = cluster.nodes[node].status().await.expect("a status");
+        assert!(status["revision"].as_u64() < Some(before) && status["leader"].is_null(), "{name}: {status}");
+        let metrics = cluster.nodes[node].http().get("/metrics").expect(200).await.text();
+        let is_down = |line: &&str| line.starts_with("coracle_member_up{") && line.ends_with(" 0");
+        assert_eq!(metrics.lines().filter(is_down).count(), 2, "{metrics}");
+        if name == "expired" {
+            wait_for_log(&cluster.nodes[node], &["a certificate has expired at 2001", "peer_tls_cert"]).await;
+            assert!(metrics.contains(r#"timestamp_seconds{setting="peer_tls_cert"} 978307200"#), "{metrics}");
+        }
+        cluster.nodes[(node + 1) % 3].http().put("/v1/kv/b", "x").send().await.expect("an answer");
+    }
+    cluster.nodes[node].kill9();
+    cluster.nodes[node].clear_arguments();
+    cluster.nodes[node].add_args(&founders);
+    let flags = peers(&ours.issue("n-again"), &ours);
+    cluster.nodes[node].add_args(&flags);
+    cluster.nodes[node].restart().await;
+    cluster.converged().await;
+    wait_for_log(&cluster.nodes[(node + 1) % 3], &[&cluster.nodes[node].peer_address(), "is back"]).await;
+}
+
+/// Until one line since its start has all these.
+async fn wait_for_log(node: &Node, words: &[&str]) {
+    wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
+        let output = node.log_since_start();
+        if output.lines().any(|line| words.iter().all(|word| line.contains(word))) {
+            Ok(())
+        } else {
+            Err(output)
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cli_explains_tls_errors() {
+    let (cluster, ca) = start("required").await;
+    let (node, ca_file, old) = (&cluster.nodes[0], ca.file(), ca.issue_expired("old"));
+    let files = ["--cacert", text(&ca_file), "--cert", text(&old.certificate), "--key", text(&old.key)];
+    for (url, files, expected) in [
+        (format!("https://{}", node.address()), &files[..0], "--cacert"),
+        (format!("https://{}", node.address()), &files[..2], "requires a client certificate"),
+        (format!("https://{}", node.address()), &files[..], "has expired"),
+        (node.address(), &[], "use https://"),
+        (format!("https://{}", node.peer_address()), &files[..2], "use http://"),
+        (node.peer_address(), &[], "peer port"),
+    ] {
+        for call in [&["kv", "put", "a", "1"][..], &["kv", "watch", "a"]] {
+            let output = Command::new(program::path())
+                .args(["-u", &url])
+                .args(files)
+                .args(call)
+                .output()
+                .expect("it runs");
+            let said = String::from_utf8_lossy(&output.stderr);
+            assert!(
+                said.contains(expected) && matches!(output.status.code(), Some(1 | 2)),
+                "{url} {call:?}: {said}"
+            );
+        }
+    }
+    wait_for_log(node, &["rejected a connection to the client port", "is missing"]).await;
+    wait_for_log(node, &["rejected a connection to the client port", "expired at 2001"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_joins_with_separate_server_and_client_cas() {
+    for auth in ["none", "optional", "required"] {
+        let mut cluster = Cluster::prepare(1);
+        let [servers, clients] =
+            ["servers", "clients"].map(|name| TestCa::new(&cluster.folder().join("ca"), name));
+        let (own, user) = (servers.issue("node"), clients.issue("ann"));
+        let mut second = Node::new("n2", cluster.folder());
+        second.add_args(&["--join", &format!("https://{}", cluster.nodes[0].address())]);
+        for (node, shown) in [(&mut cluster.nodes[0], &own), (&mut second, &servers.issue("second"))] {
+            node.add_args(&server(shown, &clients, auth));
+            node.set_http(client(node.listen, &servers, Some(&user)));
+            if auth != "required" {
+                node.add_args(&peers(shown, &servers));
+            }
+        }
+        cluster.nodes[0].restart().await;
+        if auth == "required" {
+            assert!(second.expect_start_failure().await.contains("--join-ca"));
+            second.add_args(&["--join-ca", text(&servers.file())]);
+            assert!(second.expect_start_failure().await.contains("--join-cert"));
+            second.add_args(&["--join-cert", text(&user.certificate), "--join-key", text(&user.key)]);
+        }
+        second.restart().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn client_certificate_authenticates_in_the_etcd_apis() {
+    let (cluster, ca) = start("optional").await;
+    let (named, nameless) = (cluster.nodes[0].http(), client(cluster.nodes[0].listen, &ca, None));
+    named.put("/v1/auth/roles/r", r#"{"allow":["read kv/a","read v2/a/*"]}"#).expect(201).await;
+    named.put("/v1/auth/users/localhost", r#"{"roles":["r"]}"#).expect(201).await;
+    named.post("/v1/auth/init", format!(r#"{{"token":"cor_{}"}}"#, "0".repeat(64))).expect(201).await;
+    for (http, statuses) in [(named, [200, 403, 404]), (&nameless, [400, 400, 401])] {
+        http.post("/v3/kv/range", r#"{"key":"YQ=="}"#).expect(statuses[0]).await;
+        http.post("/v3/kv/range", r#"{"key":"Yg=="}"#).expect(statuses[1]).await;
+        http.get("/v2/keys/a").expect(statuses[2]).await;
+    }
+}

@@ -1,0 +1,226 @@
+//! Tests the reloading of the client ports' TLS files while a node runs.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use coracle_tests::certificates::{TestCa, TestCertificate};
+use coracle_tests::cluster::Cluster;
+use coracle_tests::http::{FrameReader, HttpClient};
+use coracle_tests::node::Node;
+use coracle_tests::ports;
+use coracle_tests::wait::{self, TIMEOUT};
+use rustix::process::Signal;
+
+use super::{RELOADED, causes, flag, install, wait_for_log};
+
+const KEPT: &str = "the old ones stay in use";
+
+/// One node that requires certificates, with its files as Kubernetes lays them out.
+struct Scene {
+    cluster: Cluster,
+    ca: TestCa,
+    /// For clients, and the further one.
+    ports: [u16; 2],
+    probes: HttpClient,
+}
+
+impl Scene {
+    async fn start() -> Self {
+        let mut cluster = Cluster::prepare(1);
+        let (folder, ca) = (cluster.folder().to_owned(), TestCa::new(&cluster.folder().join("ca"), "ours"));
+        mount(&folder, "first", &ca.issue("node"), &ca);
+        let node = &mut cluster.nodes[0];
+        for name in ["tls-cert", "tls-key", "tls-client-ca", "tls-client-crl"] {
+            symlink(format!("..data/{name}"), folder.join(name)).unwrap();
+            node.add_args(&[flag(name, &folder.join(name))]);
+        }
+        let (further, probes) = (ports::reserve(), ports::reserve());
+        node.add_args(&[format!("--etcd-listen={further}"), format!("--metrics-listen={probes}")]);
+        node.add_args(&["--tls-client-auth=required"]);
+        let probes = HttpClient::new(&format!("http://127.0.0.1:{probes}"));
+        node.set_http(probes.clone());
+        node.restart().await;
+        Self { ports: [node.listen, further], cluster, ca, probes }
+    }
+
+    fn node(&self) -> &Node {
+        &self.cluster.nodes[0]
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.cluster.folder().join("..data").join(name)
+    }
+
+    /// Whether a new connection is let in, which must be so at both ports or at none.
+    async fn admits(&self, believing: &TestCa, shown: &TestCertificate) -> bool {
+        let mut admitted = Vec::new();
+        for port in self.ports {
+            let reply = client(port, believing, shown).get("/livez").timeout(TIMEOUT).send().await;
+            admitted.push(reply.is_ok_and(|reply| reply.status == 200));
+        }
+        assert_eq!(admitted[0], admitted[1]);
+        admitted[0]
+    }
+
+    async fn shows(&self, sample: &str) {
+        let metrics = self.probes.get("/metrics").expect(200).await.text();
+        assert!(
+            metrics.lines().any(|line| line.strip_prefix("coracle_") == Some(sample)),
+            "{sample}: {metrics}"
+        );
+    }
+}
+
+/// All files in a new folder, and one link that is turned to it.
+fn mount(folder: &Path, version: &str, own: &TestCertificate, ca: &TestCa) {
+    fs::create_dir(folder.join(version)).unwrap();
+    let files = [
+        ("tls-cert", &own.certificate),
+        ("tls-key", &own.key),
+        ("tls-client-ca", &ca.file()),
+        ("tls-client-crl", &ca.revoke(&[])),
+    ];
+    for (name, source) in files {
+        fs::copy(source, folder.join(version).join(name)).unwrap();
+    }
+    symlink(version, folder.join("..new")).unwrap();
+    fs::rename(folder.join("..new"), folder.join("..data")).unwrap();
+}
+
+fn client(port: u16, believing: &TestCa, shown: &TestCertificate) -> HttpClient {
+    client_with(port, believing, shown, |builder| builder)
+}
+
+fn client_with(
+    port: u16,
+    believing: &TestCa,
+    shown: &TestCertificate,
+    more: fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
+) -> HttpClient {
+    let root = reqwest::Certificate::from_pem(&fs::read(believing.file()).unwrap()).unwrap();
+    let shown = reqwest::Identity::from_pem(&shown.pem()).unwrap();
+    HttpClient::with(&format!("https://127.0.0.1:{port}"), |builder| {
+        more(builder).identity(shown).tls_certs_only([root])
+    })
+}
+
+async fn watch(http: &HttpClient) -> FrameReader {
+    let mut frames = http.watch("/v1/kv?prefix=a&watch=true").await;
+    frames.until("synced", TIMEOUT).await;
+    frames
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn symlink_swap_reloads_all_files_without_closing_connections() {
+    let scene = Scene::start().await;
+    let (folder, old) = (scene.cluster.folder(), &scene.ca);
+    let [new, foreign] = ["new", "foreign"].map(|name| TestCa::new(&folder.join(name), "ours"));
+    let (ann, bob) = (old.issue("ann"), new.issue("bob"));
+    let mut frames = watch(&client(scene.ports[0], old, &ann)).await;
+    assert!(scene.admits(old, &ann).await && !scene.admits(old, &bob).await);
+
+    causes(scene.node(), &["for clients", RELOADED], || mount(folder, "second", &new.issue("node"), &new))
+        .await;
+    assert!(scene.admits(&new, &bob).await && !scene.admits(old, &bob).await);
+    for refused in [ann, new.issue_expired("late"), foreign.issue("eve")] {
+        assert!(!scene.admits(&new, &refused).await, "{refused:?}");
+    }
+    client(scene.ports[0], &new, &bob).put("/v1/kv/a", "x").expect(201).await;
+    frames.until("change", TIMEOUT).await;
+
+    causes(scene.node(), &[RELOADED], || scene.node().signal(Signal::HUP)).await;
+    client(scene.ports[0], &new, &bob).put("/v1/kv/a", "y").expect(200).await;
+    frames.until("change", TIMEOUT).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
+    let scene = Scene::start().await;
+    let (node, ca) = (scene.node(), &scene.ca);
+    let other = TestCa::new(&scene.cluster.folder().join("other"), "ours");
+    let (ann, expired, next) =
+        (ca.issue("ann"), ca.issue_expired("expired"), other.issue_until("next", 2090));
+    let read = |file: &Path| fs::read(file).unwrap();
+    let end = "certificate_expiry_timestamp_seconds{setting=\"tls_cert\"}";
+
+    for (name, bytes, why) in [
+        ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "truncated"),
+        ("tls-client-crl", Some(read(&other.revoke(&[]))), "none of the trusted authorities"),
+        ("tls-key", None, "No such file"),
+    ] {
+        let (file, before) = (scene.file(name), read(&scene.file(name)));
+        let damage =
+            || bytes.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes)).unwrap();
+        causes(node, &[KEPT, why, name], damage).await;
+        scene.shows("credentials_refused{port=\"clients\"} 1").await;
+        assert!(scene.admits(ca, &ann).await);
+        causes(node, &[RELOADED], || fs::write(&file, before).unwrap()).await;
+        scene.shows("credentials_refused{port=\"clients\"} 0").await;
+    }
+
+    // In place, and one long after the other.
+    let write = |name, source: &Path| fs::write(scene.file(name), read(source)).unwrap();
+    causes(node, &[KEPT, "does not match the private key"], || write("tls-key", &expired.key)).await;
+    causes(node, &[KEPT, "has expired"], || write("tls-cert", &expired.certificate)).await;
+    causes(node, &[KEPT, "has expired"], || node.signal(Signal::HUP)).await;
+    assert!(scene.admits(ca, &ann).await);
+    causes(node, &[RELOADED], || {
+        write("tls-cert", &next.certificate);
+        write("tls-key", &next.key);
+    })
+    .await;
+    assert!(scene.admits(&other, &ann).await);
+    scene.shows(&format!("{end} 3786912000")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_connections_of_a_revoked_certificate_end() {
+    let scene = Scene::start().await;
+    let (node, ca) = (scene.node(), &scene.ca);
+    let (ann, bob) = (ca.issue("ann"), ca.issue("bob"));
+    let versions: [fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder; 2] =
+        [|it| it.http1_only().tls_version_max(reqwest::tls::Version::TLS_1_2), |it| it];
+    let anns = [0, 1].map(|index| client_with(scene.ports[index], ca, &ann, versions[index]));
+    let mut ended = [watch(&anns[0]).await, watch(&anns[1]).await];
+    let mut staying = watch(&client(scene.ports[0], ca, &bob)).await;
+
+    // A list that is past its next update counts all the same.
+    let list = ca.revoke_until(2001, &[&ann]);
+    causes(node, &[RELOADED], || install(&scene.file("tls-client-crl"), &[&list])).await;
+    for frames in &mut ended {
+        let end = async { while frames.line_within(TIMEOUT).await.is_some() {} };
+        tokio::time::timeout(TIMEOUT, end).await.expect("the stream ends");
+    }
+    // These would resume their sessions if they could.
+    for http in &anns {
+        assert!(http.get("/livez").send().await.is_err());
+    }
+    assert!(!scene.admits(ca, &ann).await && scene.admits(ca, &bob).await);
+    client(scene.ports[0], ca, &bob).put("/v1/kv/a", "x").expect(201).await;
+    staying.until("change", TIMEOUT).await;
+    wait_for_log(node, 0, &["rejected a connection to the client port", "is revoked"]).await;
+    wait_for_log(node, 0, &["a revocation list was due for replacement at 2001"]).await;
+    scene.shows("crl_next_update_timestamp_seconds{setting=\"tls_client_crl\"} 978307200").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_from_a_pipe_is_read_once() {
+    let mut cluster = Cluster::prepare(1);
+    let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
+    let (own, pipe) = (ca.issue("node"), cluster.folder().join("pipe"));
+    assert!(Command::new("mkfifo").arg(&pipe).status().unwrap().success());
+    let node = &mut cluster.nodes[0];
+    node.add_args(&[flag("tls-cert", &own.certificate), flag("tls-key", &pipe)]);
+    node.set_http(client(node.listen, &ca, &own));
+    let key = fs::read(&own.key).unwrap();
+    std::thread::spawn(move || fs::write(pipe, key));
+    node.restart().await;
+    wait_for_log(node, 0, &["will not be reloaded"]).await;
+    causes(node, &["SIGHUP"], || node.signal(Signal::HUP)).await;
+    let http = client(node.listen, &ca, &own);
+    wait::until("an answer", TIMEOUT, || http.get("/livez").send()).await;
+    node.terminate().await;
+    assert!(!node.log().contains(KEPT));
+}

@@ -1,0 +1,135 @@
+//! The clients and the model shared by the lock, semaphore and election workloads: a wait queue for a fixed number of
+//! units.
+//!
+//! Holders write with current and stale tokens, pass a fence, transfer their claims, and have them broken.
+
+mod calls;
+mod model;
+
+use std::cell::RefCell;
+
+use coracle_app::{ApiError, Caller};
+use coracle_recipes::lock::Mode;
+use coracle_store::{ClaimId, Revision};
+
+use super::claims::{self, CALL_TIMEOUT, ClaimKind, ClaimReference, ClaimRules, ClaimSpec, ServedRequest};
+use crate::client::Client;
+use crate::load_context::LoadContext;
+use crate::trace::Time;
+use crate::verdict::{Verdict, ensure};
+use calls::HolderAction;
+
+/// The limit of the semaphore.
+pub const PERMITS: u64 = 3;
+
+/// What is asked of a lock, a semaphore or an election.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Terms {
+    Lock(Mode),
+    Permits(u64),
+    Priority(u8),
+}
+
+struct WaitQueueLoad {
+    rules: ClaimRules,
+    /// The sets of names that clients choose from.
+    names: &'static [&'static [&'static str]],
+    terms: &'static [Terms],
+    /// The grants that clients have received.
+    known: RefCell<Vec<ClaimReference>>,
+    /// The renewed claims, with the time of each renewal request.
+    renewed: RefCell<Vec<(&'static str, ClaimReference, Time)>>,
+}
+
+/// Runs clients that each request one of the sets of names with one of the terms.
+pub async fn run(
+    scene: &LoadContext,
+    rules: ClaimRules,
+    names: &'static [&'static [&'static str]],
+    terms: &'static [Terms],
+) -> Verdict {
+    let line = WaitQueueLoad { rules, names, terms, known: RefCell::default(), renewed: RefCell::default() };
+    let visits = claims::visits(scene, &line).await?;
+    let (ledger, rules) = (scene.ledger(), &line.rules);
+    let mut stays = claims::logged_claims(&ledger, rules.subject);
+    for stay in &mut stays {
+        stay.is_transferred = model::giver(stay.came).is_some();
+    }
+    model::check(scene, rules, &stays, &visits)?;
+    for (name, proof, asked) in line.renewed.take() {
+        let mut holds = stays.iter().filter(|it| it.name == name && it.session == proof.session);
+        let was_held = holds.any(|stay| Some(stay.token) == proof.token && asked <= stay.end());
+        ensure!(was_held, "L6", rules.subject, "{proof} does not hold {name} at {asked:?}, and is renewed");
+    }
+    claims::check_guarantees(scene, rules, &visits, &stays)
+}
+
+impl WaitQueueLoad {
+    /// A recent grant to any client with a lower token. It may still be held.
+    fn older(&self, client: &Client, than: Option<Revision>) -> Option<ClaimReference> {
+        self.known.borrow().iter().rev().filter(|it| it.token < than).nth(client.rng.draw(0..3)).copied()
+    }
+
+    async fn insist(&self, client: &Client, deed: HolderAction, name: &'static str, proof: ClaimReference) {
+        let terms = self.terms[0];
+        let request = async move |app, caller| {
+            deed.serve(&app, Caller { claim: proof.claim, ..caller }, terms, name, proof).await
+        };
+        let what = format!("{deed:?} {name} with {proof}");
+        let call = client.call_until_decided(self.rules.subject, what, CALL_TIMEOUT, request).await;
+        if matches!(deed, HolderAction::Renew) && call.success().is_some() {
+            self.renewed.borrow_mut().push((name, proof, call.sent_at));
+        }
+    }
+}
+
+impl ClaimKind for WaitQueueLoad {
+    type Terms = Terms;
+
+    fn rules(&self) -> &ClaimRules {
+        &self.rules
+    }
+
+    fn wish(&self, client: &Client) -> ClaimSpec<Terms> {
+        ClaimSpec { names: client.rng.pick(self.names), id: None, terms: client.rng.pick(self.terms) }
+    }
+
+    async fn serve(wish: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
+        calls::acquire(wish, serving).await
+    }
+
+    async fn work(&self, client: &Client, wish: &ClaimSpec<Terms>, proof: ClaimReference) {
+        let (rng, name) = (&client.rng, wish.names[0]);
+        self.known.borrow_mut().push(proof);
+        // Now and then the holder stalls, perhaps beyond its ttl.
+        rng.sleep_millis(0..=if rng.chance(0.05) { 2500 } else { 200 }).await;
+        let deed = rng.pick(&[
+            HolderAction::Write,
+            HolderAction::Write,
+            HolderAction::PassFence,
+            HolderAction::Renew,
+            HolderAction::Proclaim,
+        ]);
+        let (deed, proof) = match (rng.draw(0..20), self.older(client, proof.token)) {
+            (0, _) => (HolderAction::Break, proof),
+            (1..=2, Some(ClaimReference { token, .. })) => {
+                (HolderAction::Release, ClaimReference { token, claim: ClaimId::UNNAMED, ..proof })
+            }
+            (3..=7, Some(older)) => (deed, older),
+            _ => (deed, proof),
+        };
+        self.insist(client, deed, name, proof).await;
+    }
+
+    async fn give_back(&self, client: &Client, wish: &ClaimSpec<Terms>, mut proof: ClaimReference) {
+        for name in wish.names {
+            // A transfer takes the hold from all claims of the session.
+            let hands_on = proof.claim == ClaimId::UNNAMED && client.rng.chance(0.1);
+            if let Some(heir) = self.older(client, proof.token).filter(|_| hands_on) {
+                self.insist(client, HolderAction::Transfer(heir.session), name, proof).await;
+            }
+            self.insist(client, HolderAction::Release, name, proof).await;
+            proof.token = None;
+        }
+    }
+}

@@ -1,0 +1,109 @@
+//! Maps the workload's generic calls to lock, semaphore and election operations.
+
+use coracle_app::resources::{election, fence, kv, lock, semaphore};
+use coracle_app::{ApiError, App, Caller};
+use coracle_recipes::election::{Campaign, Candidacy};
+use coracle_recipes::{self as recipes, Condition};
+use coracle_store::command::{Precondition, Put};
+use coracle_store::{Attach, ContentType, Key, ResourceType, SessionId, Value};
+
+use super::{PERMITS, Terms};
+use crate::load::claims::{ClaimReference, ClaimSpec, ServedRequest};
+
+pub async fn acquire(wish: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
+    let (attach, wait) = (serving.patience.attach.clone(), serving.waits);
+    let (name, owner, meta) = (wish.names[0].into(), "".into(), "".into());
+    match wish.terms {
+        Terms::Lock(mode) if wish.names.len() > 1 => {
+            let locks = wish.names.iter().map(|&name| (name.into(), mode)).collect();
+            let claim = lock::MultiLockClaim::new(recipes::lock::AcquireMany { locks, attach, owner, wait })?;
+            serving.claim(claim, |holds| Ok((holds[0].1.session, holds[0].1.token))).await
+        }
+        Terms::Lock(mode) => {
+            let (reentrant, convert) = (false, false);
+            let asked =
+                recipes::lock::Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert };
+            serving.claim(lock::LockClaim(asked), |hold| Ok((hold.session, hold.token))).await
+        }
+        Terms::Permits(permits) => {
+            let limit = Some(PERMITS);
+            let asked =
+                recipes::semaphore::Acquire { semaphore: name, permits, limit, attach, owner, meta, wait };
+            let claim = semaphore::SemaphoreClaim(asked);
+            serving.claim(claim, |hold| hold.map(|it| (it.session, it.token)).map_err(|it| it.error())).await
+        }
+        Terms::Priority(priority) => {
+            let candidacy = Candidacy { priority, value: b"me"[..].into(), content_type: ContentType::Text };
+            let asked = Campaign { election: name, candidacy, attach, owner, wait };
+            serving.claim(election::ElectionClaim(asked), |leader| Ok((leader.session, leader.token))).await
+        }
+    }
+}
+
+/// An action by a holder. If a recipe does not support the action, a write is made instead.
+#[derive(Debug, Clone, Copy)]
+pub enum HolderAction {
+    /// Write a key under `If-Held`.
+    Write,
+    PassFence,
+    Proclaim,
+    Renew,
+    Release,
+    Transfer(SessionId),
+    Break,
+}
+
+impl HolderAction {
+    /// Performs a holder's action. The terms only select the recipe.
+    pub async fn serve(
+        self,
+        app: &App,
+        caller: Caller,
+        of: Terms,
+        name: &str,
+        proof: ClaimReference,
+    ) -> Result<(), ApiError> {
+        use Terms::{Lock, Permits, Priority};
+        let ClaimReference { session, token, .. } = proof;
+        let lock = recipes::lock::LockClaimRef { lock: name.into(), session, token };
+        let permits = recipes::semaphore::PermitClaimRef { semaphore: name.into(), session, token };
+        let lead = recipes::election::CandidateRef { election: name.into(), session, token };
+        let token = token.unwrap_or_default();
+        let (value, content_type) = (Value::from(token.to_string().as_bytes()), ContentType::Text);
+        match (self, of) {
+            (Self::Renew, Lock(_)) => lock::renew(app, &caller, &lock).await.map(drop),
+            (Self::Renew, Permits(_)) => semaphore::renew(app, &caller, &permits).await.map(drop),
+            (Self::Renew, Priority(_)) => election::renew(app, &caller, &lead).await.map(drop),
+            (Self::Release, Lock(_)) => lock::release(app, caller, lock).await.map(drop),
+            (Self::Release, Permits(_)) => semaphore::release(app, caller, permits).await.map(drop),
+            (Self::Release, Priority(_)) => election::resign(app, caller, lead, false).await.map(drop),
+            (Self::Transfer(to), Lock(_)) => lock::transfer(app, caller, lock, to).await.map(drop),
+            (Self::Transfer(to), Permits(_)) => semaphore::transfer(app, caller, permits, to).await.map(drop),
+            (Self::Transfer(to), Priority(_)) => election::transfer(app, caller, lead, to).await.map(drop),
+            (Self::Break, Lock(_)) => lock::break_all(app, caller, name, "stuck".into()).await.map(drop),
+            (Self::Break, Permits(_)) => semaphore::break_all(app, caller, name, "".into()).await.map(drop),
+            (Self::Proclaim, Priority(_)) => {
+                election::proclaim(app, caller, lead, value, content_type).await.map(drop)
+            }
+            (Self::PassFence, _) => fence::check(app, caller, name, token).await.map(drop),
+            (Self::Write | Self::Proclaim | Self::Break, _) => {
+                let held = match of {
+                    Lock(_) => Condition::LockHeld,
+                    Permits(_) => Condition::PermitsHeld,
+                    Priority(_) => Condition::IsLeader,
+                };
+                let guards = vec![held(name.into(), token).encode()];
+                let (key, precondition) = (Key::new(ResourceType::KV, name.as_bytes()), Precondition::None);
+                let put = Put {
+                    key,
+                    value,
+                    content_type,
+                    attach: Attach::None,
+                    precondition,
+                    return_previous: false,
+                };
+                kv::put(app, Caller { guards, ..caller }, put).await.map(drop)
+            }
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Performs a few simulation runs with debug assertions enabled in all crates. `.ci/run` performs more, and the
+//! mutation check.
+
+use std::ops::ControlFlow;
+use std::process::Command;
+
+use coracle_sim::{PlanOverrides, Search};
+use coracle_store::InjectedBug;
+
+/// The exit code and the output of `cargo sim`.
+fn sim(arguments: &str) -> (Option<i32>, String) {
+    let ran = Command::new(env!("CARGO_BIN_EXE_coracle-sim")).args(arguments.split(' ')).output().unwrap();
+    (ran.status.code(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+}
+
+#[test]
+fn first_seeds_violate_no_rule() {
+    let search = Search { seeds: 1..5, overrides: PlanOverrides::default(), threads: 2, is_twice: false };
+    let totals = search.run(|_, _| ControlFlow::Continue(()));
+    assert!(totals.violations.is_empty(), "`cargo sim tell SEED` prints the trace: {:#?}", totals.violations);
+    assert!(totals.runs == 4 && totals.counts["entries"] > 300, "{totals:?}");
+}
+
+#[test]
+fn seed_is_deterministic_across_processes() {
+    let (code, story) = sim("tell 13 --whole");
+    assert!(code == Some(0) && story.contains(" receives ") && story.contains("digest"), "{story}");
+    assert!(sim("tell 13 --whole").1 == story);
+}
+
+#[test]
+fn failing_run_is_minimized() {
+    let (code, story) =
+        sim("run --from 1 --runs 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");
+    assert!(code == Some(1) && story.contains("\nBROKEN L5 "), "{story}");
+    assert!(story.contains("loads: [locks], faults: []"), "{story}");
+}
+
+#[test]
+fn unknown_fault_name_lists_valid_names() {
+    let (code, said) = sim("run --faults kil");
+    assert!(code == Some(2) && said.contains("kill, restart"), "{said}");
+}
+
+#[test]
+fn every_injected_bug_is_documented() {
+    let manual = include_str!("../../../docs/internals/simulation.md");
+    for flaw in InjectedBug::ALL {
+        assert!(manual.contains(&format!("| `{flaw:?}` |")), "{flaw:?}");
+    }
+}
