@@ -205,7 +205,7 @@ async fn each_command_works_with_the_least_rule() {
         (&["write counters/a"], "c counter add a; c counter set a 7; c counter get a"),
         (&["write groups/a"], "upto joined group join a w1"),
         (&["write fences/a"], "c fence check a 7; c fence show a"),
-        (&[], "s=$(c session new -o raw); c session renew $s; c session show $s; c session ls; c session rm $s; upto renewed session new --hold; c version; c cluster members"),
+        (&[], "s=$(c session new -o raw); c session renew $s; c session show $s; c session ls; c session rm $s; upto renewing session new --hold; c version; c cluster members"),
         (&["read cluster"], "c cluster status; c cluster health; c hash"),
     ]
     .into_iter()

@@ -126,7 +126,7 @@ async fn as_wanted(operator: &Operator) {
 const CAUSES: &[&str] = &[
     "are needed. Cannot reach",
     "catching up",
-    "installing a snapshot",
+    "installs its snapshot",
     "rejected by member",
     "is missing acknowledged writes",
     "went backwards",

@@ -1,4 +1,5 @@
-//! The files of `deploy/monitoring` and `docs/operations/monitoring.md`, against what nodes serve and against a real Prometheus.
+//! Checks the files in `deploy/monitoring` and the monitoring documentation against the metrics that nodes serve, and
+//! against a real Prometheus.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -16,6 +17,8 @@ use serde_json::Value;
 use super::{Samples, at, open_port};
 
 const PAGE: &str = include_str!("../../../docs/operations/monitoring.md");
+const METRICS_PAGE: &str = include_str!("../../../docs/reference/metrics.md");
+const ALERTS_PAGE: &str = include_str!("../../../docs/operations/alerts.md");
 const ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yml");
 const ALERT_TESTS: &str = include_str!("../../../deploy/monitoring/alerts.test.yml");
 const CONFIGURATION: &str = include_str!("../../../deploy/monitoring/prometheus.yml");
@@ -89,7 +92,7 @@ async fn the_page_has_a_row_for_each_metric_and_no_file_names_another() {
     let text = reply.text();
     let served: BTreeSet<&str> =
         text.lines().filter(|line| line.starts_with("# TYPE")).flat_map(named).collect();
-    let rows: Vec<Vec<&str>> = PAGE
+    let rows: Vec<Vec<&str>> = METRICS_PAGE
         .lines()
         .filter(|line| line.starts_with("| `coracle_"))
         .map(|row| row.split('|').collect())
@@ -105,18 +108,19 @@ async fn the_page_has_a_row_for_each_metric_and_no_file_names_another() {
         assert_eq!(row[2].split('`').skip(1).step_by(2).collect::<Vec<_>>(), labels, "{name}");
     }
     let (prose, _) = PAGE.split_once("\n## Logs\n").expect("a part about logs");
-    for text in [prose, ALERTS, ALERT_TESTS, DASHBOARD] {
+    for text in [prose, METRICS_PAGE, ALERTS_PAGE, ALERTS, ALERT_TESTS, DASHBOARD] {
         assert_eq!(named(text).difference(&served).collect::<Vec<_>>(), [&""; 0]);
     }
 }
 
 #[test]
 fn each_alert_has_its_section_and_is_tested_quiet_and_firing() {
-    let sections =
-        PAGE.lines().filter_map(|line| line.strip_prefix("### ").filter(|it| it.starts_with("Coracle")));
+    let sections = ALERTS_PAGE
+        .lines()
+        .filter_map(|line| line.strip_prefix("### ").filter(|it| it.starts_with("Coracle")));
     assert_eq!(sections.collect::<Vec<_>>(), alerts());
     for (alert, rule) in alerts().into_iter().zip(ALERTS.split("- alert: ").skip(1)) {
-        let is_critical = PAGE.contains(&format!("### {alert}\n\nCritical: "));
+        let is_critical = ALERTS_PAGE.contains(&format!("### {alert}\n\nCritical: "));
         assert_eq!(is_critical, rule.contains("severity: critical"), "{alert}");
         let is_quiet =
             |line: &str| line.contains(&format!("alertname: {alert},")) && line.contains("exp_alerts: []");
