@@ -15,7 +15,7 @@ fn by(token: &str, call: Call) -> Call {
     call.header("Authorization", &format!("Bearer {token}"))
 }
 
-/// Answers the revision from which on the role has these rules.
+/// Sets the role's rules, and returns the revision at which they take effect.
 async fn allow(http: &Http, rules: &[&str]) -> u64 {
     let body = json!({ "allow": rules, "limits": { "bytes": "1GiB" } }).to_string();
     until("the role is set", PATIENCE, || async {

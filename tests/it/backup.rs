@@ -18,7 +18,7 @@ use coracle_tests::{program, wait};
 use serde_json::Value;
 use tokio::process::Command;
 
-/// The program in a folder, with the words of a line.
+/// Runs `coracle` in a directory with the arguments in `line`.
 fn command(folder: &Path, url: &str, line: &str) -> Command {
     let mut command = Command::new(program::path());
     command.args(line.split(' ')).current_dir(folder).env("CORACLE_URL", url).kill_on_drop(true);
@@ -29,7 +29,7 @@ async fn run(folder: &Path, url: &str, line: &str) -> Output {
     command(folder, url, line).output().await.expect("the program starts")
 }
 
-/// What a line prints that ends well.
+/// Runs a command that must succeed, and returns its output.
 async fn printed(folder: &Path, url: &str, line: &str) -> Vec<u8> {
     let output = run(folder, url, line).await;
     assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
@@ -40,7 +40,7 @@ async fn json(folder: &Path, url: &str, line: &str) -> Value {
     serde_json::from_slice(&printed(folder, url, line).await).expect("JSON")
 }
 
-/// It ends with this code, and says so.
+/// Asserts that a command exits with this code and prints this text.
 async fn fails(folder: &Path, url: &str, line: &str, code: i32, says: &str) {
     let output = run(folder, url, line).await;
     let said = String::from_utf8_lossy(&output.stderr);
@@ -52,7 +52,7 @@ async fn verified(folder: &Path, file: &str) -> Value {
     json(folder, "", &format!("snapshot verify {file}")).await
 }
 
-/// Hidden ones too, sorted.
+/// Returns the sorted file names, including hidden ones.
 fn names(folder: &Path) -> Vec<String> {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut names: Vec<_> = entries.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
@@ -113,7 +113,7 @@ async fn a_follower_gives_every_family_at_one_revision() {
     }
 }
 
-/// Each transaction makes one revision and two keys, so a state of several moments would not add up.
+/// Each transaction creates one revision and two keys, so a backup that mixed revisions would have the wrong key count.
 #[tokio::test(flavor = "multi_thread")]
 async fn under_writes_it_has_all_that_was_acknowledged_and_no_half() {
     let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;

@@ -13,7 +13,7 @@ use coracle_tests::wait;
 use tokio::task::JoinHandle;
 
 const PARTIES: usize = 3;
-/// More than pass together, and no multiple of them: there is always one too many.
+/// More clients than one generation admits, and not a multiple of that number, so one is always left over.
 const WORKERS: usize = 5;
 /// For one call, through as many kills as it meets.
 const PATIENCE: Duration = Duration::from_mins(1);
@@ -61,8 +61,8 @@ impl Barrier {
         Arc::new(Self { kind, path, nodes, history, calls, stop })
     }
 
-    /// The call through one node after the other, under one key, until there is an answer that says how it stands and
-    /// is not 202.
+    /// Retries the request on one node after another, with one idempotency key, until it gets a definite response other
+    /// than 202.
     async fn ask(&self, path: &str) -> (Reply, Interval) {
         let (called, call) = (Instant::now(), self.calls.fetch_add(1, Ordering::Relaxed));
         let key = format!("{}-{call}", self.kind);
@@ -84,7 +84,7 @@ impl Barrier {
         unreachable!("the nodes are asked in turn without an end")
     }
 
-    /// Come once, and go out again if there is an inside. False: it did not come to pass.
+    /// Enters once, and leaves again if it is a double barrier. Returns `false` if the barrier broke.
     async fn pass(&self, who: &str, session: Option<&str>) -> bool {
         let by = session.map_or(String::new(), |session| format!("&session={session}"));
         let (reply, enter) = self.ask(&format!("enter?id={who}{by}&keep=true&wait=2s")).await;
@@ -158,7 +158,7 @@ impl Barrier {
         })
     }
 
-    /// Until so many more generations have come to pass.
+    /// Waits until this many more generations have completed.
     async fn goes_on(&self, more: usize) {
         let before = self.history().generations.len();
         wait::until(&format!("{more} more generations of {}", self.kind), PATIENCE, || async {
@@ -293,7 +293,7 @@ async fn of_the_leader_lets_nobody_pass_too_early_and_leaves_nobody_behind() {
     cluster.converged().await;
 }
 
-/// A sound history, broken in each way.
+/// Checks that each way of corrupting a valid history is detected.
 #[test]
 fn violations_are_told() {
     let start = Instant::now();

@@ -70,7 +70,7 @@ async fn a_flipped_byte_in_the_log_is_refused() {
     has_all(&mut cluster).await;
 }
 
-/// A second after it was written the mark beside the log knows of it.
+/// The high-water mark file covers an entry one second after it was written.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_cut_short_is_refused() {
     let mut cluster = Cluster::start(1).await;
@@ -130,7 +130,7 @@ async fn a_damaged_checkpoint_is_refused() {
     has_all(&mut cluster).await;
 }
 
-/// Whatever byte of whatever file is flipped: the node refuses, or it has everything.
+/// After any byte of any file is flipped, the node either refuses to start or has all of its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_flipped_byte_is_served() {
     let mut cluster = killed().await;

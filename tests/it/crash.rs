@@ -77,7 +77,7 @@ async fn of_the_only_node() {
     end(cluster, load).await;
 }
 
-/// What was read before a crash is read after it, and the log of before begins the log of after.
+/// Reads return the same data after a crash, and the earlier event log is a prefix of the later one.
 #[tokio::test(flavor = "multi_thread")]
 async fn leaves_the_log_as_it_was() {
     let mut cluster = Cluster::start(3).await;
@@ -100,7 +100,7 @@ async fn leaves_the_log_as_it_was() {
     assert_eq!(later.revision(), before.revision() + 1);
 }
 
-/// Ends the load and judges it.
+/// Stops the workload and checks its history.
 async fn end(mut cluster: Cluster, load: Load) {
     load.goes_on(BETWEEN).await;
     let history = load.stop().await;

@@ -13,7 +13,7 @@ async fn follower_says_no_leader() {
     cut_off(false).await;
 }
 
-/// It still believes that it leads: without asking it would take writes that never end.
+/// The node still considers itself the leader. Without a quorum check, it would accept writes that never complete.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_says_no_leader() {
     cut_off(true).await;
@@ -89,7 +89,7 @@ async fn cut_off(leader: bool) {
     cluster.converged().await;
 }
 
-/// The time that a session has left is needed to reach another node.
+/// The client needs the session's remaining time to reach another node.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_are_refused_before_their_deadline() {
     let mut cluster = Cluster::start_with(3, &["--request-timeout", "1m"]).await;

@@ -12,7 +12,7 @@ use coracle_tests::wait;
 
 const SMALL_LOG: [&str; 2] = ["--segment-bytes", "1MiB"];
 
-/// Writes until one is refused; answers how many were not.
+/// Writes until a write is rejected, and returns the number of accepted writes.
 async fn until_refused(http: &Http) -> usize {
     let value = vec![7; 200_000];
     for n in 0..100 {
@@ -108,7 +108,7 @@ async fn of_a_follower_stops_nobody_else() {
     of_one_of_three(false).await;
 }
 
-/// A leader that kept the lead would refuse everybody's writes, though two nodes have room.
+/// If the node kept its leadership, it would reject all writes although two nodes have disk space.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_the_leader_stops_nobody_else() {
     of_one_of_three(true).await;

@@ -15,7 +15,7 @@ use rustix::process::Signal;
 const SMALL: [&str; 6] =
     ["--segment-bytes", "1MiB", "--checkpoint-bytes", "2MiB", "--keep-log-bytes", "2MiB"];
 
-/// Writes values until one is refused for want of room; answers how many were not.
+/// Writes values until one is rejected for lack of space, and returns the number of accepted writes.
 async fn fill(http: &Http, prefix: &str) -> usize {
     let value = vec![7; 100_000];
     for n in 0..2000 {
@@ -29,8 +29,8 @@ async fn fill(http: &Http, prefix: &str) -> usize {
     panic!("the disk does not fill")
 }
 
-/// Writes so many values, each as soon as it is taken, and then fills the rest. The room of what was deleted comes back in
-/// steps, as history and checkpoints let go of it: the first refusal says nothing about how much there is.
+/// Writes this many values, retrying each until it is accepted, and then fills the disk. Deleted data is reclaimed in
+/// steps, as history and checkpoints release it, so the first rejection does not show how much space there is.
 async fn fill_with_at_least(values: usize, http: &Http, prefix: &str) {
     for n in 0..values {
         wait::until(&format!("value {n} of {prefix} has room"), Duration::from_secs(90), || async {
@@ -60,7 +60,7 @@ async fn takes_writes(http: &Http) {
     .await;
 }
 
-/// Deletes used to free nothing, not even after a restart: the checkpoint that would have known of them had no room.
+/// Regression test: deletes freed nothing, even after a restart, because there was no space for their checkpoint.
 #[tokio::test(flavor = "multi_thread")]
 async fn deleting_makes_room_on_a_disk_full_of_own_data() {
     let mut cluster = Cluster::prepare(1);
@@ -94,7 +94,8 @@ async fn deleting_makes_room_on_a_disk_full_of_own_data() {
     }
 }
 
-/// The entry that judges a change of members was refused for want of room: just when a larger disk was to join.
+/// Regression test: the entry that authorizes a membership change was rejected for lack of space, which kept a node
+/// with a larger disk from joining.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_closed_cluster_with_a_full_disk_takes_a_member() {
     const ADMIN: &str = "cor_0123456789012345678901234567890123456789012";
@@ -115,7 +116,7 @@ async fn a_closed_cluster_with_a_full_disk_takes_a_member() {
     by_admin(http.post("/v1/members", member)).expect(201).await;
 }
 
-/// Two segments of the log, of 64 MiB each, used to have no room here: the node never got ready.
+/// Regression test: two log segments of 64 MiB did not fit on this disk, so the node never became ready.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_small_disk_needs_no_settings() {
     let mut cluster = Cluster::prepare(1);
@@ -132,7 +133,7 @@ async fn a_small_disk_needs_no_settings() {
     }
 }
 
-/// SIGTERM used to wait for room, for ever.
+/// Regression test: shutdown on `SIGTERM` waited indefinitely for disk space.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_on_a_full_disk_stops_within_the_grace() {
     let mut cluster = Cluster::prepare(1);
@@ -152,7 +153,7 @@ async fn a_node_on_a_full_disk_stops_within_the_grace() {
     assert_eq!(http.get("/v1/kv?count_only=true").expect(200).await.number("count"), written as u64);
 }
 
-/// openraft takes any error of an installation for the end of the node.
+/// openraft treats any error during a snapshot installation as fatal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_waits_for_room() {
     let mut cluster = Cluster::prepare(1);
@@ -195,7 +196,7 @@ async fn a_snapshot_waits_for_room() {
     cluster.converged().await;
 }
 
-/// There what is written over goes somewhere else: the node used to stop on a full disk, and did not start again.
+/// Regression test: overwrites need new space on Btrfs, so the node stopped on a full disk and could not restart.
 #[tokio::test(flavor = "multi_thread")]
 async fn btrfs_may_be_full_too() {
     let mut cluster = Cluster::prepare(1);

@@ -14,7 +14,8 @@ async fn waiting(http: &Http, lock: &str) -> Vec<Value> {
     lock["waiters"].as_array().expect("waiters").iter().map(|waiter| waiter["owner"].clone()).collect()
 }
 
-/// A claim that a stopping node answers with `none` was once granted minutes later, to nobody.
+/// Regression test: a claim that a stopping node had failed with effect `none` was granted minutes later, without a
+/// client.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_leaves_no_claim_of_which_it_says_that_there_is_none() {
     let mut cluster = Cluster::start(3).await;
@@ -54,7 +55,7 @@ async fn a_stopping_node_leaves_no_claim_of_which_it_says_that_there_is_none() {
     assert_eq!(waiting(&there, "l").await, ["key", "kept"]);
 }
 
-/// What a producer sent who waits for its release, and what a receiver has acknowledged, is there.
+/// A waiting producer's message and a waiting receiver's acknowledgements have taken effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stopping_node_does_not_deny_what_its_waiting_callers_have_done() {
     let mut cluster = Cluster::start(3).await;

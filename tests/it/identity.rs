@@ -55,7 +55,7 @@ async fn a_rolled_back_directory_is_refused() {
     write(&cluster, leader, "after").await;
 }
 
-/// Only the log is of yesterday: the high-water mark beside it knows.
+/// Only the log is rolled back, which the high-water mark file reveals.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_log_is_refused_without_any_peer() {
     let mut cluster = Cluster::start(1).await;
@@ -108,7 +108,7 @@ async fn the_directory_of_another_cluster_is_refused() {
     assert_eq!(list.number("count"), 0);
 }
 
-/// Whoever is told to join never founds a cluster of its own, also after a start that was cut short.
+/// A node with `--join` never bootstraps its own cluster, even after an interrupted start.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_told_to_join_never_founds() {
     let cluster = Cluster::start(1).await;

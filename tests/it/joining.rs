@@ -41,7 +41,7 @@ async fn who_joins_waits_for_the_cluster_and_says_for_what() {
     assert_eq!(members(&cluster).await.len(), 2);
 }
 
-/// It ran on for ever, and said that a leader would be elected.
+/// Regression test: the node kept running, and reported that a leader would be elected.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_learner_that_is_removed_ends() {
     let cluster = Cluster::start(1).await;
@@ -83,7 +83,7 @@ impl Drop for Process {
     }
 }
 
-/// A node that nobody names.
+/// Starts a node without `--name`.
 fn nameless(data: &Path, join: Option<&str>) -> (Process, Http) {
     let (listen, peers) = (ports::reserve(), ports::reserve());
     let mut command = std::process::Command::new(program::path());
@@ -106,7 +106,7 @@ async fn name(http: &Http) -> String {
     .await
 }
 
-/// Who gives no name gets one, also when several ask at once, and keeps it wherever it is started.
+/// A node without a name is assigned one, even when several join at once, and keeps it wherever it is started.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_members_take_the_first_free_names() {
     let cluster = Cluster::start(1).await;
@@ -132,7 +132,7 @@ fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
     (output.status.code(), format!("{out}{err}"))
 }
 
-/// `replace` while the member lives, then for the dead one: whoever joins takes its place, and the command sees it vote.
+/// Runs `cluster replace` for a live member, then for a dead one. The joining node takes its place and becomes a voter.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_replaced_by_one_command() {
     let mut cluster = Cluster::start(3).await;
@@ -161,7 +161,7 @@ async fn a_dead_member_is_replaced_by_one_command() {
     assert_eq!(voters.count(), 3, "{members}");
 }
 
-/// What `cluster join` admits can be started, and asked again it is the same member.
+/// A member admitted by `cluster join` can be started, and repeating the command returns the same member.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_was_admitted_beforehand_can_be_started() {
     let cluster = Cluster::start(1).await;
@@ -196,7 +196,7 @@ async fn changes_of_members_are_guarded_and_repeated_safely() {
     http.delete(&path).refused(404, "member_not_found").await;
 }
 
-/// What one node answers is never taken for the health of another.
+/// One node's response is never mistaken for the health of another.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_not_healthy_because_another_answers() {
     let mut cluster = Cluster::prepare(3);

@@ -20,7 +20,7 @@ async fn lock(http: &Http, name: &str) -> Value {
     if reply.status == 404 { json!({"holders": [], "waiters": []}) } else { reply.json() }
 }
 
-/// Waits until so many stand in line.
+/// Waits until the lock has this many waiters.
 async fn waiters(http: &Http, name: &str, count: usize) {
     wait::until(&format!("{count} in line for {name}"), Duration::from_secs(15), || async {
         let lock = lock(http, name).await;
@@ -30,7 +30,7 @@ async fn waiters(http: &Http, name: &str, count: usize) {
     .await;
 }
 
-/// Stands in line on its own task.
+/// Waits for the lock in a separate task.
 fn wait_for(http: &Http, name: &str, session: &str) -> tokio::task::JoinHandle<anyhow::Result<Reply>> {
     let call = http
         .post(&format!("/v1/locks/{name}/acquire?session={session}&wait=1m"), "")
@@ -192,7 +192,7 @@ async fn a_kept_place_is_resumed_on_another_node() {
     two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").expect(200).await;
 }
 
-/// With twenty contenders for fifty turns each nobody is ever inside with another.
+/// Twenty contenders acquire the lock fifty times each, and their holds never overlap.
 #[tokio::test(flavor = "multi_thread")]
 async fn exclude() {
     let cluster = Cluster::start(3).await;

@@ -58,7 +58,7 @@ async fn wait_cheaply_and_wake_together() {
     println!("all were told within {:?}", rung.elapsed());
 }
 
-/// Three hundred in one line, each told only when it is its turn, through kills of the leader.
+/// Three hundred waiters are each granted the lock in turn, while leaders are killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn stand_in_one_line() {
     let mut cluster = Cluster::start(3).await;

@@ -10,7 +10,7 @@ use coracle_tests::node::Node;
 use coracle_tests::wait;
 use serde_json::Value;
 
-/// So little log is kept that whoever is new needs a snapshot.
+/// Retains so little log that a new member needs a snapshot.
 const LITTLE_LOG: [&str; 4] = ["--keep-log-entries", "200", "--segment-bytes", "1MiB"];
 
 #[tokio::test(flavor = "multi_thread")]

@@ -22,7 +22,7 @@ use self::tap::{Mishap, Tap};
 const MOST: usize = 1536 * 1024;
 const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/etcd-file/tests/etcd.db");
 
-/// The exit code, the summary, and what was said.
+/// Runs the import, and returns its exit code, summary and error output.
 async fn import(url: &str, source: &str, options: &[&str]) -> (i32, Value, String) {
     let mut command = Command::new(program::path());
     command.args(["import-etcd", "--timeout", "2m", "-u", url, source]).args(options);
@@ -31,7 +31,7 @@ async fn import(url: &str, source: &str, options: &[&str]) -> (i32, Value, Strin
     (output.status.code().unwrap(), summary, String::from_utf8_lossy(&output.stderr).into_owned())
 }
 
-/// It ends well, with these numbers in its summary. Answers what was said.
+/// Asserts that the import succeeds with these counts, and returns its error output.
 async fn imports(url: &str, source: &str, options: &[&str], numbers: Value) -> String {
     let (code, summary, said) = import(url, source, options).await;
     assert_eq!(code, 0, "{said}");
@@ -79,7 +79,7 @@ async fn contents(http: &Http, at: i64) -> Contents {
     Contents { revision: number(&range["header"]["revision"]), keys, leases, ..Contents::default() }
 }
 
-/// All that moves has moved, and each key has been written once, after all that the source has seen.
+/// Asserts that all importable data was imported, and that each key was written once, above the source's revision.
 async fn has(http: &Http, source: &Contents) {
     let moving = |contents: &Contents| -> BTreeMap<_, _> {
         contents.keys.iter().map(|entry| (entry.key.clone(), (entry.value.clone(), entry.lease))).collect()

@@ -12,7 +12,8 @@ const PLACES: usize = 8;
 const REFUSED: usize = 200;
 const PATIENCE: Duration = Duration::from_mins(4);
 
-/// A log that does not get on fills all places; then only what frees something is taken. Nothing taken is lost.
+/// A stalled log uses up all admission slots. Then only requests that free resources are admitted, and none of the
+/// admitted requests is lost.
 #[tokio::test(flavor = "multi_thread")]
 async fn behind_a_log_that_stands_still() {
     let mut cluster = Cluster::start_with(3, &["--max-requests", "8", "--request-timeout", "3m"]).await;
@@ -85,7 +86,7 @@ fn sent(call: impl Future<Output = anyhow::Result<Reply>> + Send + 'static) -> J
     tokio::spawn(async move { call.await.expect("an answer") })
 }
 
-/// Waits until so many requests are worked on, beside the one that asks.
+/// Waits until this many requests are in progress, not counting the metrics request.
 async fn in_flight(http: &Http, count: usize) {
     wait::until("so many requests are in flight", wait::PATIENCE, || async {
         let metrics = http.get("/metrics").send().await?.text();

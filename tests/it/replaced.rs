@@ -14,7 +14,7 @@ use coracle_tests::wait;
 const WRITERS: usize = 64;
 const SESSIONS: usize = 8;
 
-/// The highest revision that anybody was told of.
+/// The highest revision that any client has seen.
 type Told = Arc<AtomicU64>;
 
 async fn write(nodes: Vec<Http>, writer: usize, told: Told, stop: Arc<AtomicBool>) {
@@ -28,7 +28,7 @@ async fn write(nodes: Vec<Http>, writer: usize, told: Told, stop: Arc<AtomicBool
     }
 }
 
-/// Read at a node, which must know everything that anybody was told of before.
+/// Reads from a node, which must reflect every revision that a client has already seen.
 async fn read(node: Http, told: Told) -> Result<(), String> {
     let before = told.load(Ordering::SeqCst);
     match node.get("/v1/kv/w0").patience(Duration::from_secs(10)).send().await {

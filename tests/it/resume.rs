@@ -14,8 +14,9 @@ use tokio::task::JoinHandle;
 
 const PATIENCE: Duration = Duration::from_secs(40);
 
-/// A kind of call that waits. In its lines `{n}` is the object, `{who}` the caller, `{by}` what the caller lives with, `{holder}`
-/// the session of whoever is in the way, `{first}` the session that was granted first, `{rev}` the revision before it all.
+/// A kind of waiting request. In its templates, `{n}` is the object, `{who}` the caller, `{by}` the caller's lifetime
+/// parameter, `{holder}` the blocking session, `{first}` the session that was granted first, and `{rev}` the initial
+/// revision.
 struct Waiting {
     name: &'static str,
     /// What must be there, or in the way.
@@ -30,7 +31,7 @@ struct Waiting {
     callers: Callers,
 }
 
-/// How a repeated call is known to be the same.
+/// How a retry is identified as the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
     /// Its session.
@@ -353,7 +354,7 @@ async fn open(http: &Http) -> String {
     http.post("/v1/sessions?ttl=5m", "").expect(201).await.member("id")
 }
 
-/// All that waits, waiting at one node and with a rival at another; the first is killed; all go on at the third.
+/// Starts every kind of wait on one node with a rival on another, kills the first node, and resumes on the third.
 async fn killed(cluster: &mut Cluster, victim: usize, round: &str) {
     let nodes = cluster.https();
     let (a, b, c) = (&nodes[victim], &nodes[(victim + 1) % 3], &nodes[(victim + 2) % 3]);

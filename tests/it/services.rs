@@ -23,8 +23,8 @@ fn body(n: usize) -> String {
     format!(r#"{{"address":"10.0.0.{n}","port":80,"zone":"z{}"}}"#, n % 3)
 }
 
-/// Renews until told to stop; when the last answered renewal was sent. Panics if it is told that the instance is gone
-/// although the last renewal still counted.
+/// Renews until stopped, and returns when the last successful renewal was sent. Panics if the instance is reported gone
+/// while that renewal is still valid.
 async fn keep(
     nodes: Vec<Http>,
     mut node: usize,
@@ -191,7 +191,8 @@ async fn lists_watches_and_picks_agree() {
     cluster.converged().await;
 }
 
-/// A node that is a moment behind once renewed what was gone, and reports and renewals of a former generation.
+/// Regression test: a lagging node renewed removed instances, and accepted reports and renewals of a previous
+/// generation.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_renewal_knows_what_has_just_happened_at_another_node() {
     let cluster = Cluster::start(3).await;

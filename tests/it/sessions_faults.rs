@@ -15,14 +15,14 @@ use serde_json::Value;
 const TTL: Duration = Duration::from_secs(3);
 const SESSIONS: usize = 24;
 
-/// What the keeper of one session knows at its end: when the last good renewal was sent, and when it was told it is over.
+/// When a client sent its session's last successful renewal, and when it learned that the session had ended.
 struct Kept {
     session: String,
     sent: Instant,
     told: Option<Instant>,
 }
 
-/// Renews until it is told to stop, or that it is over; whoever does not answer is left for the next.
+/// Renews until stopped or until the session has ended, and fails over when a node does not respond.
 async fn keep(
     nodes: Vec<Http>,
     mut node: usize,

@@ -11,7 +11,7 @@ use coracle_tests::wait::{PATIENCE, until};
 use serde_json::Value;
 
 const GIB: u64 = 1 << 30;
-/// In the log of a node whose flags are not in force.
+/// The log message of a node whose flags are not in effect.
 const DIFFERS: &str = "this node's flag differs from the cluster setting";
 
 /// Stops a node and starts it with these flags.
@@ -52,7 +52,8 @@ async fn lead(cluster: &mut Cluster, index: usize) {
     assert_eq!(cluster.leader().await, index);
 }
 
-/// Each of the flags was that of the whole cluster as soon as this member led: writes were refused, old revisions gone.
+/// Regression test: a member's flags applied to the whole cluster once it became the leader, which rejected writes and
+/// discarded old revisions.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_flags_of_one_member_change_nothing_and_it_says_so() {
     let mut cluster = Cluster::start(3).await;
@@ -71,7 +72,7 @@ async fn the_flags_of_one_member_change_nothing_and_it_says_so() {
     cluster.nodes[one].http().put("/v1/kv/a", vec![b'x'; 2000]).expect(201).await;
 }
 
-/// A default that was given was nobody's wish, and a flag that was taken away stayed for ever.
+/// Regression test: a flag set to its default was ignored, and a removed flag stayed in effect forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_of_all_come_into_force_and_the_default_comes_back() {
     let mut cluster = Cluster::start_with(3, &["--quota", "1KiB"]).await;
@@ -116,7 +117,7 @@ async fn a_setting_that_outlasts_its_flag_is_logged() {
     .await;
 }
 
-/// Each names one setting, through all members at once: none takes back what another has done.
+/// Concurrent requests to all members each change one setting, and none undoes another.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_at_the_same_time_add_up() {
     let mut cluster = Cluster::start(3).await;

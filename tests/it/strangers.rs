@@ -17,7 +17,7 @@ async fn writes(node: &Node) {
     .await;
 }
 
-/// A copy would vote twice, and lead where nobody finds it.
+/// A cloned node would vote twice, and could become a leader that its peers cannot reach.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_copied_machine_is_named_and_stops() {
     let mut cluster = Cluster::start(3).await;
@@ -45,7 +45,7 @@ async fn a_copied_machine_is_named_and_stops() {
     assert!(cluster.nodes[copied].runs());
 }
 
-/// One machine has lost its volume and founded a cluster of its own; then the others restart, one after the other.
+/// One machine loses its volume and bootstraps its own cluster. Then the others restart one at a time.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stranger_at_one_address_stops_nobody_who_has_data() {
     let mut cluster = Cluster::start(3).await;
@@ -71,7 +71,7 @@ async fn a_stranger_at_one_address_stops_nobody_who_has_data() {
     assert!(cluster.nodes.iter_mut().all(Node::runs));
 }
 
-/// One of three was told something else: it stops and says what, and the others go on.
+/// One of three initial members has different settings. It stops and reports the difference, and the others continue.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_slip_at_founding_stops_only_who_made_it() {
     let mut cluster = Cluster::prepare(3);

@@ -179,7 +179,7 @@ async fn peers_trust_their_own_authority_only() {
     says(&cluster.nodes[(node + 1) % 3], &[&cluster.nodes[node].peer_address(), "is back"]).await;
 }
 
-/// Until one line since its start has all these.
+/// Waits for a log line since the node's last start that contains all of `words`.
 async fn says(node: &Node, words: &[&str]) {
     wait::until(&format!("{} says {words:?}", node.name), wait::PATIENCE, || async {
         let said = node.said();

@@ -24,7 +24,7 @@ async fn figure(http: &Http, name: &str) -> anyhow::Result<u64> {
     line.and_then(|number| number.parse().ok()).ok_or_else(|| anyhow::anyhow!("no {name} in {metrics}"))
 }
 
-/// Ctrl-S, `less`, a collector that hangs: a pipe takes 64 KiB, and then a write to it waits for ever.
+/// A pipe holds 64 KiB, and then writes block. This happens with Ctrl-S, `less` or a hung log collector.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_that_nobody_reads_stops_nothing() {
     let mut cluster = Cluster::prepare(1);
@@ -78,7 +78,7 @@ async fn fill(http: &Http, before: u64) {
     .await;
 }
 
-/// Each of them cost all that it was to be sent, in the node and once more in the kernel.
+/// Regression test: each stream buffered all of its pending data, in the node and again in the kernel.
 #[tokio::test(flavor = "multi_thread")]
 async fn streams_that_nobody_reads_cost_little() {
     const STREAMS: u64 = 300;

@@ -10,7 +10,7 @@ use serde_json::Value;
 
 const SOON: Duration = Duration::from_secs(10);
 
-/// Follows a prefix for ever, from node to node, and keeps what it was told.
+/// Watches a prefix indefinitely with failover between nodes, and records the events.
 pub async fn follow(nodes: Vec<Http>, prefix: &str, until: tokio::sync::watch::Receiver<u64>) -> Vec<Change> {
     let mut changes: Vec<Change> = Vec::new();
     let (mut after, mut node, mut streams) = (0, 0, 0);

@@ -39,7 +39,7 @@ async fn serving(head: &str, body: &[u8], closes: bool) -> String {
     url
 }
 
-/// As from a proxy of HTTP/1.0: only the bytes tell whether they are all.
+/// An HTTP/1.0 response head without a length, so only the content reveals a truncation.
 const UNTIL_CLOSED: &str = "HTTP/1.0 200 OK\r\n\r\n";
 
 fn flipped(bytes: &[u8], at: usize) -> Vec<u8> {

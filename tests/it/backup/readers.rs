@@ -13,7 +13,7 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::{fails, names, printed, verified};
 
-/// More than fits between the thread of a backup and its reader.
+/// More data than the buffers between the backup thread and the client can hold.
 const BULK: Backup = Backup { bytes: 3 << 20, size: 100_000 };
 
 /// A download that has begun, and of which no more is read.
@@ -44,7 +44,7 @@ async fn broken_off(node: &Node, times: usize, why: &str) {
     .await;
 }
 
-/// The rest of it lacks the last chunk, by which any client of HTTP knows.
+/// Asserts that the response lacks its final chunk, which lets any HTTP client detect the truncation.
 async fn is_cut(mut stream: TcpStream) {
     let mut rest = Vec::new();
     let _ = stream.read_to_end(&mut rest).await;

@@ -6,14 +6,14 @@ use coracle_tests::cluster::Cluster;
 
 use super::{begin, open, stay, taken_back, waiting};
 
-/// How each is taken, renewed and given back.
+/// The acquire, renew and release requests of each kind of claim.
 const LINES: [[&str; 3]; 3] = [
     ["/v1/locks/x/acquire?", "/v1/locks/x/renew?", "/v1/locks/x/release?"],
     ["/v1/semaphores/x/acquire?limit=1&", "/v1/semaphores/x/renew?", "/v1/semaphores/x/release?"],
     ["/v1/elections/x/campaign?", "/v1/elections/x/renew?", "/v1/elections/x/resign?"],
 ];
 
-/// Leaving the line does nothing once the grant is there, and the session lives on.
+/// Leaving the wait queue has no effect once the claim is granted, and the session stays alive.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_gave_up_at_a_paused_node_does_not_keep_the_grant() {
     let mut cluster = Cluster::start(3).await;

@@ -17,7 +17,7 @@ async fn open(http: &Http) -> String {
     http.post("/v1/sessions?ttl=10m", "").expect(201).await.member("id")
 }
 
-/// A request whose caller goes away when this is dropped.
+/// A request whose client disconnects when this value is dropped.
 async fn begin(node: &Node, path: &str) -> TcpStream {
     let mut stream = TcpStream::connect(node.address()).await.expect("a connection");
     let request = format!("POST {path} HTTP/1.1\r\nHost: localhost\r\nContent-Length: 0\r\n\r\n");
@@ -25,7 +25,7 @@ async fn begin(node: &Node, path: &str) -> TcpStream {
     stream
 }
 
-/// A request whose caller goes while its entry is on the way to the leader.
+/// Sends a request and disconnects while its entry is on the way to the leader.
 async fn give_up_under_way(leader: &Node, node: &Node, path: &str) {
     leader.pause();
     let gone = begin(node, path).await;
@@ -52,8 +52,8 @@ async fn waiting(node: &Node, count: usize) {
     .await;
 }
 
-/// Wait until a node has taken back all that it is going to for the callers that have gone: one more goes, with the longest
-/// grace there is.
+/// Waits until a node has withdrawn the claims of all disconnected clients, by disconnecting one more with the longest
+/// grace period.
 async fn taken_back(node: &Node) {
     let (http, session) = (node.http(), open(node.http()).await);
     let lock = format!("/v1/locks/{session}");

@@ -173,7 +173,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
     );
 }
 
-/// Nothing is asked behind the user's back that needs more.
+/// No command makes a hidden request that needs more permissions.
 #[tokio::test]
 async fn each_command_works_with_the_least_rule() {
     let scene = closed().await;

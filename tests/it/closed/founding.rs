@@ -13,7 +13,7 @@ use coracle_tests::{program, wait};
 
 use crate::supervisor::scene::eventually;
 
-/// Founders that are not started yet, each with a file of its own for the token.
+/// Prepares initial members, each with its own token file, without starting them.
 fn founders(count: usize) -> Cluster {
     let mut cluster = Cluster::prepare(count);
     for node in &mut cluster.nodes {

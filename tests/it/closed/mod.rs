@@ -9,18 +9,19 @@ mod secrets;
 
 use crate::supervisor::scene::Scene;
 
-/// `c` is the program, `admin` the same as the administrator, and `fails` prints the exit code and what was said.
+/// Shell helpers: `c` runs `coracle`, `admin` runs it as the administrator, and `fails` prints the exit code and error
+/// output.
 const WORDS: &str = r#"set -e; c() { coracle "$@"; }; admin() { coracle --token-file admin.token "$@"; }
 quiet() { "$@" >/dev/null; }; fails() { "$@" 2>err >/dev/null || echo $?; cat err; };"#;
 
-/// What a line prints that must end well.
+/// Runs a shell line that must succeed, and returns its output.
 fn run(scene: &Scene, line: &str) -> String {
     let output = scene.command(&format!("{WORDS} {line}")).output().expect("a shell");
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Each line prints what stands beside it, where `…` is any text.
+/// Asserts that each line prints the expected text, in which `…` matches anything.
 fn prints(scene: &Scene, lines: &[(&str, &str)]) {
     for (line, expected) in lines {
         let printed = run(scene, line);

@@ -31,21 +31,21 @@ fn coracle(folder: &Path, words: impl IntoIterator<Item = impl AsRef<OsStr>>) ->
     Command::new(program::path()).args(words).current_dir(folder).output().expect("it runs")
 }
 
-/// What a line prints that must end well.
+/// Runs a command that must succeed, and returns its output.
 fn run(folder: &Path, line: &str) -> String {
     let output = coracle(folder, line.split(' '));
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
-/// Put the contents of these files into one, at once.
+/// Atomically replaces a file with the concatenation of these files.
 fn install(file: &Path, sources: &[&Path]) {
     let bytes: Vec<u8> = sources.iter().flat_map(|source| fs::read(source).expect("a file")).collect();
     let draft = file.with_extension("draft");
     fs::write(&draft, bytes).and_then(|()| fs::rename(draft, file)).expect("a file");
 }
 
-/// Until one line of its log, behind so many bytes, has all these.
+/// Waits for a log line after byte offset `since` that contains all of `words`.
 async fn says(node: &Node, since: usize, words: &[&str]) {
     wait::until(&format!("{} says {words:?}", node.name), PATIENCE, || async {
         let said = node.log().split_off(since);
@@ -54,7 +54,7 @@ async fn says(node: &Node, since: usize, words: &[&str]) {
     .await;
 }
 
-/// Do this, and wait until the node says that.
+/// Runs an action, and waits until the node logs the expected words.
 async fn causes(node: &Node, words: &[&str], change: impl FnOnce()) {
     let since = node.log().len();
     change();

@@ -277,7 +277,7 @@ async fn a_revoked_member_is_cut_off_while_it_runs() {
     cluster.converged().await;
 }
 
-/// In a network of its own, where all addresses are only loopback.
+/// Runs in its own network namespace, where a wildcard address means only loopback.
 #[test]
 fn an_open_port_is_said_in_four_places() {
     const SCRIPT: &str = r#"ip link set lo up || exit

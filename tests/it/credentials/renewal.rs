@@ -54,7 +54,7 @@ impl Scene {
         self.cluster.folder().join("..data").join(name)
     }
 
-    /// Whether a new connection is let in, which must be so at both ports or at none.
+    /// Returns whether a new connection is accepted. Both ports must agree.
     async fn admits(&self, believing: &Authority, shown: &Identity) -> bool {
         let mut admitted = Vec::new();
         for port in self.ports {
@@ -74,7 +74,7 @@ impl Scene {
     }
 }
 
-/// All files in a new folder, and one link that is turned to it.
+/// Writes all files to a new directory, and switches one symbolic link to it.
 fn mount(folder: &Path, version: &str, own: &Identity, ca: &Authority) {
     fs::create_dir(folder.join(version)).unwrap();
     let files = [

@@ -18,12 +18,12 @@ fn b64(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-/// One call that succeeds.
+/// Sends a request that must succeed.
 async fn v3(http: &Http, path: &str, body: Value) -> Value {
     http.post(&format!("/v3/{path}"), body.to_string()).patience(PATIENCE).expect(200).await.json()
 }
 
-/// The text of the error of one that does not.
+/// Sends a request that must fail, and returns the error text.
 async fn refused(http: &Http, path: &str, body: Value, status: u16) -> String {
     let reply = http.post(&format!("/v3/{path}"), body.to_string()).send().await.unwrap();
     assert_eq!(reply.status, status, "{reply:?}");

@@ -11,8 +11,8 @@ use super::look;
 use super::operator::Operator;
 use super::steps::any_order;
 
-/// The machine comes back with a new disk and is started as always. One that is not told of any other founds a cluster of
-/// its own: nothing tells it from a first start.
+/// Restarts a machine with an empty disk and its usual command line. A node that knows no other member bootstraps a new
+/// cluster, because this looks like a first start.
 pub async fn lose_one(operator: &mut Operator) {
     let knows_others = |index: &usize| {
         let line = operator.members[*index].command_line();
@@ -28,7 +28,7 @@ pub async fn lose_one(operator: &mut Operator) {
     replace(operator, index).await;
 }
 
-/// A backup of yesterday in the place of what is there.
+/// Replaces a data directory with an older copy.
 pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     let index = operator.any();
     let data = operator.members[index].data().to_owned();
@@ -63,7 +63,7 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     replace(operator, index).await;
 }
 
-/// Both run, with one identity: the copy is told, and ends.
+/// Runs a copy alongside its original. The copy is rejected and exits.
 pub async fn clone_a_machine(operator: &mut Operator) {
     let index = operator.any();
     let data = operator.members[index].data().to_owned();
@@ -83,8 +83,8 @@ pub async fn clone_a_machine(operator: &mut Operator) {
     operator.empties(copy.data());
 }
 
-/// Backups were made of one member after the other, so they do not fit together. The last one reaches furthest: the
-/// cluster begins anew with it.
+/// The members were backed up one after another, so the copies are inconsistent. The cluster is recovered from the last
+/// one, which has the most data.
 pub async fn restore_a_backup(operator: &mut Operator) {
     let (before, _) = operator.writes.hold().await;
     let folders: Vec<PathBuf> = operator.members.iter().map(|node| node.data().to_owned()).collect();

@@ -82,7 +82,7 @@ async fn all(http: &Http, path: &str) -> Vec<Value> {
     }
 }
 
-/// Nobody writes now: all come to one revision, and at one revision there is one state.
+/// With writes paused, all members must reach the same revision and state.
 async fn one_state(operator: &Operator) {
     wait::until("all members are at one revision", LONG, || async {
         let mut states = BTreeMap::<u64, String>::new();
@@ -97,7 +97,7 @@ async fn one_state(operator: &Operator) {
     .await;
 }
 
-/// The cluster is what the operator has made of it.
+/// Checks that the cluster matches the operator's changes.
 async fn as_wanted(operator: &Operator) {
     let wanted: BTreeSet<String> = operator.members.iter().map(|node| node.name.clone()).collect();
     let of = |listed: &Value, role: &str| {
@@ -122,7 +122,7 @@ async fn as_wanted(operator: &Operator) {
     .await;
 }
 
-/// What a node says that does not serve: in its log since it was started, or at `/readyz`.
+/// The causes that a node which cannot serve may report, in its log since the last start or at `/readyz`.
 const CAUSES: &[&str] = &[
     "are needed. Cannot reach",
     "catching up",

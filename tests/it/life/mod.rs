@@ -16,7 +16,7 @@ mod writes;
 
 use operator::Operator;
 
-/// Lives by itself, and steps in each.
+/// The default number of scenarios, and the steps in each.
 const LIVES: u64 = 2;
 const STEPS: usize = 7;
 

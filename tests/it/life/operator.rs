@@ -19,14 +19,14 @@ use tokio::time::timeout;
 use super::look;
 use super::writes::Writes;
 
-/// So little that who was away needs a snapshot now and then.
+/// Retains so little log that a member that was down sometimes needs a snapshot.
 const SMALL: [&str; 6] =
     ["--segment-bytes", "1MiB", "--keep-log-entries", "100", "--checkpoint-interval", "1s"];
 
 pub struct Operator {
     pub random: StdRng,
     pub members: Vec<Node>,
-    /// Names of those that only follow.
+    /// Names of the learners.
     pub learners: BTreeSet<String>,
     /// As last set.
     pub quota_gib: Option<u64>,
@@ -73,7 +73,7 @@ impl Operator {
         !self.learners.contains(&self.members[index].name)
     }
 
-    /// How many voters the others can do without.
+    /// Returns how many voters can fail without a loss of quorum.
     pub fn spare(&self) -> usize {
         (self.members.len() - self.learners.len()).div_ceil(2) - 1
     }
@@ -138,12 +138,12 @@ impl Operator {
         running.collect::<Vec<_>>().join(",")
     }
 
-    /// Asks for a change of the cluster, which must be made.
+    /// Runs a command that changes the cluster and must succeed.
     pub async fn asks(&mut self, command: &str) {
         self.tries(command).await.unwrap_or_else(|said| panic!("cluster {command}: {said}"));
     }
 
-    /// Asks for a change of the cluster. If it is refused, that is answered.
+    /// Runs a command that changes the cluster, and returns the error if it is rejected.
     pub async fn tries(&mut self, command: &str) -> Result<(), String> {
         let line = format!("-u {} cluster {command}", self.urls());
         self.types(&format!("coracle {line}"));

@@ -26,7 +26,7 @@ pub async fn move_one(operator: &mut Operator) {
     operator.start(index);
 }
 
-/// Nobody is where the others look for him: each is told where all are.
+/// No member is at its previous address, so each is given the new addresses of all.
 pub async fn move_all(operator: &mut Operator) {
     for index in any_order(operator) {
         operator.stop(index).await;

@@ -7,7 +7,7 @@ use rand::seq::SliceRandom;
 use super::operator::Operator;
 use super::{disks, look, places};
 
-/// More members than that are slow to look at.
+/// The maximum cluster size. Larger clusters are slow to check.
 const MOST: usize = 5;
 
 pub struct Step {
@@ -129,7 +129,7 @@ async fn set_the_quota(operator: &mut Operator) {
     operator.quota_gib = Some(gib);
 }
 
-/// As many as the others can do without. They come back in any order.
+/// Stops as many members as the quorum allows, and restarts them in any order.
 async fn restart_some(operator: &mut Operator) {
     let mut order = any_order(operator);
     let mut spare = operator.spare();
@@ -147,7 +147,7 @@ async fn restart_some(operator: &mut Operator) {
     }
 }
 
-/// Maintenance, or a power cut. Those that come back first are no majority, and say who is missing.
+/// Simulates maintenance or a power cut. The first nodes to restart have no majority, and report the missing members.
 async fn restart_all(operator: &mut Operator) {
     for index in any_order(operator) {
         operator.stop(index).await;
@@ -166,7 +166,7 @@ async fn restart_all(operator: &mut Operator) {
     }
 }
 
-/// One is killed, and at once another is to be taken out: that is done, or refused and then as if never asked for.
+/// Kills one member and immediately removes another. The removal either succeeds, or is rejected without any effect.
 async fn remove_beside_a_dead_one(operator: &mut Operator) {
     let voters: Vec<usize> = any_order(operator).into_iter().filter(|index| operator.votes(*index)).collect();
     let (dead, gone) = (voters[0], voters[1]);

@@ -45,7 +45,7 @@ impl Writes {
         *self.shared.members.write().expect("no panic") = members;
     }
 
-    /// Waits until all that was begun is acknowledged; answers how many there are, and a guard that lets nobody begin.
+    /// Waits until all started writes are acknowledged. Returns their number, and a guard that blocks new writes.
     pub async fn hold(&self) -> (u64, RwLockWriteGuard<'_, ()>) {
         let held = timeout(2 * PATIENCE, self.shared.gate.write())
             .await
@@ -80,7 +80,7 @@ async fn write(shared: Arc<Shared>) {
     }
 }
 
-/// Goes from member to member until one has said yes.
+/// Retries on one member after another until the write is acknowledged.
 async fn acknowledged(shared: &Shared, number: u64) {
     for attempt in number.. {
         let member = shared.member(attempt);

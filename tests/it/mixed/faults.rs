@@ -8,7 +8,7 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::wait::{self, PATIENCE};
 
 pub const NODES: usize = 3;
-/// So little log that whoever is new or was absent needs a snapshot, and all history for the checkers.
+/// Retains so little log that a new or absent member needs a snapshot, but keeps all history for the checkers.
 const SETTINGS: [&str; 5] = [
     "--segment-bytes=1MiB",
     "--keep-log-entries=100",
@@ -85,7 +85,7 @@ impl Victims {
         self.states[node] == State::Up
     }
 
-    /// Answers whether it has happened: a cluster in trouble may refuse a transfer.
+    /// Returns whether the fault was injected. A degraded cluster may reject a leadership transfer.
     pub async fn suffer(&mut self, fault: Fault, node: usize) -> bool {
         let (victim, member) = (&mut self.cluster.nodes[node], self.members[node]);
         match fault {

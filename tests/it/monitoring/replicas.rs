@@ -5,7 +5,7 @@ use coracle_tests::node::Node;
 use coracle_tests::wait::{self, PATIENCE};
 use futures::StreamExt;
 
-/// All three were unready, so a balancer had nobody left.
+/// Regression test: all three nodes became unready, which left a load balancer without backends.
 #[tokio::test(flavor = "multi_thread")]
 async fn all_raise_the_alarm_and_only_the_odd_one_is_unready() {
     let mut cluster = Cluster::prepare(3);

@@ -8,9 +8,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 pub enum Mishap {
-    /// The connection ends in place of the answer.
+    /// Closes the connection instead of responding.
     LostAnswer,
-    /// Somebody else is quicker with this call.
+    /// Another client sends this request first.
     Overtaken(Box<Call>),
 }
 

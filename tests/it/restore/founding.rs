@@ -82,7 +82,8 @@ async fn what_is_stored_stays_and_what_was_held_is_free() {
     assert!(file.exists());
 }
 
-/// The image listens at `0.0.0.0`. That stayed the member's address, so those who joined found no leader.
+/// Regression test: the image listens on `0.0.0.0`, which was kept as the member's address, so joining nodes found no
+/// leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_address_of_the_restoring_process_is_not_kept() {
     let mut cluster = Cluster::start(1).await;
@@ -101,7 +102,8 @@ async fn the_address_of_the_restoring_process_is_not_kept() {
     .await;
 }
 
-/// A lease of a year was told as the time for which locks are in doubt, and its keys went without a word.
+/// Regression test: a one-year lease was reported as the time for which locks are in doubt, and its keys were deleted
+/// silently.
 #[tokio::test(flavor = "multi_thread")]
 async fn it_says_how_many_keys_go_and_for_how_long_each_kind_is_believed_in() {
     let cluster = Cluster::start(1).await;

@@ -159,7 +159,8 @@ async fn nothing_is_given_twice_and_all_of_before_is_refused() {
     sibling.is_refused(http, "saved").await;
 }
 
-/// They went on from the snapshot: fences refused them, and readers of a broadcast missed releases.
+/// Regression test: generations continued from the snapshot, so fences rejected them and broadcast readers missed
+/// releases.
 #[tokio::test(flavor = "multi_thread")]
 async fn generations_leap_and_a_page_tells_each_gap() {
     let mut cluster = Cluster::start(1).await;

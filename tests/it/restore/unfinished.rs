@@ -27,7 +27,7 @@ async fn has_all(node: &mut Node) {
     assert_eq!(count, DATA.keys() as u64);
 }
 
-/// The second try was refused as "not empty", and `serve` called the directory none of Coracle's.
+/// Regression test: the second attempt failed with "not empty", and `serve` did not recognize the directory.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_that_is_killed_is_named_by_serve_and_can_be_repeated() {
     let mut cluster = Cluster::start(1).await;

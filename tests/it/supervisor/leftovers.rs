@@ -4,7 +4,7 @@ use rustix::process::Signal;
 
 use super::scene::{Scene, gone, is_gone, send};
 
-/// Leaves a step that is deaf to SIGTERM, and goes on with its argument.
+/// Starts a child that ignores `SIGTERM`, and then runs its argument.
 const LEAVE: &str = "(trap '' TERM; exec ./step) & until [ -s step.pid ]; do sleep 0.05; done; eval \"$1\"";
 
 #[tokio::test]

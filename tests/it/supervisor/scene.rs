@@ -55,7 +55,7 @@ impl Scene {
         Process::of(self.command(&format!("exec 2>>said {line}")).stdout(Stdio::null()).process_group(0))
     }
 
-    /// Starts a program that runs `./job`, and waits until that works. Answers the process of its step, too.
+    /// Starts a program that runs `./job`, and waits until the job is running. Also returns the job's child process.
     pub async fn start_job(&self, line: &str) -> (Process, i32) {
         for name in ["go", "job.pid", "step.pid"] {
             let _ = std::fs::remove_file(self.path(name));
@@ -64,7 +64,7 @@ impl Scene {
         (process, self.pid("step.pid").await)
     }
 
-    /// Runs a line that must end well.
+    /// Runs a shell line that must succeed.
     pub async fn run(&self, line: &str) {
         assert_eq!(self.start(line).code().await, Some(0), "{line}");
     }

@@ -3,7 +3,7 @@
 use super::scene::Scene;
 use super::shell::Shell;
 
-/// Runs lines one after the other. Each must end well, and print what stands beside it.
+/// Runs shell lines in order. Each must succeed and print the expected text.
 fn prints(scene: &Scene, lines: &[(&str, &str)]) {
     for (line, expected) in lines {
         let script = format!("set -e; c() {{ coracle \"$@\"; }}; quiet() {{ c \"$@\" >/dev/null; }}; {line}");

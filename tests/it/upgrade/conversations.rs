@@ -18,13 +18,13 @@ use tokio::task::JoinSet;
 
 use super::{BUSY, Version, found, let_lead, level, start_release};
 
-/// Conversations at once: most of their time is the first election.
+/// Number of golden tests that run concurrently. Most of their time is spent on the first election.
 const TOGETHER: usize = 4;
 /// By the rules of then a request may wait for what does not come.
 const WAIT: Duration = Duration::from_secs(3);
 /// For a request that is left running to come before the next.
 const HEAD_START: Duration = Duration::from_millis(100);
-/// It travels behind the command, where the old member must pass it over.
+/// This follows the command in the log entry, where the old member must skip it.
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
 /// Ids of sessions, in the order in which answers have named them: `<s1>`, `<s2>`.

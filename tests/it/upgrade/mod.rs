@@ -38,7 +38,7 @@ use rustix::process::Signal;
 use self::users::Users;
 
 const HOLD: &str = "--hold-level";
-/// What the leader says of a member that keeps the level from rising.
+/// The leader's log message when a member keeps the feature level from rising.
 const WAITS: &str = "the feature level cannot rise yet";
 
 /// Held by each test that keeps a core busy. Together they starve each other's leaders until no read is answered in time.
@@ -152,7 +152,7 @@ async fn level_rises(node: &Node) {
     .await;
 }
 
-/// Until the node has said this since its last start.
+/// Waits until the node has logged this text since its last start.
 async fn says(node: &Node, words: &str) {
     wait::until(&format!("{} says {words:?}", node.name), PATIENCE, || async {
         if node.said().contains(words) { Ok(()) } else { Err("it has not") }
@@ -271,9 +271,9 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
     cluster.nodes[0].http().delete("/v1/counters?prefix=a").expect(200).await;
 }
 
-/// A cluster without data does not wait for who is away. The old member was taken for such a one, kept its connections, and
-/// applied the entries of the new level by the rules that it knew. This concerns only 0.1.0: later releases stop at a level
-/// that they do not support.
+/// Regression test: a cluster without data does not wait for unreachable members. The old member was mistaken for one,
+/// kept its connections, and applied entries of the new level by its old rules. This affects only 0.1.0, because later
+/// releases stop at an unsupported level.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_old_member_that_stands_still_is_waited_for_by_a_cluster_without_data() {
     let Some(old) = Release::V0_1_0.binary() else { return };

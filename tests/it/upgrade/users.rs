@@ -47,7 +47,7 @@ impl Users {
         tokio::join!(self.keys.goes_on(80), self.queue.goes_on(10));
     }
 
-    /// Ends them. No call has failed, no answer is contradicted by the log, and all members have one state.
+    /// Stops the clients, and checks that no request failed, that responses match the log, and that all members agree.
     pub async fn were_served(self, cluster: &mut Cluster) {
         let (keys, queue) = tokio::join!(self.keys.stop(), self.queue.drain());
         cluster.converged().await;
@@ -86,7 +86,7 @@ impl Users {
     }
 }
 
-/// Any end but a yes, or a no that another client is the reason for.
+/// Whether an outcome is neither a success nor a rejection caused by another client.
 fn has_failed(op: &Op) -> bool {
     let code = match &op.outcome {
         Outcome::Ok { .. } => return false,
