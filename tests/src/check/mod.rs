@@ -1,5 +1,5 @@
 //! Checks a client history against the event log, for rules C1–C7, C10, C13, L1–L4, L7 and S3 of
-//! `docs/concepts/consistency-and-guarantees.md`.
+//! `docs/internals/guarantee-tests.md`.
 //!
 //! Each response carries its revision, so no search is needed. A response is correct if it matches the log replayed up
 //! to that revision, and the log is a linearization if its revisions respect real-time order.

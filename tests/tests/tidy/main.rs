@@ -240,10 +240,10 @@ fn rust_on_a_page_is_part_of_a_program() {
     none(&wrong);
 }
 
-/// Checks that the golden files and tests cited in `docs/concepts/consistency-and-guarantees.md` exist.
+/// Checks that the golden files and tests cited in `docs/internals/guarantee-tests.md` exist.
 #[test]
 fn every_rule_is_shown_by_something() {
-    let page = "docs/concepts/consistency-and-guarantees.md";
+    let page = "docs/internals/guarantee-tests.md";
     let folders = ["recipes/testdata", "core/store/testdata", "server/testdata"];
     let sources: Vec<(String, String)> =
         tracked(|path| path.ends_with(".rs")).into_iter().map(|path| (path.clone(), read(&path))).collect();
