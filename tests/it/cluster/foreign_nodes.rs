@@ -17,7 +17,7 @@ async fn writes(node: &Node) {
     .await;
 }
 
-/// A copy would vote twice, and lead where nobody finds it.
+/// A cloned node would vote twice, and could become a leader that its peers cannot reach.
 #[tokio::test(flavor = "multi_thread")]
 async fn cloned_node_is_reported_and_stops() {
     let mut cluster = Cluster::start(3).await;
@@ -45,7 +45,7 @@ async fn cloned_node_is_reported_and_stops() {
     assert!(cluster.nodes[copied].is_running());
 }
 
-/// One machine has lost its volume and founded a cluster of its own; then the others restart, one after the other.
+/// One machine loses its volume and bootstraps its own cluster. Then the others restart one at a time.
 #[tokio::test(flavor = "multi_thread")]
 async fn foreign_node_does_not_stop_members_with_data() {
     let mut cluster = Cluster::start(3).await;
@@ -71,7 +71,7 @@ async fn foreign_node_does_not_stop_members_with_data() {
     assert!(cluster.nodes.iter_mut().all(Node::is_running));
 }
 
-/// One of three was told something else: it stops and says what, and the others go on.
+/// One of three initial members has different settings. It stops and reports the difference, and the others continue.
 #[tokio::test(flavor = "multi_thread")]
 async fn bootstrap_typo_stops_only_the_misconfigured_node() {
     let mut cluster = Cluster::prepare(3);

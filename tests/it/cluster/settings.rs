@@ -11,7 +11,7 @@ use coracle_tests::wait::{TIMEOUT, until};
 use serde_json::Value;
 
 const GIB: u64 = 1 << 30;
-/// In the log of a node whose flags are not in force.
+/// The log message of a node whose flags are not in effect.
 const DIFFERS: &str = "this node's flag differs from the cluster setting";
 
 /// Stops a node and starts it with these flags.
@@ -52,7 +52,8 @@ async fn lead(cluster: &mut Cluster, index: usize) {
     assert_eq!(cluster.leader().await, index);
 }
 
-/// Each of the flags was that of the whole cluster as soon as this member led: writes were refused, old revisions gone.
+/// Regression test: a member's flags applied to the whole cluster once it became the leader, which rejected writes and
+/// discarded old revisions.
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_of_one_member_are_ignored_with_a_warning() {
     let mut cluster = Cluster::start(3).await;
@@ -71,7 +72,7 @@ async fn flags_of_one_member_are_ignored_with_a_warning() {
     cluster.nodes[one].http().put("/v1/kv/a", vec![b'x'; 2000]).expect(201).await;
 }
 
-/// A default that was given was nobody's wish, and a flag that was taken away stayed for ever.
+/// Regression test: a flag set to its default was ignored, and a removed flag stayed in effect forever.
 #[tokio::test(flavor = "multi_thread")]
 async fn flags_of_all_voters_take_effect_and_defaults_can_be_restored() {
     let mut cluster = Cluster::start_with(3, &["--quota", "1KiB"]).await;
@@ -117,7 +118,7 @@ async fn a_setting_that_outlasts_its_flag_is_logged() {
     .await;
 }
 
-/// Each names one setting, through all members at once: none takes back what another has done.
+/// Concurrent requests to all members each change one setting, and none undoes another.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_setting_changes_are_merged() {
     let mut cluster = Cluster::start(3).await;

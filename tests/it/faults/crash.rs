@@ -77,7 +77,7 @@ async fn single_node_crash_loses_nothing() {
     end(cluster, load).await;
 }
 
-/// What was read before a crash is read after it, and the log of before begins the log of after.
+/// Reads return the same data after a crash, and the earlier event log is a prefix of the later one.
 #[tokio::test(flavor = "multi_thread")]
 async fn crash_leaves_the_event_log_unchanged() {
     let mut cluster = Cluster::start(3).await;
@@ -100,7 +100,7 @@ async fn crash_leaves_the_event_log_unchanged() {
     assert_eq!(later.revision(), before.revision() + 1);
 }
 
-/// Ends the load and judges it.
+/// Stops the workload and checks its history.
 async fn end(mut cluster: Cluster, load: Workload) {
     load.wait_for_writes(BETWEEN).await;
     let history = load.stop().await;

@@ -58,7 +58,7 @@ async fn many_waiters_are_cheap_and_wake_together() {
     println!("all were told within {:?}", rung.elapsed());
 }
 
-/// Three hundred in one line, each told only when it is its turn, through kills of the leader.
+/// Three hundred waiters are each granted the lock in turn, while leaders are killed.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_waiters_share_one_wait_queue() {
     let mut cluster = Cluster::start(3).await;

@@ -20,7 +20,7 @@ async fn lock(http: &HttpClient, name: &str) -> Value {
     if reply.status == 404 { json!({"holders": [], "waiters": []}) } else { reply.json() }
 }
 
-/// Waits until so many stand in line.
+/// Waits until the lock has this many waiters.
 async fn waiters(http: &HttpClient, name: &str, count: usize) {
     wait::until(&format!("{count} in line for {name}"), Duration::from_secs(15), || async {
         let lock = lock(http, name).await;
@@ -30,7 +30,7 @@ async fn waiters(http: &HttpClient, name: &str, count: usize) {
     .await;
 }
 
-/// Stands in line on its own task.
+/// Waits for the lock in a separate task.
 fn wait_for(
     http: &HttpClient,
     name: &str,
@@ -196,7 +196,7 @@ async fn kept_position_is_resumed_on_another_node() {
     two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").expect(200).await;
 }
 
-/// With twenty contenders for fifty turns each nobody is ever inside with another.
+/// Twenty contenders acquire the lock fifty times each, and their holds never overlap.
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_mutually_exclusive() {
     let cluster = Cluster::start(3).await;

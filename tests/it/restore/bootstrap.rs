@@ -82,7 +82,8 @@ async fn restore_keeps_data_and_releases_claims() {
     assert!(file.exists());
 }
 
-/// The image listens at `0.0.0.0`. That stayed the member's address, so those who joined found no leader.
+/// Regression test: the image listens on `0.0.0.0`, which was kept as the member's address, so joining nodes found no
+/// leader.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_address_of_the_restoring_process_is_not_kept() {
     let mut cluster = Cluster::start(1).await;
@@ -101,7 +102,8 @@ async fn the_address_of_the_restoring_process_is_not_kept() {
     .await;
 }
 
-/// A lease of a year was told as the time for which locks are in doubt, and its keys went without a word.
+/// Regression test: a one-year lease was reported as the time for which locks are in doubt, and its keys were deleted
+/// silently.
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_reports_deleted_keys_and_longest_ttls() {
     let cluster = Cluster::start(1).await;

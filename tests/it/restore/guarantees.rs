@@ -161,7 +161,8 @@ async fn restore_reissues_nothing_and_rejects_old_tokens() {
     sibling.is_refused(http, "saved").await;
 }
 
-/// They went on from the snapshot: fences refused them, and readers of a broadcast missed releases.
+/// Regression test: generations continued from the snapshot, so fences rejected them and broadcast readers missed
+/// releases.
 #[tokio::test(flavor = "multi_thread")]
 async fn generations_jump_and_pages_report_each_gap() {
     let mut cluster = Cluster::start(1).await;

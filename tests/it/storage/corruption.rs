@@ -70,7 +70,7 @@ async fn flipped_byte_in_the_log_prevents_startup() {
     has_all(&mut cluster).await;
 }
 
-/// A second after it was written the mark beside the log knows of it.
+/// The high-water mark file covers an entry one second after it was written.
 #[tokio::test(flavor = "multi_thread")]
 async fn truncated_log_prevents_startup() {
     let mut cluster = Cluster::start(1).await;
@@ -130,7 +130,7 @@ async fn damaged_checkpoint_prevents_startup() {
     has_all(&mut cluster).await;
 }
 
-/// Whatever byte of whatever file is flipped: the node refuses, or it has everything.
+/// After any byte of any file is flipped, the node either refuses to start or has all of its data.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_flipped_byte_is_served() {
     let mut cluster = killed().await;

@@ -179,7 +179,7 @@ async fn peers_trust_only_their_own_ca() {
     wait_for_log(&cluster.nodes[(node + 1) % 3], &[&cluster.nodes[node].peer_address(), "is back"]).await;
 }
 
-/// Until one line since its start has all these.
+/// Waits for a log line since the node's last start that contains all of `words`.
 async fn wait_for_log(node: &Node, words: &[&str]) {
     wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
         let output = node.log_since_start();

@@ -53,7 +53,7 @@ impl Scene {
         self.cluster.folder().join("..data").join(name)
     }
 
-    /// Whether a new connection is let in, which must be so at both ports or at none.
+    /// Returns whether a new connection is accepted. Both ports must agree.
     async fn admits(&self, believing: &TestCa, shown: &TestCertificate) -> bool {
         let mut admitted = Vec::new();
         for port in self.ports {
@@ -73,7 +73,7 @@ impl Scene {
     }
 }
 
-/// All files in a new folder, and one link that is turned to it.
+/// Writes all files to a new directory, and switches one symbolic link to it.
 fn mount(folder: &Path, version: &str, own: &TestCertificate, ca: &TestCa) {
     fs::create_dir(folder.join(version)).unwrap();
     let files = [

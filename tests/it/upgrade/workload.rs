@@ -50,7 +50,7 @@ impl Users {
         tokio::join!(self.keys.wait_for_writes(80), self.queue.wait_for_acks(10));
     }
 
-    /// Ends them. No call has failed, no answer is contradicted by the log, and all members have one state.
+    /// Stops the clients, and checks that no request failed, that responses match the log, and that all members agree.
     pub async fn were_served(self, cluster: &mut Cluster) {
         let (keys, queue) = tokio::join!(self.keys.stop(), self.queue.drain());
         cluster.converged().await;
@@ -90,7 +90,7 @@ impl Users {
     }
 }
 
-/// Any end but a yes, or a no that another client is the reason for.
+/// Whether an outcome is neither a success nor a rejection caused by another client.
 fn has_failed(op: &Op) -> bool {
     let code = match &op.outcome {
         Outcome::Ok { .. } => return false,
