@@ -85,7 +85,7 @@ impl Ledger {
                 *reply == first.reply,
                 "C2",
                 "",
-                "{node} answers entry {index} with {reply:?}, and at {at:?} it was {:?}: {command:?}",
+                "{node} replied to entry {index} with {reply:?}, but the reply at {at:?} was {:?}: {command:?}",
                 first.reply
             );
             ensure!(
@@ -93,7 +93,7 @@ impl Ledger {
                     && leases(store) == first.leases,
                 "C2",
                 "",
-                "entry {index} leaves another state at {node} than it did at {at:?}: {command:?}"
+                "entry {index} produced a different state on {node} than it did at {at:?}: {command:?}"
             );
             return Ok(());
         }

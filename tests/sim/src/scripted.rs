@@ -68,7 +68,7 @@ fn first_node_with_lost_disk_never_bootstraps_again() {
         sleep(Duration::from_secs(3)).await;
         first.allow_start();
         first.with_exit_allowed(sleep(Duration::from_secs(15))).await;
-        ensure!(first.status().is_none(), "M1", "", "n1 serves a cluster of its own");
+        ensure!(first.status().is_none(), "M1", "", "n1 bootstrapped a separate cluster");
         Ok(())
     });
 }
@@ -149,7 +149,7 @@ fn restart_does_not_revert_address_change() {
         moved.host.disk_stalls.set(Instant::now());
         moved.allow_start();
         let is_taken_back = timeout(Duration::from_secs(5), until(|| !is_known())).await.is_ok();
-        ensure!(!is_taken_back, "M1", "", "n1 is known at its old address again");
+        ensure!(!is_taken_back, "M1", "", "n1's address reverted to its old one");
         cluster.recovers().await
     });
 }
@@ -161,8 +161,8 @@ fn a_restart_corrects_the_client_url_of_an_earlier_run() {
         sleep(Duration::from_secs(3)).await;
         let follower =
             cluster.machines().into_iter().find(|it| it.status().is_some_and(|it| it.leader != Some(it.id)));
-        let follower = follower.expect("two of three follow");
-        let id = follower.status().expect("it runs").id;
+        let follower = follower.expect("a three-node cluster has followers");
+        let id = follower.status().expect("the follower is running").id;
         let is_at = |url: &str| {
             cluster.world.ledger.borrow().membership.get_node(&id).is_some_and(|it| it.client == url)
         };
@@ -210,7 +210,7 @@ fn busy_stream_wait_times_out_on_time() {
             Ok::<_, ApiError>(caller.received.elapsed())
         });
         let waited = waited.await.expect("the node runs").expect("a stream");
-        ensure!(waited < Duration::from_secs(2), "A1", "", "a wait of a second takes {waited:?}");
+        ensure!(waited < Duration::from_secs(2), "A1", "", "a one-second wait took {waited:?}");
         Ok(())
     });
 }

@@ -49,7 +49,7 @@ impl Cluster {
                 applied >= owed,
                 "C3",
                 "",
-                "{name} serves a read at entry {applied}, but entry {owed} was applied before"
+                "{name} served a read at entry {applied}, but entry {owed} had already been applied"
             );
         }
         Ok(())
@@ -66,7 +66,7 @@ impl Cluster {
                 sleep(POLL_INTERVAL).await;
             }
         };
-        timeout(RECOVERY_TIMEOUT, whole).await.map_err(|_| self.stuck("C14", "not every member serves"))
+        timeout(RECOVERY_TIMEOUT, whole).await.map_err(|_| self.stuck("C14", "not all members are serving"))
     }
 
     /// Whether the voters are these machines at their addresses, and each of them knows that.
@@ -91,7 +91,7 @@ impl Cluster {
         let reached = super::until(|| machines.iter().all(|machine| is_at_end(machine)));
         timeout(RECOVERY_TIMEOUT, reached)
             .await
-            .map_err(|_| self.stuck("C14", "not every member catches up"))?;
+            .map_err(|_| self.stuck("C14", "not all members caught up"))?;
         let rows = |machine: &Machine| machine.inspect(|node| node.read(Store::rows)).unwrap_or_default();
         let (first, ours) = (&machines[0].name, rows(&machines[0]));
         for other in &machines[1..] {
@@ -116,7 +116,8 @@ impl Cluster {
                     members.collect::<Vec<_>>()
                 )
             });
-            let _ = write!(what, "\n  {} {}", machine.host.name, stands.as_deref().unwrap_or("does not run"));
+            let _ =
+                write!(what, "\n  {} {}", machine.host.name, stands.as_deref().unwrap_or("is not running"));
         }
         Violation::new(rule, "", what)
     }

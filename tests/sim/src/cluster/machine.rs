@@ -182,7 +182,7 @@ impl Machine {
             match ended {
                 Ok(reason) if !has_crashed => {
                     trace::record(name, "", format_args!("exits: {reason}"));
-                    trace::count("nodes: stopped by themselves", 1);
+                    trace::count("nodes: exited on their own", 1);
                     if !self.is_excused.get() && process.disk.failed() == errors {
                         trace::report_violation(Violation::new(
                             "C14",
@@ -193,8 +193,8 @@ impl Machine {
                     sleep(Duration::from_millis(500)).await;
                 }
                 _ => {
-                    trace::record(name, "", "dies in the middle of work on its disk");
-                    trace::count("nodes: died in the middle of disk work", 1);
+                    trace::record(name, "", "crashes during a disk operation");
+                    trace::count("nodes: crashed during a disk operation", 1);
                 }
             }
         }

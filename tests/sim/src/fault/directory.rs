@@ -118,5 +118,5 @@ pub async fn copied_directory(injection: &FaultContext) {
     twin.with_exit_allowed(injection.announce_and_wait(format_args!("{} runs on that copy", twin.host.name)))
         .await;
     injection.cluster.switch_off(&twin);
-    trace::count("members: run twice", 1);
+    trace::count("members: duplicate instance started", 1);
 }

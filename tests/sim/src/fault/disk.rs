@@ -19,7 +19,7 @@ pub async fn torn_write(injection: &FaultContext) {
             injection.rng.pick(&[DataLoss::Nothing, DataLoss::Some, DataLoss::Some]),
         );
         let how = if loss == DataLoss::Nothing { "is killed" } else { "loses power" };
-        trace_fault(format_args!("{} {how} after {after} more operations of its disk", victim.host.name));
+        trace_fault(format_args!("{} {how} after {after} more disk operations", victim.host.name));
         victim.loss.set(loss);
         victim.disk().crash_after(after);
         let died = async {
@@ -47,7 +47,7 @@ pub async fn io_error(injection: &FaultContext) {
     }
     victim.disk().fail(operation, after, ErrorKind::Other);
     injection
-        .announce_and_wait(format_args!("the disk of {name} would fail {operation:?} number {after}"))
+        .announce_and_wait(format_args!("the disk of {name} is set to fail {operation:?} number {after}"))
         .await;
     victim.disk().cancel_faults();
     if injection.rng.chance(0.5) {
@@ -80,5 +80,5 @@ pub async fn slow_followers(injection: &FaultContext) {
     for follower in injection.others(&leader) {
         follower.host.slow_down_disk(each, part.lasts);
     }
-    part.wait_without_election(format_args!("each fsync of the followers takes {each:?}")).await;
+    part.wait_without_election(format_args!("each fsync on the followers takes {each:?}")).await;
 }

@@ -85,7 +85,7 @@ pub async fn slow_takeover(injection: &FaultContext) {
             muted.impair(&leader, follower, CUT);
         }
         trace_fault(format_args!(
-            "{} is heard by no peer for {:?}, right after a write",
+            "{} cannot send to any peer for {:?}, right after a write",
             leader.host.name, muted.lasts
         ));
         let end = Instant::now() + muted.lasts;
@@ -114,7 +114,10 @@ pub async fn election_blackout(injection: &FaultContext) {
     for voter in injection.others(&heir) {
         voter.host.stall_disk(stall);
     }
-    trace_fault(format_args!("{} is to lead, and all other disks stall for {stall:?}", heir.host.name));
+    trace_fault(format_args!(
+        "{} is chosen as the next leader, and all other disks stall for {stall:?}",
+        heir.host.name
+    ));
     drop(
         leader.operate(async move |node: Node, app: App| node.transfer_leadership(id, app.deadline()).await),
     );

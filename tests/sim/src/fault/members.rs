@@ -40,7 +40,7 @@ impl FaultContext {
     pub(super) async fn let_lead(&self, heir: &Machine) {
         let Some(id) = self.id_of(heir) else { return };
         let asked = self.victim();
-        trace_fault(format_args!("{} is asked to let {} lead", asked.host.name, heir.name));
+        trace_fault(format_args!("{} is asked to transfer leadership to {}", asked.host.name, heir.name));
         let transfer =
             async move |node: Node, _| node.transfer_leadership(id, Instant::now() + PATIENCE).await;
         let _ = asked.operate(transfer).await;
@@ -49,7 +49,7 @@ impl FaultContext {
     /// A new machine joins.
     pub(super) async fn add(&self) {
         let host = self.cluster.host(FeatureLevel::NEWEST);
-        trace_fault(format_args!("{} is new, and joins", host.name));
+        trace_fault(format_args!("{} joins as a new member", host.name));
         self.cluster.switch_on(Machine::new(host.name.clone(), host, None));
         self.interrupted(until(|| self.cluster.agrees_on_members())).await;
         trace::count("members: joined", 1);
@@ -65,15 +65,17 @@ impl FaultContext {
                 if let Ok(Ok(Ok(()))) = timeout(PATIENCE, asked.operate(remove)).await
                     && self.id_of(machine).is_some()
                 {
-                    let what =
-                        format!("{} says that {} is removed, and it is not", asked.host.name, machine.name);
+                    let what = format!(
+                        "{} reported that {} was removed, but it is still a member",
+                        asked.host.name, machine.name
+                    );
                     trace::report_violation(Violation::new("M1", "", what));
                 }
                 self.rng.sleep_millis(100..=1000).await;
             }
         };
         machine.with_exit_allowed(self.interrupted(removed)).await;
-        trace_fault(format_args!("{} is switched off for good", machine.host.name));
+        trace_fault(format_args!("{} is shut down permanently", machine.host.name));
         self.cluster.switch_off(machine);
         trace::count("members: removed", 1);
     }
@@ -94,7 +96,7 @@ impl FaultContext {
         tokio::select! {
             biased;
             () = &mut change => return,
-            leader = half_way, if self.rng.chance(0.5) => self.keep_down(&leader, "is killed half-way").await,
+            leader = half_way, if self.rng.chance(0.5) => self.keep_down(&leader, "is killed during the membership change").await,
         }
         change.await;
     }

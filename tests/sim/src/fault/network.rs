@@ -65,7 +65,7 @@ pub async fn one_way_cut(injection: &FaultContext) {
         let (from, to) = if is_deaf { (&other, &victim) } else { (&victim, &other) };
         injection.impair(from, to, CUT);
     }
-    let how = if is_deaf { "hears no peer" } else { "is heard by no peer" };
+    let how = if is_deaf { "cannot receive from any peer" } else { "cannot send to any peer" };
     injection.announce_and_wait(format_args!("{} {how}", victim.host.name)).await;
 }
 

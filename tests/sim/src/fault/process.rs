@@ -51,7 +51,7 @@ pub async fn pause(injection: &FaultContext) {
 pub async fn oversleep(injection: &FaultContext) {
     let Some(process) = injection.cluster.leader().and_then(|leader| leader.process()) else { return };
     let lasts = injection.rng.millis(3000..=4000);
-    trace_fault(format_args!("{} leads, and is paused for {lasts:?}", process.host.name));
+    trace_fault(format_args!("the leader {} is paused for {lasts:?}", process.host.name));
     process.pause(lasts).await;
 }
 
@@ -72,7 +72,7 @@ pub async fn absence(injection: &FaultContext) {
     let lead_anew = async {
         injection.rng.sleep_millis(1700..=2000).await;
         let Some(leader) = injection.cluster.leader() else { return };
-        trace_fault(format_args!("{} is asked to let another lead", leader.host.name));
+        trace_fault(format_args!("{} is asked to transfer leadership", leader.host.name));
         let _ = leader
             .operate(async |node: Node, app: App| node.hand_over_leadership(app.deadline()).await)
             .await;
@@ -150,8 +150,11 @@ pub async fn upgrade(injection: &FaultContext) {
 }
 
 async fn install(injection: &FaultContext, machine: &Rc<Machine>, build: FeatureLevel, holds: bool) {
-    let how = if holds { ", and holds the level" } else { "" };
-    trace_fault(format_args!("{} is restarted with a build of level {}{how}", machine.host.name, build.0));
+    let how = if holds { ", and holds the feature level" } else { "" };
+    trace_fault(format_args!(
+        "{} is restarted with a build of feature level {}{how}",
+        machine.host.name, build.0
+    ));
     machine.host.build.set(build);
     machine.holds_level.set(holds);
     machine.drain().await;
@@ -219,7 +222,7 @@ mod tests {
         }
         injection.announce_and_wait("some clocks are off").await;
         let time =
-            injection.cluster.world.ledger.borrow().entries.last().expect("the cluster is founded").time;
+            injection.cluster.world.ledger.borrow().entries.last().expect("the cluster is bootstrapped").time;
         assert!(Time::from_millis(time.0.abs_diff(START_TIME.0)) < trace::now(), "log time is {time:?}");
     }
 }

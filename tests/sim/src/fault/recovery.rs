@@ -112,14 +112,14 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
             !stays || store.get(&key) == Some(&record),
             "R1",
             "",
-            "{key:?} was {record:?}, and is {:?}",
+            "{key:?} was {record:?} before the restore, but is now {:?}",
             store.get(&key)
         );
     }
     Ok(())
 }
 
-/// Such a message is dropped when it comes back from its delivery.
+/// Whether a message's ttl has passed. Such a message is dropped when it is requeued.
 fn is_past_ttl(ledger: &Ledger, message: &Record, made: &RestoreReport) -> bool {
     let Some(entry) = ledger.entry_of_revision(message.create_revision) else { return false };
     let Some(Operation::Queue(queue::Operation::Send(send))) = entry.operation() else { return false };
@@ -140,11 +140,11 @@ fn check_claims_ended(made: &RestoreReport, store: &Store) -> Verdict {
         let is_new = view
             .get(&coracle_store::session::key(session.id))
             .is_some_and(|it| it.create_revision > made.revision);
-        ensure!(session.private && is_of_keys && is_new, "R2", "", "{session:?} lives on");
+        ensure!(session.private && is_of_keys && is_new, "R2", "", "{session:?} survived the restore");
     }
     for name in queue::list(view, "", None, usize::MAX) {
         let busy = queue::read(view, &name).map_or(0, |it| it.in_flight + it.waiting);
-        ensure!(busy == 0, "R2", "", "{busy} deliveries and receivers of the queue {name} are still there");
+        ensure!(busy == 0, "R2", "", "{busy} deliveries and receivers of queue {name} survived the restore");
     }
     Ok(())
 }

@@ -96,7 +96,7 @@ pub async fn run(scene: LoadContext) -> Verdict {
     model.has_finished(settled_by)?;
     for place in notes.places {
         model.check(place)?;
-        scene.count("barrier queues: producers told their place");
+        scene.count("barrier queues: item positions reported");
     }
     // A batch that arrives too late to be acknowledged may have lost its items to another worker.
     let batches = workers
@@ -110,9 +110,9 @@ pub async fn run(scene: LoadContext) -> Verdict {
             items == expected,
             "B2",
             NAME,
-            "generation {number} is {expected:?}, and arrives as {items:?}"
+            "generation {number} was delivered as {items:?}, expected {expected:?}"
         );
-        scene.count("barrier queues: generations read whole");
+        scene.count("barrier queues: complete generations read");
     }
     Ok(())
 }

@@ -55,9 +55,9 @@ pub async fn run(scene: LoadContext) -> Verdict {
     visits.iter().try_for_each(|visit| check_arrival_count(visit, config, &stays))?;
     for (at, generation) in barrier.emptied.take() {
         for stay in stays.iter().filter(|stay| stay.token.0 == generation) {
-            ensure!(stay.end() <= at, "B2", NAME, "all are said to be out at {at:?}, before {stay} is");
+            ensure!(stay.end() <= at, "B2", NAME, "all_left was reported at {at:?}, before {stay} ended");
         }
-        scene.count("barriers: told that all are out");
+        scene.count("barriers: all_left reported");
     }
     claims::check_guarantees(&scene, &barrier.rules, &visits, &stays)
 }
@@ -105,13 +105,28 @@ fn meet<'a>(
         let (inside, parties, when) = (count(&|it| it.holds(at)), config.parties, entry.at);
         let are_late = count(&|it| it.holds(before)) > 0 && !has("finished");
         if pass > 0 {
-            ensure!(are_late || pass >= parties, "B1", NAME, "at {when:?} only {pass} of {parties} pass");
+            ensure!(
+                are_late || pass >= parties,
+                "B1",
+                NAME,
+                "at {when:?} only {pass} of {parties} parties passed"
+            );
             let takes_more = config.kind == Double && !config.exact;
-            ensure!(takes_more || (pass == parties && !are_late), "B2", NAME, "at {when:?} too many pass");
-            scene.count(if are_late { "barriers: came in late" } else { "barriers: meetings" });
+            ensure!(
+                takes_more || (pass == parties && !are_late),
+                "B2",
+                NAME,
+                "at {when:?} too many parties passed"
+            );
+            scene.count(if are_late { "barriers: late entries" } else { "barriers: tripped" });
         }
         let may_wait = if inside + pass > 0 { config.exact } else { wait < parties && !has("broken") };
-        ensure!(wait == 0 || may_wait, "B2", NAME, "at {when:?} {wait} are left waiting");
+        ensure!(
+            wait == 0 || may_wait,
+            "B2",
+            NAME,
+            "at {when:?} {wait} parties are still waiting but should not be"
+        );
         if has("tripped") {
             generation = generation.next();
         }
@@ -129,13 +144,23 @@ fn check_arrival_count(visit: &ClaimAttempt<()>, config: Config, stays: &[Logged
                 && fault.fields.contains(&("generation", stay.token.into()))
                 && !fault.fields.contains(&("reason", ErrorField::from("forgotten")))
         };
-        ensure!(!refusals.iter().any(is_broken), "B2", NAME, "{stay} is told that its generation broke");
+        ensure!(
+            !refusals.iter().any(is_broken),
+            "B2",
+            NAME,
+            "{stay} passed, but its generation was reported as broken"
+        );
         // A request that arrives after its own client has left finds nothing, and its response is never received.
         let is_refused = visit.requests.iter().all(|request| {
             request.rejection().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
         });
-        ensure!(!is_refused, "B1", NAME, "{stay} counts, and is told that not all have come");
-        ensure!(n == 0 || config.kind == Double || !is_known_again, "B1", NAME, "{stay} has passed before");
+        ensure!(!is_refused, "B1", NAME, "{stay} passed, but all its requests got barrier_waiting");
+        ensure!(
+            n == 0 || config.kind == Double || !is_known_again,
+            "B1",
+            NAME,
+            "{stay} was counted again on a retry"
+        );
     }
     Ok(())
 }

@@ -48,10 +48,10 @@ pub trait ClaimKind {
 
     fn wish(&self, client: &Client) -> ClaimSpec<Self::Terms>;
 
-    /// Serve one request, inside a node.
+    /// Serves one request on a node.
     async fn serve(wish: ClaimSpec<Self::Terms>, serving: ServedRequest) -> Result<(), ApiError>;
 
-    /// What the caller does with its grant.
+    /// Runs the client's work while it holds the grant.
     async fn work(&self, client: &Client, _: &ClaimSpec<Self::Terms>, _: ClaimReference) {
         client.rng.sleep_millis(0..=500).await;
     }
@@ -75,7 +75,7 @@ pub struct ClaimSpec<T> {
 pub struct ClaimReference {
     pub session: SessionId,
     pub claim: ClaimId,
-    /// `None` if it knows of no grant.
+    /// The fencing token, or `None` if the client has not received a grant.
     pub token: Option<Revision>,
 }
 
@@ -110,7 +110,7 @@ pub async fn visits<K: ClaimKind>(
             .find(|it| it.ended.is_none())
             .map(LoggedClaim::to_string);
         let Some(stay) = left else { return Ok(visits.into_iter().flatten().collect()) };
-        ensure!(trace::now() < deadline, prompt, subject, "{stay} outlives its caller by the ttl and 3 s");
+        ensure!(trace::now() < deadline, prompt, subject, "{stay} outlived its client by the ttl plus 3 s");
         sleep(Duration::from_millis(500)).await;
     }
 }

@@ -1,6 +1,6 @@
 //! The counter workload. Additions use idempotency keys and are retried both immediately and much later (C10).
 //!
-//! The model is a sum: the first entry with a key adds, and every answer to that key is that entry's.
+//! The model is a sum. Only the first entry with a key adds to it, and every response for that key must match that entry.
 
 use std::collections::BTreeMap;
 
@@ -42,7 +42,7 @@ pub async fn run(scene: LoadContext) -> Verdict {
             calls.iter().any(|call| call.failure().is_none()),
             "C5",
             NAME,
-            "{key} was refused, and is done at {at}"
+            "{key} was rejected, but was applied at revision {at}"
         );
         for done in calls.iter().filter_map(Call::success) {
             let is_first = (done.revision, done.outcome.previous, done.outcome.value) == (at, previous, sum);
@@ -50,13 +50,13 @@ pub async fn run(scene: LoadContext) -> Verdict {
                 is_first,
                 "C10",
                 NAME,
-                "{key} made {sum} of {previous} at {at}, and is answered {done:?}"
+                "{key} changed the counter from {previous} to {sum} at revision {at}, but the response was {done:?}"
             );
-            scene.count(if done.replayed { "counters: answered again" } else { "counters: added" });
+            scene.count(if done.replayed { "counters: responses replayed" } else { "counters: added" });
         }
     }
     for (key, addition) in undone {
-        ensure!(!addition.is_done(), "C1", NAME, "{key} was answered, and is not in the log");
+        ensure!(!addition.is_done(), "C1", NAME, "{key} was acknowledged, but is not in the log");
     }
     for (told, at) in reads {
         let sum = sums.range(..=at).next_back().map_or(0, |(_, sum)| *sum);
@@ -64,7 +64,7 @@ pub async fn run(scene: LoadContext) -> Verdict {
             told == sum,
             "C10",
             NAME,
-            "it is {told} at {at}, and with one effect a key it would be {sum}"
+            "the counter is {told} at revision {at}, but applying each key once gives {sum}"
         );
     }
     Ok(())
@@ -89,11 +89,11 @@ async fn add(scene: &LoadContext, client: &Client) -> Result<Vec<Addition>, Viol
                 call.success().is_none(),
                 "C10",
                 NAME,
-                "{} is taken for another request",
+                "idempotency key {} was accepted for a different request",
                 addition.key.key
             );
             if call.failure().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
-                scene.count("counters: a reused key refused");
+                scene.count("counters: reused key rejected");
             }
         } else {
             addition.calls.push(ask(client, addition.key.clone(), addition.delta).await);

@@ -59,10 +59,15 @@ async fn observe(scene: &LoadContext, client: &Client) -> Verdict {
     let mut after = Revision(0);
     for news @ LeaderUpdate { revision, leader, is_snapshot } in &heard {
         let real = terms.iter().find(|term| term.holds(*revision)).map(|term| term.token);
-        ensure!(*leader == real, "E2", NAME, "{who} is told {news:?}, and it was {real:?}");
+        ensure!(*leader == real, "E2", NAME, "{who} received {news:?}, but the leader's token was {real:?}");
         let next = changes.range(after.next()..).next();
         let is_next = if *is_snapshot { after <= *revision } else { next == Some(revision) };
-        ensure!(is_next, "E2", NAME, "{who} is told {news:?} after revision {after}, and next was {next:?}");
+        ensure!(
+            is_next,
+            "E2",
+            NAME,
+            "{who} received {news:?} after revision {after}, but the next change was {next:?}"
+        );
         after = *revision;
         scene.count("elections: leaders and vacancies observed");
     }

@@ -47,13 +47,18 @@ pub async fn run(scene: LoadContext) -> Verdict {
     leases_have_their_keys(&scene)
 }
 
-/// A grant takes no revision, and no key outlives its lease (S3).
+/// Checks that granting a lease creates no revision (C4), and that no key outlives its lease (S3).
 fn leases_have_their_keys(scene: &LoadContext) -> Verdict {
     let ledger = scene.ledger();
     for pair in ledger.entries.windows(2).filter(|pair| pair[0].leases != pair[1].leases) {
         let (before, entry) = (&pair[0], &pair[1]);
         if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(EtcdCommand::Grant(..)))) {
-            ensure!(entry.revision == before.revision, "C4", SUBJECT, "a grant takes a revision: {entry:?}");
+            ensure!(
+                entry.revision == before.revision,
+                "C4",
+                SUBJECT,
+                "a lease grant created a revision: {entry:?}"
+            );
             continue;
         }
         for (key, record) in ledger.records(&all().selection(), entry.revision) {
@@ -123,7 +128,12 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     };
     let call = client.call(SUBJECT, what, random_timeout(&client.rng), request).await;
     if let Some((written, Some(shown))) = call.success() {
-        ensure!(shown >= written, "C11", SUBJECT, "a node has written {written}, and then shows {shown}");
+        ensure!(
+            shown >= written,
+            "C11",
+            SUBJECT,
+            "a node wrote revision {written}, then read revision {shown}"
+        );
     }
     lease.answered(&call)
 }
@@ -151,7 +161,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
             !(is_late && had_turn(since) && had_turn(call.answered_at)),
             "L8",
             SUBJECT,
-            "{id} is not told its turn"
+            "{id} was first in the wait queue but was not notified"
         );
         return Ok(());
     };
@@ -160,7 +170,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         first == Some((place.key.clone(), place.created)),
         "L1",
         SUBJECT,
-        "{place:?} is told its turn at {at}: {first:?}"
+        "{place:?} was granted the lock at revision {at}, but the oldest waiter was {first:?}"
     );
     scene.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
     rng.sleep_millis(0..=300).await;
@@ -180,10 +190,15 @@ async fn read(scene: &LoadContext, client: &Client) -> Verdict {
         let range = async move |app, caller| kv::range(&app, &caller, &query, false).await;
         let call = client.call(SUBJECT, format!("range at {at:?}"), random_timeout(&client.rng), range).await;
         let Some((found, revision)) = call.success() else { continue };
-        ensure!(*revision >= newest, "C3", SUBJECT, "revision {revision} is shown, and {newest} is owed");
+        ensure!(
+            *revision >= newest,
+            "C3",
+            SUBJECT,
+            "a range returned revision {revision}, expected at least {newest}"
+        );
         let real = scene.ledger().records(&all().selection(), at.unwrap_or(*revision));
         let real: Vec<_> = real.into_iter().map(|(key, record)| (key, Record::clone(&record))).collect();
-        ensure!(found.items == real, "C4", SUBJECT, "{found:?} is shown for {real:?}");
+        ensure!(found.items == real, "C4", SUBJECT, "a range returned {found:?}, expected {real:?}");
         scene.count("etcd: ranges");
     }
     Ok(())

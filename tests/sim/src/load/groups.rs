@@ -49,9 +49,9 @@ async fn read(scene: &LoadContext) -> Verdict {
         let call =
             client.call(NAME, format!("wait {wait:?} for {least}"), wait + CALL_TIMEOUT, request).await;
         if let CallResult::Success(Some(shown)) = call.result {
-            ensure!(newest <= shown.revision, "C3", NAME, "{shown:?} is read after revision {newest}");
-            ensure!(least <= shown.seen.size, "G1", NAME, "who waits for {least} is shown {shown:?}");
-            scene.count("groups: divisions read");
+            ensure!(newest <= shown.revision, "C3", NAME, "{shown:?} is older than revision {newest}");
+            ensure!(least <= shown.seen.size, "G1", NAME, "a wait for {least} members returned {shown:?}");
+            scene.count("groups: slot assignments read");
             all.push(shown);
         }
         client.rng.sleep_millis(10..=400).await;
@@ -62,7 +62,12 @@ async fn read(scene: &LoadContext) -> Verdict {
     for (before, after) in all.iter().zip(all.iter().skip(1)) {
         for ((slot, from), (_, to)) in before.slots.iter().zip(&after.slots).filter(|(was, is)| was != is) {
             let has_to = !after.members.contains_key(from) || !before.members.contains_key(to);
-            ensure!(has_to, "G1", NAME, "slot {slot} moves between two who stay: {before:?}, {after:?}");
+            ensure!(
+                has_to,
+                "G1",
+                NAME,
+                "slot {slot} moved between two members that both stayed: {before:?}, {after:?}"
+            );
         }
     }
     Ok(())
@@ -94,10 +99,10 @@ impl GroupObservation {
             (&members, seen) == (&self.members, self.seen),
             "G1",
             NAME,
-            "{self:?} was {seen:?} of {members:?}"
+            "a read returned {self:?}, expected {seen:?} with members {members:?}"
         );
         let is_divided = self.slots.iter().map(|(slot, _)| *slot).eq(0..SLOTS);
-        ensure!(is_divided, "G1", NAME, "not each slot has one owner in {self:?}");
+        ensure!(is_divided, "G1", NAME, "a slot does not have exactly one owner in {self:?}");
         Ok(())
     }
 }

@@ -38,7 +38,7 @@ impl Folder {
         KeySelector::Prefix(self.0.into())
     }
 
-    /// All of them, or a range.
+    /// Selects either all keys of the folder or a random range.
     pub fn some_keys(self, rng: &SeededRng) -> KeySelector {
         let (first, name) = (rng.draw(0..Self::SIZE), |number| self.key(number).name().to_vec());
         rng.pick(&[self.all(), KeySelector::Range(name(first), Some(name(first + 3)))])
@@ -73,9 +73,9 @@ pub async fn compact(scene: &LoadContext, subject: &str) -> Verdict {
                 (target..=real).contains(&told),
                 "C9",
                 subject,
-                "asked for {target}, told {told}, compacted to {real}"
+                "compaction to {target} reported {told}, and history is compacted to {real}"
             );
-            scene.count("keys: compacted by a caller");
+            scene.count("keys: compacted by a client");
         }
     }
     let (mut before, mut asked) = (Revision(0), Revision(0));
@@ -88,7 +88,7 @@ pub async fn compact(scene: &LoadContext, subject: &str) -> Verdict {
             (before..=asked).contains(&now),
             "C9",
             subject,
-            "history began at {before}, and at {now} after {entry:?}"
+            "the compacted revision moved from {before} to {now}, backwards or past the request, in {entry:?}"
         );
         before = now;
     }

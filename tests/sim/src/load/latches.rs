@@ -44,7 +44,12 @@ pub async fn run(scene: LoadContext) -> Verdict {
     for (name, call) in changes.iter().flatten() {
         let Some((left, revision)) = call.success() else { continue };
         let real = left_at(courses.entry(name.clone()).or_default(), *revision);
-        ensure!(real == Some(*left), "B1", name, "{real:?} are left at revision {revision}, not {left}");
+        ensure!(
+            real == Some(*left),
+            "B1",
+            name,
+            "the count at revision {revision} was reported as {left}, expected {real:?}"
+        );
     }
     waits.iter().flatten().try_for_each(|it| check_call(&scene, it, courses.entry(it.0.clone()).or_default()))
 }
@@ -122,7 +127,7 @@ fn check_call(scene: &LoadContext, (name, call): &LatchCall, course: &CountHisto
             was_so,
             rule,
             name,
-            "{told} are said to be left, and never were from {asked:?} to {answered:?}"
+            "the count was reported as {told}, but never had that value between {asked:?} and {answered:?}"
         );
         scene.count(if *told == 0 { "latches: found open" } else { "latches: found closed" });
     }
@@ -131,7 +136,7 @@ fn check_call(scene: &LoadContext, (name, call): &LatchCall, course: &CountHisto
     if let Some((opening, _)) = since(settled).iter().find(|(_, left)| *left == 0) {
         let (at, due) = (opening.at, opening.at.max(asked) + PROMPT);
         let is_late = due < answered && scene.was_quiet(asked, due);
-        ensure!(!is_late, "B2", name, "it is open at {at:?}, and somebody waits until {answered:?}");
+        ensure!(!is_late, "B2", name, "it opened at {at:?}, but a client waited until {answered:?}");
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Two locks, exclusive and shared, each alone and both at once (L1 to L8).
+//! The lock workload (L1 to L8). Clients acquire two locks, in exclusive or shared mode, separately or together.
 
 use coracle_recipes::lock::Mode;
 

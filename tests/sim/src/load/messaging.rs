@@ -72,12 +72,12 @@ pub async fn call_until_success<T: Debug + 'static>(
     }
 }
 
-/// A body that no other message has.
+/// Generates a unique message body.
 pub fn body(client: &Client, number: impl Display) -> Value {
     format!("{}/{number}", client.name).into_bytes().into()
 }
 
-/// A send or a publish: its first body, and the revision that it was answered with.
+/// A send or a publish: its first body, and the call, which returns a revision.
 pub type Sending = (Value, Call<Revision>);
 
 /// Checks that a successful send is in the log once, a rejected send never, and any other at most once.
@@ -101,7 +101,7 @@ pub fn sent_once(
             agrees,
             rule,
             subject,
-            "the sender of {body:?} was told {told:?}, and the log has it at {found:?}"
+            "the send of {body:?} returned {told:?}, but the log has it at revisions {found:?}"
         );
     }
     Ok(())

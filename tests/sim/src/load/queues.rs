@@ -37,7 +37,7 @@ pub async fn run(scene: LoadContext) -> Verdict {
     let senders = scene.callers("sender", 1..=2, async |client| send(&scene, &client, config.kind).await);
     let (sends, looks, ()) = join3(senders, operate(&scene, &operator, queue), workers.run()).await;
     let drained = workers.drain("Q9").await;
-    let dead = call_until_success(&operator, NAME, "the dead letters", read_dead).await;
+    let dead = call_until_success(&operator, NAME, "read the dead letters", read_dead).await;
 
     let model = Replay::run(&scene, queue, config, &looks)?;
     queue.sent_once(&scene, &sends.concat())?;
@@ -47,7 +47,7 @@ pub async fn run(scene: LoadContext) -> Verdict {
         model.messages.is_empty(),
         "Q9",
         NAME,
-        "the queue is empty, and nobody has finished {:?}",
+        "the queue is empty, but {:?} were never finished",
         model.messages.keys()
     );
     let expected: Vec<_> = model.dead.into_iter().inspect(|_| scene.count("queues: dead letters")).collect();
@@ -67,7 +67,7 @@ async fn send(scene: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> 
             dedup_id: rng.chance(0.2).then(|| rng.pick(&["x", "y"]).into()),
             ..message(body(client, format_args!("{}.{part}", sends.len())))
         };
-        // A ttl that ends within the delay is refused.
+        // A ttl that ends within the delay is rejected.
         let outlasting = |it: Message| Message { ttl: it.ttl.map(|ttl| Millis(it.delay.0 + ttl.0)), ..it };
         let messages: Vec<_> = (0..rng.pick(&[1, 1, 1, 3])).map(draw).map(outlasting).collect();
         let (first, what) = (messages[0].value.clone(), format!("send {messages:?}"));
@@ -79,14 +79,14 @@ async fn send(scene: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> 
     sends
 }
 
-/// Read the counts, and now and then pause or purge.
+/// Reads the statistics repeatedly, and occasionally pauses or purges the queue.
 async fn operate(scene: &LoadContext, client: &Client, queue: Queue) -> Vec<Counts> {
     let (rng, mut looks) = (&client.rng, Vec::new());
     while scene.is_running() {
         let look = async move |app, caller| {
             queue.read_statistics(&app, &caller).await.map(|(at, it)| Counts::shown(at, &it))
         };
-        looks.extend(client.call(NAME, "the counts", CALL_TIMEOUT, look).await.success().copied());
+        looks.extend(client.call(NAME, "read the statistics", CALL_TIMEOUT, look).await.success().copied());
         if rng.chance(0.04) {
             for paused in [true, false] {
                 let pause = async move |app, caller| app::pause(&app, caller, NAME, paused).await;

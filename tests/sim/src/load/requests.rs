@@ -47,7 +47,7 @@ pub async fn in_time<T>(subject: &str, caller: Caller, request: impl AsyncFnOnce
         trace::report_violation(Violation::new(
             "C12",
             subject,
-            format!("a node has no answer after {TIMEOUT:?}"),
+            format!("a node did not respond within {TIMEOUT:?}"),
         ));
         std::future::pending().await
     };
@@ -110,7 +110,12 @@ impl<'a> Reader<'a> {
             client.call(subject, format!("{what} ({how})"), random_timeout(&client.rng), request).await;
         let CallResult::Success((found, revision)) = call.result else { return Ok(None) };
         let name = &client.name;
-        ensure!(revision >= least, rule, subject, "{name} is shown revision {revision}, and is owed {least}");
+        ensure!(
+            revision >= least,
+            rule,
+            subject,
+            "{name} read revision {revision}, expected at least {least}"
+        );
         seen.set(revision.max(seen.get()));
         scene.count(how);
         Ok(Some((found, revision)))
@@ -158,18 +163,33 @@ impl<T: Debug + 'static> Write<T> {
         let mut effects = own().filter(|entry| entry.reply.result.is_ok() && !entry.reply.replayed);
         let effect = effects.next();
         let made = effect.map(|entry| entry.revision);
-        ensure!(effects.next().is_none(), "C10", subject, "done at {made:?}, and once more: {call:?}");
+        ensure!(
+            effects.next().is_none(),
+            "C10",
+            subject,
+            "a write was applied at {made:?} and then again: {call:?}"
+        );
         if let Some(done) = call.success() {
-            ensure!(made == Some(done.revision), "C1", subject, "the log has it at {made:?}: {call:?}");
+            ensure!(
+                made == Some(done.revision),
+                "C1",
+                subject,
+                "an acknowledged write is in the log at {made:?}: {call:?}"
+            );
         }
         if let Some(fault) = call.failure() {
             // A failure applies to one attempt only. An earlier attempt of the same call may still arrive.
-            ensure!(*is_repeated || made.is_none(), "C5", subject, "refused, and done at {made:?}: {call:?}");
+            ensure!(
+                *is_repeated || made.is_none(),
+                "C5",
+                subject,
+                "a rejected write was applied at {made:?}: {call:?}"
+            );
             let mut refusals =
                 own().filter_map(|it| Some(rejection_to_error(it.reply.result.as_ref().err()?, it.revision)));
             let is_true = fault.revision.is_none()
                 || refusals.any(|it| (it.revision, &it.fields) == (fault.revision, &fault.fields));
-            ensure!(is_true, "C5", subject, "the log has no such refusal: {call:?}");
+            ensure!(is_true, "C5", subject, "the log has no such rejection: {call:?}");
         }
         Ok(effect)
     }

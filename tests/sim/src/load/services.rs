@@ -87,7 +87,8 @@ async fn register<'a>(scene: &'a LoadContext, client: &Client) -> Option<(Instan
         let (done, mut untold) = service::register(&app, caller, register).await?;
         untold.disarm();
         let shown = done.outcome.snapshot;
-        let (session, valid_for) = shown.instance.session().zip(shown.valid_for).expect("it has a ttl");
+        let (session, valid_for) =
+            shown.instance.session().zip(shown.valid_for).expect("the instance has a ttl");
         Ok((shown.instance.generation, session, valid_for.as_duration()))
     };
     let call = client

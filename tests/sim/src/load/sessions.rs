@@ -206,7 +206,12 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
             }
             Ok(Held::Lost(reason)) => {
                 let has_cause = lease.may_be_ended || !lease.scene.was_quiet(asked, trace::now());
-                ensure!(has_cause, "S1", client.name, "a stream loses {id} in a whole cluster: {reason}");
+                ensure!(
+                    has_cause,
+                    "S1",
+                    client.name,
+                    "a stream lost session {id} in a healthy cluster: {reason}"
+                );
                 if reason != NOT_RENEWED {
                     lease.told_over()?;
                 }

@@ -22,7 +22,7 @@ use subscription::Subscription;
 /// The trace subject. It is shared because pattern readers use both topics.
 const NAME: &str = "news";
 const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
-/// What is read and subscribed to.
+/// The topic and the pattern that clients read and subscribe to.
 const SUBJECTS: [&str; 2] = ["news.home", "news.*"];
 
 pub async fn run(scene: LoadContext) -> Verdict {

@@ -22,7 +22,7 @@ use calls::HolderAction;
 /// The limit of the semaphore.
 pub const PERMITS: u64 = 3;
 
-/// What is asked of a lock, a semaphore or an election.
+/// The terms of a request for a lock, a semaphore or an election.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Terms {
     Lock(Mode),
@@ -59,7 +59,7 @@ pub async fn run(
     for (name, proof, asked) in line.renewed.take() {
         let mut holds = stays.iter().filter(|it| it.name == name && it.session == proof.session);
         let was_held = holds.any(|stay| Some(stay.token) == proof.token && asked <= stay.end());
-        ensure!(was_held, "L6", rules.subject, "{proof} does not hold {name} at {asked:?}, and is renewed");
+        ensure!(was_held, "L6", rules.subject, "{proof} was renewed at {asked:?} without holding {name}");
     }
     claims::check_guarantees(scene, rules, &visits, &stays)
 }
@@ -101,7 +101,7 @@ impl ClaimKind for WaitQueueLoad {
     async fn work(&self, client: &Client, wish: &ClaimSpec<Terms>, proof: ClaimReference) {
         let (rng, name) = (&client.rng, wish.names[0]);
         self.known.borrow_mut().push(proof);
-        // Now and then the holder stalls, perhaps beyond its ttl.
+        // Occasionally the holder stalls, possibly beyond its ttl.
         rng.sleep_millis(0..=if rng.chance(0.05) { 2500 } else { 200 }).await;
         let deed = rng.pick(&[
             HolderAction::Write,

@@ -65,7 +65,7 @@ fn freshness(rng: &SeededRng) -> Freshness {
     Freshness { stale: rng.chance(0.3), ..Freshness::default() }
 }
 
-/// One stream, until it ends or its watcher hangs up.
+/// Reads one stream until it ends or the watcher disconnects.
 async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart) -> Verdict {
     let (scene, subject, rng) = (position.scene, position.subject, &client.rng);
     let scope = WatchScope { selection: position.keys.clone(), snapshot: WatchSnapshotKind::Records };
@@ -87,7 +87,7 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
         if slowness.is_none() {
             position.is_not_behind(opened)?;
             let is_mute = trace::now() > heard + heartbeat + PROMPT && scene.was_quiet(heard, trace::now());
-            ensure!(!is_mute, "W11", subject, "{} has heard of no progress since {heard:?}", client.name);
+            ensure!(!is_mute, "W11", subject, "{} has received no frame since {heard:?}", client.name);
         }
         match next {
             Ok(Some(Ok(frame))) => {
@@ -114,17 +114,17 @@ async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
                 Some(quiet) => quiet.wait().await,
                 None => Ok((true, app.revision())),
             };
-        let what = format!("has anything changed after {}?", position.after);
+        let what = format!("poll for changes after {}", position.after);
         let call = client.call(position.subject, what, wait + random_timeout(rng), request).await;
         position.is_not_behind(call.sent_at)?;
         if let Some(&(has_changed, revision)) = call.success() {
             let revision = revision.max(position.after);
             if has_changed {
                 position.after = revision;
-                scene.count("watches: a poll told of a change");
+                scene.count("watches: polls with a change");
             } else {
                 position.pass("W4", revision)?;
-                scene.count("watches: a poll told of none");
+                scene.count("watches: polls without a change");
             }
         }
         rng.sleep_millis(0..=300).await;

@@ -66,15 +66,18 @@ fn registration_is_removed_if_client_disconnects_before_response() {
     script(3, async |cluster| {
         let follower = follower(&cluster);
         // Open the sessions elsewhere: the node that opens a session knows its validity without calling the leader.
-        let other =
-            cluster.machines().into_iter().find(|it| !Rc::ptr_eq(it, &follower)).expect("there are three");
+        let other = cluster
+            .machines()
+            .into_iter()
+            .find(|it| !Rc::ptr_eq(it, &follower))
+            .expect("the cluster has three machines");
         let opened = other.run(async |app: App| {
             for id in 1..10 {
                 session::open(&app, ann(&app), OpenSession::new(SessionId(id), Millis(60_000))).await?;
             }
             Ok::<_, ApiError>(())
         });
-        opened.await.expect("the node runs").expect("nothing is refused");
+        opened.await.expect("the node runs").expect("no request is rejected");
         let ran = follower.operate(async |node: Node, app: App| {
             for polls in 1..10 {
                 let id = SessionId(polls as u64);
@@ -95,7 +98,7 @@ fn registration_is_removed_if_client_disconnects_before_response() {
             }
             Ok::<_, ApiError>(())
         });
-        ran.await.expect("the node runs").expect("nothing is refused");
+        ran.await.expect("the node runs").expect("no request is rejected");
         Ok(())
     });
 }
@@ -133,12 +136,13 @@ fn batch_is_requeued_if_client_disconnects_before_response() {
                 let receive =
                     queue::receive(&app, ann(&app), time_limit, name.as_str().into(), terms, Vec::new());
                 let is_gone = is_given_up(polls, Box::pin(async { awaited(receive.await?).await })).await?;
-                let statistics = app.read_object(&QUEUE, &name).await?.value.expect("it is there").statistics;
+                let statistics =
+                    app.read_object(&QUEUE, &name).await?.value.expect("the queue exists").statistics;
                 assert_eq!(statistics.in_flight, u64::from(!is_gone), "after {polls} polls");
             }
             Ok::<_, ApiError>(())
         });
-        ran.await.expect("the node runs").expect("nothing is refused");
+        ran.await.expect("the node runs").expect("no request is rejected");
         Ok(())
     });
 }

@@ -178,7 +178,7 @@ fn a_replaced_leader_with_a_longer_timeout_acknowledges_nothing() {
         assert_eq!(
             old.inspect(|node| node.leader() == Some(node.id())),
             Some(true),
-            "it still claims to lead"
+            "the node still reports itself as leader"
         );
     });
 }

@@ -103,10 +103,16 @@ impl Model {
         }
         let is_released = described(entry, "released").any(|it| it.name == NAME);
         if !self.items.is_empty() && (act == Some(ControlAction::Open) || self.holds()) {
-            ensure!(is_released, "B2", NAME, "generation {} is complete, and is not released", self.number);
+            ensure!(is_released, "B2", NAME, "generation {} is complete but was not released", self.number);
             self.release(entry.revision);
         } else {
-            ensure!(!is_released, "B1", NAME, "generation {} is released before it is complete", self.number);
+            ensure!(
+                !is_released,
+                "B1",
+                NAME,
+                "generation {} was released before it was complete",
+                self.number
+            );
         }
         self.since = self.items.first().and(self.since.or(Some(entry.time)));
         Ok(())
@@ -120,7 +126,7 @@ impl Model {
             told == expected,
             "B1",
             NAME,
-            "generation and original of {:?} are {told:?}, not {expected:?}",
+            "the send of {:?} reported (generation, duplicate of) {told:?}, expected {expected:?}",
             message.value
         );
         match known {
@@ -182,7 +188,7 @@ impl Model {
             Violation::new(
                 "B1",
                 NAME,
-                format_args!("a worker has {id}, which is not released or is finished"),
+                format_args!("a worker holds {id}, which is unreleased or already finished"),
             )
         })
     }
@@ -198,7 +204,7 @@ impl Model {
                 !self.barrier.strict && it.was_assigned && it.generation == self.tasks[at].generation
             };
             let ahead = self.tasks[..at].iter().find(|it| !is_beside(it));
-            ensure!(ahead.is_none(), "B2", NAME, "{id} is handed out before {ahead:?}");
+            ensure!(ahead.is_none(), "B2", NAME, "{id} was assigned before {ahead:?}");
             self.tasks[at].was_assigned = true;
         }
         Ok(())
@@ -210,7 +216,12 @@ impl Model {
         let item = (0..).zip(items).find(|(_, it)| it.id == *id && it.sent.value == *value);
         let expected = (role, generation, item.map(|(ordinal, _)| ordinal), items.len() as u64);
         let told = place.as_ref().map(|it| (it.role, it.generation, it.ordinal, it.size));
-        ensure!(told == Some(expected), "B2", NAME, "{value:?} is delivered as {place:?}, not {expected:?}");
+        ensure!(
+            told == Some(expected),
+            "B2",
+            NAME,
+            "{value:?} was delivered as {place:?}, expected {expected:?}"
+        );
         Ok(())
     }
 
@@ -222,7 +233,7 @@ impl Model {
             is_there && items.len() as u64 == place.size,
             "B2",
             NAME,
-            "a producer is told {place:?} of {bodies:?}"
+            "a producer received {place:?}, but the generation contains {bodies:?}"
         );
         Ok(())
     }
@@ -231,7 +242,7 @@ impl Model {
         self.released.get(&generation).into_iter().flatten().map(|item| item.sent.value.clone()).collect()
     }
 
-    /// The generation that this receipt has acknowledged as a batch.
+    /// The generation whose batch was acknowledged with this receipt.
     pub fn finished_by(&self, receipt: Receipt) -> Option<u64> {
         self.batches.iter().find(|it| it.0 == receipt).map(|it| it.1)
     }
@@ -239,12 +250,7 @@ impl Model {
     /// Checks that everything released up to `revision` has been acknowledged.
     pub fn has_finished(&self, revision: Revision) -> Verdict {
         let left = self.tasks.iter().find(|task| task.released <= revision);
-        ensure!(
-            left.is_none(),
-            "B2",
-            NAME,
-            "the queue has nothing for workers, and nobody has finished {left:?}"
-        );
+        ensure!(left.is_none(), "B2", NAME, "the queue is empty, but {left:?} was never acknowledged");
         Ok(())
     }
 }

@@ -21,7 +21,7 @@ pub struct ClaimAttempt<T> {
     pub requests: Vec<Rc<Request>>,
     /// When the client stopped relying on the claim.
     pub let_go: Time,
-    /// When its release was answered.
+    /// When the client received the response to its release.
     pub released: Option<Time>,
 }
 
@@ -64,7 +64,7 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
             visit.let_go = trace::now();
         }
         if vanishes {
-            client.trace(kind.rules().subject, format_args!("walks away from {proof}"));
+            client.trace(kind.rules().subject, format_args!("abandons {proof}"));
         } else {
             kind.give_back(client, &visit.wish, proof).await;
             visit.released = Some(trace::now());

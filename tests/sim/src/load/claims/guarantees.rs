@@ -53,7 +53,12 @@ pub fn check_guarantees<T>(
         }
     }
     for (stay, wanted) in stays.iter().zip(wanted).filter(|(stay, _)| !stay.is_transferred) {
-        ensure!(stay.end() <= wanted, "A1", rules.subject, "nobody wants {stay} after {wanted:?}");
+        ensure!(
+            stay.end() <= wanted,
+            "A1",
+            rules.subject,
+            "{stay} still existed after {wanted:?}, when no client wanted it"
+        );
     }
     Ok(())
 }
@@ -100,23 +105,29 @@ impl<T> Case<'_, T> {
             } else {
                 stay.filter(|stay| request.sent <= stay.end()).or(stays.next_back())
             };
-            let stay =
-                stay.ok_or_else(|| Violation::new(told, subject, format!("{word:?} is not in the log")))?;
+            let stay = stay.ok_or_else(|| {
+                Violation::new(told, subject, format!("the report {word:?} is not in the log"))
+            })?;
             let Some(end) = stay.ended.filter(|_| *lasts) else { continue };
-            ensure!(request.sent <= end.at, told, subject, "{word:?} is said of {stay}, which was over");
+            ensure!(request.sent <= end.at, told, subject, "{word:?} was reported after {stay} had ended");
             // Without requester tracking, closing one connection ends a claim held by another. Without a name, a late
             // request for the session's previous claim may withdraw this one.
             let is_safe = visit.has_requesters || visit.requests.len() == 1;
             let is_its_own = if word.token.is_some() { is_safe } else { visit.manner.is_named() };
             let has_expired = end.command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_)));
             if word.at < relied && !stay.was_taken && (is_its_own || has_expired) {
-                ensure!(relied <= end.at, sure, subject, "{stay} is relied on until {relied:?}, by {word:?}");
+                ensure!(
+                    relied <= end.at,
+                    sure,
+                    subject,
+                    "{stay} ended before {relied:?}, while its client relied on {word:?}"
+                );
             }
         }
         self.scene.count(match word.token {
-            None => "claims: told of a kept place",
-            Some(_) if request.sent > visit.requests[0].sent => "claims: told of a grant by a retry",
-            Some(_) => "claims: told of a grant",
+            None => "claims: queue position reported",
+            Some(_) if request.sent > visit.requests[0].sent => "claims: grant reported to a retry",
+            Some(_) => "claims: grant reported",
         });
         Ok(())
     }
@@ -127,7 +138,7 @@ impl<T> Case<'_, T> {
         for stay in self.stays {
             let Some(grant) = stay.granted.filter(|grant| request.sent <= grant.at) else { continue };
             let due = grant.at + PROMPT;
-            // A repetition without a key or a name that comes behind the passing is one more arrival.
+            // A retry without a key or a name that arrives after the barrier has tripped counts as a new arrival.
             let came_anew = self.visit.manner.key.is_none()
                 && !self.visit.manner.is_named()
                 && self.stays.iter().any(|next| {
@@ -135,7 +146,12 @@ impl<T> Case<'_, T> {
                 });
             let is_its_turn = if *lasts { due < stay.end() } else { !came_anew };
             if scene.was_quiet(request.sent, due) && is_its_turn {
-                ensure!(waited <= due, prompt, subject, "who waits for {stay} is not told until {waited:?}");
+                ensure!(
+                    waited <= due,
+                    prompt,
+                    subject,
+                    "the waiter for {stay} was not notified until {waited:?}"
+                );
             }
         }
         Ok(())
@@ -148,7 +164,7 @@ impl<T> Case<'_, T> {
         let (ledger, key) = (self.scene.ledger(), session::key(id));
         let mut events = ledger.changes().take_while(|(it, _)| it.at <= at).flat_map(|(_, it)| &it.events);
         let has_ended = events.any(|event| event.key == key && event.record.is_none());
-        ensure!(has_ended, "S1", self.rules.subject, "{id} is said to have expired at {at:?}, and lives");
+        ensure!(has_ended, "S1", self.rules.subject, "live session {id} was reported as expired at {at:?}");
         Ok(())
     }
 
@@ -174,7 +190,7 @@ impl<T> Case<'_, T> {
         let was_dropped = request.end.get().is_none() && scene.was_quiet(request.sent, due);
         let abandoned = (*has_askers && is_taken_back && was_dropped).then_some(due);
         if abandoned.is_some() {
-            scene.count("claims: left to the node to take back");
+            scene.count("claims: abandoned for the node to withdraw");
         }
         [released, refused, abandoned].into_iter().flatten().min().unwrap_or(Time::MAX)
     }

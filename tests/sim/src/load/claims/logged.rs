@@ -70,7 +70,7 @@ impl<'a> LoggedClaim<'a> {
         self.ended.map_or(Time::MAX, |entry| entry.at)
     }
 
-    /// The revisions at which something happened to it.
+    /// The revisions at which the claim was requested, granted and ended.
     pub fn turns(&self) -> impl Iterator<Item = Revision> {
         [Some(self.came), self.granted, self.ended].into_iter().flatten().map(|entry| entry.revision)
     }
@@ -94,8 +94,9 @@ impl<'a> LoggedClaim<'a> {
 
 impl fmt::Display for LoggedClaim<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the claim of {} on {} (came {:?}", self.session, self.name, self.came.at)?;
-        self.granted.map_or(Ok(()), |grant| write!(f, ", granted {:?} as {}", grant.at, self.token))?;
+        write!(f, "the claim of {} on {} (requested {:?}", self.session, self.name, self.came.at)?;
+        self.granted
+            .map_or(Ok(()), |grant| write!(f, ", granted {:?} with token {}", grant.at, self.token))?;
         self.ended.map_or(Ok(()), |end| write!(f, ", ended {:?}", end.at))?;
         write!(f, ")")
     }

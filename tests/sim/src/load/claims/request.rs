@@ -15,10 +15,10 @@ use super::TTL;
 use crate::client::{Client, ResponseSender, awaited};
 use crate::trace::{self, Time};
 
-/// The parameters that all requests of one claim have.
+/// The parameters shared by all requests of one claim.
 #[derive(Clone)]
 pub struct RequestOptions {
-    /// Without one, each request brings a private session with the ttl.
+    /// The session to use. If `None`, each request opens a private session with `ttl`.
     pub session: Option<SessionId>,
     pub claim: ClaimId,
     pub key: Option<IdempotencyKey>,
@@ -93,13 +93,13 @@ pub struct ClaimReport {
     pub session: SessionId,
     /// The fencing token, or `None` while waiting. For several locks, the first lock's token.
     pub token: Option<Revision>,
-    /// The end of its `valid_for`.
+    /// When the reported `valid_for` ends.
     pub until: Time,
 }
 
 impl fmt::Debug for ClaimReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let what = self.token.map_or("a place".into(), |token| format!("grant {token}"));
+        let what = self.token.map_or("a queue position".into(), |token| format!("grant {token}"));
         write!(f, "\"{} has {what} from {:?} to {:?}\"", self.session, self.at, self.until)
     }
 }

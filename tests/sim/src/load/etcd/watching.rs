@@ -91,10 +91,10 @@ fn check_response(
                 after.next() < *oldest && *oldest <= real,
                 "W4",
                 SUBJECT,
-                "{told:?} behind {after}, of {real}"
+                "a watch at revision {after} received {told:?}, but history starts at {real}"
             );
             (watch.after, ended[place(*id)]) = (Revision(oldest.0 - 1), true);
-            scene.count("etcd: a watch compacted");
+            scene.count("etcd: watches canceled by compaction");
             Ok(())
         }
     }
@@ -127,7 +127,7 @@ impl WatchProgress {
             upto >= after && (events == real || is_rebuilt()),
             rule,
             SUBJECT,
-            "from {after} to {upto}: {events:?} for {real:?}"
+            "from revision {after} to {upto} a watch received {events:?}, expected {real:?}"
         );
         self.after = upto;
         Ok(())

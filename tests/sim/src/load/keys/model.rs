@@ -22,27 +22,32 @@ pub fn check(scene: &LoadContext, folder: Folder) -> Verdict {
         let asked =
             entry.command.as_ref().filter(|it| it.principal.0.starts_with(folder.0) && !entry.reply.replayed);
         let Some(command) = asked else {
-            ensure!(events.is_empty(), "C1", folder.0, "no writer asked for {entry:?}");
+            ensure!(events.is_empty(), "C1", folder.0, "keys changed without a client's write in {entry:?}");
             continue;
         };
         let mut draft = Draft { keys: keys.clone(), revision: entry.revision };
         let answer = draft.act(&command.action);
         let rule = if matches!(command.action, Action::Transaction(_)) { "C6" } else { "C5" };
-        ensure!(answer == entry.reply.result, rule, folder.0, "a map answers {answer:?} to {entry:?}");
+        ensure!(
+            answer == entry.reply.result,
+            rule,
+            folder.0,
+            "the model expects the reply {answer:?} for {entry:?}"
+        );
         if answer.is_err() {
-            scene.count("keys: refused by a compare");
+            scene.count("keys: rejected by a precondition");
             draft.keys.clone_from(&keys);
         }
         let all: BTreeSet<_> = keys.keys().chain(draft.keys.keys()).collect();
         let both = all.into_iter().map(|key| (key, (keys.get(key), draft.keys.get(key))));
         let changed: BTreeMap<_, _> = both.filter(|(_, (was, is))| was != is).collect();
-        ensure!(changed == events, rule, folder.0, "a map changes {changed:?} by {entry:?}");
+        ensure!(changed == events, rule, folder.0, "the model expects the changes {changed:?} for {entry:?}");
         keys = draft.keys;
     }
     Ok(())
 }
 
-/// The keys while one entry changes them.
+/// A working copy of the keys, to which one entry is applied.
 struct Draft {
     keys: BTreeMap<Key, Record>,
     revision: Revision,
@@ -58,7 +63,7 @@ impl Draft {
                 let results = branch.iter().map(|it| self.operate(it.clone())).collect::<Result<_, _>>()?;
                 Ok(Outcome::Transaction(TransactionOutcome { succeeded, results }))
             }
-            other => unreachable!("nobody draws {other:?}"),
+            other => unreachable!("the workload never generates {other:?}"),
         }
     }
 
@@ -81,7 +86,7 @@ impl Draft {
             Operation::DeleteRange(DeleteRange { start, end: Some(end) }) => {
                 deleted(self.keys.extract_if(start..end, |_, _| true).count() as u64, None)
             }
-            other => unreachable!("nobody draws {other:?}"),
+            other => unreachable!("the workload never generates {other:?}"),
         })
     }
 
@@ -119,7 +124,7 @@ impl Draft {
             Condition::Value(key, how, than) => {
                 self.keys.get(key).is_some_and(|it| is(how, it.value.cmp(than)))
             }
-            other => unreachable!("nobody draws {other:?}"),
+            other => unreachable!("the workload never generates {other:?}"),
         }
     }
 }

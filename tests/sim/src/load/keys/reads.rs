@@ -31,7 +31,7 @@ async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
     let look = async move |app: &App| kv::read(app, &key, at);
     let Some((told, at)) = as_of(reader, at, &what, look).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&selection, at).pop().map(|(_, record)| record);
-    ensure!(told == real, "C4", FOLDER.0, "{what} at {at} shows {told:?}, and it was {real:?}");
+    ensure!(told == real, "C4", FOLDER.0, "{what} at revision {at} returned {told:?}, expected {real:?}");
     Ok(())
 }
 
@@ -39,11 +39,11 @@ async fn count(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
     let look = async move |app: &App| Ok(kv::count(app, &FOLDER.all(), at).await?);
     let Some((told, at)) = as_of(reader, at, "count", look).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&FOLDER.all().selection(), at).len() as u64;
-    ensure!(told == real, "C4", FOLDER.0, "{told} keys are counted at {at}, and there were {real}");
+    ensure!(told == real, "C4", FOLDER.0, "a count at revision {at} returned {told}, expected {real}");
     Ok(())
 }
 
-/// Each page may come from another node.
+/// Lists keys page by page. Each page may come from a different node.
 async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     let rng = &reader.client.rng;
     let (keys, limit) = (FOLDER.some_keys(rng), rng.draw(1..=3));
@@ -51,7 +51,7 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     let mut told: Vec<(Key, _)> = Vec::new();
     loop {
         let (asked, last) = (keys.clone(), told.last().map(|(key, _)| key.clone()));
-        let what = format!("list {limit} behind {last:?}");
+        let what = format!("list {limit} after {last:?}");
         let look = async move |app: &App| {
             let after = last.as_ref().map(Key::name);
             let page =
@@ -69,7 +69,12 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
             KeyListRow::Folder(_) => None,
         }));
         let is_exact = told == real[..due] && more == (due < real.len());
-        ensure!(is_exact, "C8", FOLDER.0, "pages at {revision} show {told:?} and more={more}, of {real:?}");
+        ensure!(
+            is_exact,
+            "C8",
+            FOLDER.0,
+            "pages at revision {revision} returned {told:?} with more={more}, but the keys were {real:?}"
+        );
         if !more {
             reader.scene.count("keys: listed to the last page");
             return Ok(());
@@ -93,16 +98,16 @@ async fn as_of<T: Debug + 'static>(
     let (ledger, at) = (reader.scene.ledger(), at.unwrap_or(newest));
     let is_right = match &found {
         Ok((_, shown)) => {
-            reader.scene.count(if at < newest { "keys: read in the past" } else { "keys: read" });
+            reader.scene.count(if at < newest { "keys: read at a past revision" } else { "keys: read" });
             let oldest = ledger.entry_of_revision(newest).map_or(Revision(0), |entry| entry.compacted);
             *shown == at && (oldest..=newest).contains(&at)
         }
         Err(fault) if fault.code == Code::Compacted => {
-            reader.scene.count("keys: refused as compacted");
+            reader.scene.count("keys: rejected as compacted");
             matches!(fault.fields[..], [(_, ErrorField::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
         }
         Err(_) => at > newest,
     };
-    ensure!(is_right, "C9", FOLDER.0, "a node at revision {newest} answers `{what}` with {found:?}");
+    ensure!(is_right, "C9", FOLDER.0, "a node at revision {newest} responded to `{what}` with {found:?}");
     Ok(found.ok())
 }

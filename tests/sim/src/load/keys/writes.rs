@@ -1,4 +1,4 @@
-//! Callers that put, delete, compare and transact.
+//! Clients that put and delete keys, with preconditions and in transactions.
 
 use coracle_app::resources::{kv, txn};
 use coracle_store::command::{Comparison, Delete, DeleteRange, Precondition, Put, Transaction};
@@ -18,7 +18,7 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
         let mut writes = Vec::new();
         while scene.is_running() {
             let action = WriteGenerator { scene, rng: &client.rng, folder }.action();
-            // Meanwhile others may change what it compares.
+            // During this pause, other clients may change the keys that the action compares.
             rest_or_rush(&client.rng, pace).await;
             writes.push((ask(&client, folder, action.clone()).await, action));
         }
@@ -31,8 +31,8 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
         let told = write.call.success().map(|done| &done.outcome);
         let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
             && told.is_none_or(|told| entry.reply.result.as_ref() == Ok(told));
-        ensure!(is_same, "C1", folder.0, "{action:?} was answered {told:?}, and the log has {entry:?}");
-        scene.count(if told.is_some() { "keys: written" } else { "keys: written without an answer" });
+        ensure!(is_same, "C1", folder.0, "{action:?} returned {told:?}, but the log has {entry:?}");
+        scene.count(if told.is_some() { "keys: written" } else { "keys: written without a response" });
     }
     model::check(scene, folder)
 }
@@ -44,7 +44,7 @@ async fn ask(client: &Client, folder: Folder, action: Action) -> Write<Outcome> 
             Action::One(Operation::Put(put)) => kv::put(&app, caller, put).await?.map(Outcome::Put),
             Action::One(Operation::Delete(it)) => kv::delete(&app, caller, it).await?.map(Outcome::Deleted),
             Action::Transaction(it) => txn::run(&app, caller, it).await?.map(Outcome::Transaction),
-            other => unreachable!("nobody draws {other:?}"),
+            other => unreachable!("the workload never generates {other:?}"),
         })
     };
     Write::submit(client, folder.0, format_args!("{what:?}"), request).await
@@ -82,7 +82,7 @@ impl WriteGenerator<'_> {
         Operation::Put(Put { key, value, content_type, attach, precondition, return_previous })
     }
 
-    /// Each operation has two keys to itself: a transaction may write none twice.
+    /// Generates a branch. Each operation gets its own two keys, because a transaction may not write a key twice.
     fn branch(&self) -> Vec<Operation> {
         let Self { rng, folder, .. } = self;
         let operation = |first| match rng.draw(0..8) {

@@ -23,7 +23,7 @@ impl<S: Source> Workers<'_, S> {
         }
         for (n, (job, on_stream)) in got.iter().enumerate() {
             let is_logged = handed.iter().any(|(_, it)| (it.receipt, &it.body) == (job.receipt, &job.body));
-            ensure!(is_logged, "Q2", name, "a worker got {job:?}, which no entry handed out");
+            ensure!(is_logged, "Q2", name, "a worker received {job:?}, which no entry delivered");
             ensure!(
                 got[..n].iter().all(|(it, _)| it.receipt != job.receipt),
                 "Q4",
@@ -32,16 +32,20 @@ impl<S: Source> Workers<'_, S> {
             );
             // A resumed stream starts by requeuing its deliveries.
             let stays = *on_stream || !taken_back.contains(&job.receipt);
-            ensure!(stays, "Q4", name, "a worker got {job:?}, and a node gave it back as if nobody had");
+            ensure!(stays, "Q4", name, "a worker received {job:?}, but a node requeued it as undelivered");
             self.scene.count(if *on_stream {
                 "workers: messages on streams"
             } else {
-                "workers: messages in answers"
+                "workers: messages in responses"
             });
         }
         for told in self.settled.borrow().iter() {
             let missing = || {
-                Violation::new("Q3", name, format_args!("a worker was told of {told:?}, which no entry did"))
+                Violation::new(
+                    "Q3",
+                    name,
+                    format_args!("{told:?} was confirmed to a worker, but is not in the log"),
+                )
             };
             settled.swap_remove(settled.iter().position(|it| it == told).ok_or_else(missing)?);
         }
@@ -56,10 +60,10 @@ impl<S: Source> Workers<'_, S> {
                     is_given_back,
                     "Q5",
                     name,
-                    "at {:?} a caller that had gone was handed {job:?}, and kept it",
+                    "at {:?} {job:?} was delivered to a disconnected client, and was not requeued",
                     entry.at
                 );
-                self.scene.count("workers: given back for who had gone");
+                self.scene.count("workers: requeued after a disconnect");
             }
         }
         Ok(())

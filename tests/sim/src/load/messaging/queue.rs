@@ -60,7 +60,7 @@ impl Queue {
         })
     }
 
-    /// The messages that an entry has `received`, `removed` and so on.
+    /// The IDs of the messages for which an entry has an `op` event, such as `received` or `removed`.
     pub fn messages(self, entry: &Entry, op: &str) -> BTreeSet<MessageId> {
         described(entry, op)
             .filter(|it| it.name == self.name)

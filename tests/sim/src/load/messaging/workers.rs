@@ -22,14 +22,14 @@ use crate::verdict::{Verdict, Violation};
 /// Long enough for disconnected receivers to leave the wait queue when their sessions expire.
 const DRAIN: Duration = Duration::from_mins(1);
 
-/// What workers receive from. The calls run at a node.
+/// A queue or a subscription that workers receive from. Its async methods run on a node.
 pub trait Source: Copy + 'static {
     type Receipt: Copy + Eq + Debug;
 
     fn name(self) -> &'static str;
-    /// One session receives at a time.
+    /// Whether only one session may receive at a time.
     fn is_exclusive(self) -> bool;
-    /// Workers may receive at most once, and declare a message dead.
+    /// Whether workers may use at-most-once delivery and fatal nacks.
     fn may_lose(self) -> bool;
     async fn receive(
         self,
@@ -45,7 +45,7 @@ pub trait Source: Copy + 'static {
         ask: WorkerRequest<Self>,
         out: ResponseSender<Job<Self>>,
     ) -> Result<(), ApiError>;
-    /// Whether the receipt was current.
+    /// Acks, nacks or renews a delivery. Returns whether the receipt was current.
     async fn settle(
         self,
         app: &App,
@@ -53,7 +53,7 @@ pub trait Source: Copy + 'static {
         receipt: Self::Receipt,
         how: Settle,
     ) -> Result<bool, ApiError>;
-    /// How many messages are still to be worked on.
+    /// Returns the number of unfinished messages.
     async fn left(self, app: &App, caller: Caller) -> Result<u64, ApiError>;
     fn logged(self, entry: &Entry) -> Option<Logged<Self>>;
 }
@@ -75,7 +75,7 @@ pub struct WorkerRequest<S: Source> {
 pub struct Job<S: Source> {
     pub receipt: S::Receipt,
     pub body: Value,
-    /// The items of the generation that it stands for, if it does.
+    /// The items of the generation, if the delivery represents one.
     pub items: Vec<Value>,
     /// Whether the delivery has no session and is requeued only when its visibility timeout ends.
     pub is_plain: bool,
@@ -87,15 +87,15 @@ impl<S: Source> Debug for Job<S> {
     }
 }
 
-/// What the reply of an entry says about deliveries.
+/// The deliveries and settlements in the reply of a log entry.
 pub struct Logged<S: Source> {
-    /// The receipts that it came with, and whether each was current.
+    /// The receipts in the request, and whether each was current.
     pub receipts: Vec<(S::Receipt, bool)>,
     pub how: Settle,
     pub handed: Vec<Job<S>>,
 }
 
-/// Pass the deliveries of a stream on to its listener.
+/// Forwards a stream's deliveries to its client.
 pub async fn relay<H: HoldTarget, T>(
     mut stream: HoldStream<H>,
     out: ResponseSender<T>,
@@ -119,7 +119,7 @@ pub struct Workers<'a, S: Source> {
     pub(super) source: S,
     /// The receipts that nodes sent, whether or not they arrived.
     pub(super) sent_receipts: Rc<RefCell<Vec<S::Receipt>>>,
-    /// What arrived, and whether on a stream.
+    /// The deliveries that workers received, and whether each arrived on a stream.
     pub got: RefCell<Vec<(Job<S>, bool)>>,
     /// The settlements that nodes confirmed.
     pub(super) settled: RefCell<Vec<(S::Receipt, Settle)>>,
@@ -185,15 +185,20 @@ impl<'a, S: Source> Workers<'a, S> {
         };
         let is_empty = async {
             let left = async move |app, caller| source.left(&app, caller).await;
-            while client.call(source.name(), "what is left", CALL_TIMEOUT, left).await.success() != Some(&0) {
+            while client
+                .call(source.name(), "count the remaining messages", CALL_TIMEOUT, left)
+                .await
+                .success()
+                != Some(&0)
+            {
                 sleep(CALL_TIMEOUT / 2).await;
             }
         };
         let why = tokio::select! {
             biased;
             () = is_empty => return Ok(()),
-            () = self.listen(&client, client.key(), ask, ack) => "a stream of deliveries ends in the calm",
-            () = sleep(DRAIN) => "messages are left that no worker gets",
+            () = self.listen(&client, client.key(), ask, ack) => "a delivery stream ended after the faults were over",
+            () = sleep(DRAIN) => "messages remain but are never delivered",
         };
         Err(Violation::new(rule, source.name(), why))
     }

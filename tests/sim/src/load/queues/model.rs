@@ -23,7 +23,7 @@ pub struct Model {
     pub line: BTreeMap<Ticket, Receiver>,
     /// Receivers that were assigned something, and until when they may collect it.
     pub called: BTreeMap<Ticket, (Receiver, Timestamp)>,
-    /// The one that may receive, with `single_active`.
+    /// The only session that may receive, if `single_active` is set.
     consumer: Option<SessionId>,
     /// The message of each `dedup_id`, and the end of its window.
     known: BTreeMap<Box<str>, (MessageId, Timestamp)>,
@@ -41,7 +41,7 @@ pub struct QueueModelMessage {
 pub enum State {
     Ready,
     Delayed(Timestamp),
-    /// It waits for its next try, and its group waits with it.
+    /// The message waits for its retry, and blocks its group until then.
     BackingOff(Timestamp),
     Assigned {
         delivery: Revision,
@@ -55,7 +55,7 @@ pub enum State {
 }
 
 impl State {
-    /// The revision that handed the message out, if it is out.
+    /// The revision of the delivery, if the message is assigned or in flight.
     pub fn delivery(self) -> Option<Revision> {
         match self {
             Self::Assigned { delivery, .. } | Self::InFlight { delivery, .. } => Some(delivery),
@@ -80,7 +80,7 @@ enum Due {
 }
 
 impl Model {
-    /// What may be delivered, in order: the first of each group, unless another of that group is out.
+    /// The deliverable messages, in order. A group contributes its first message, unless another one blocks the group.
     pub fn ready(&self) -> Vec<MessageId> {
         let out = self.messages.values().filter(|it| !matches!(it.state, State::Ready | State::Delayed(_)));
         let mut taken: BTreeSet<_> = out.filter_map(|it| it.sent.group.as_ref()).collect();
@@ -98,13 +98,13 @@ impl Model {
         self.messages.get_mut(&id).expect("the model names only its own messages")
     }
 
-    /// The message that this one repeats.
+    /// The ID of the message that this one duplicates, if any.
     pub fn original(&self, message: &Message) -> Option<MessageId> {
         let (id, until) = self.known.get(message.dedup_id.as_ref()?)?;
         (*until > self.now).then_some(*id)
     }
 
-    /// Add a message; false if the queue is full.
+    /// Adds a message. Returns false if the queue is full.
     pub fn add(&mut self, id: MessageId, sent: Message) -> bool {
         if self.config.max_length == Some(self.messages.len() as u64) {
             let least = self.ready().into_iter().min_by_key(|id| self.messages[id].sent.priority);
@@ -125,12 +125,12 @@ impl Model {
         self.dead.extend(self.messages.remove(&id).map(|it| (id, (it.sent.value, it.deliveries))));
     }
 
-    /// Drop a message if its ttl is over.
+    /// Drops a message if its ttl has passed, and returns whether it did.
     fn expire(&mut self, id: MessageId) -> bool {
         self.messages[&id].expires.is_some_and(|at| at <= self.now) && self.messages.remove(&id).is_some()
     }
 
-    /// Take the next message from the front, if it may go to this receiver.
+    /// Takes the next ready message, if this receiver may have it.
     pub fn take(&mut self, receiver: Receiver) -> Option<MessageId> {
         let id = *self.ready().first().filter(|_| !self.config.paused && self.admits(receiver))?;
         if self.expire(id) {
@@ -268,7 +268,7 @@ impl Model {
         }
     }
 
-    /// For how long something has been due.
+    /// How long the earliest timer has been overdue.
     pub fn overdue(&self) -> Option<Duration> {
         self.now.0.checked_sub(self.next()?.0.0).map(Duration::from_millis)
     }

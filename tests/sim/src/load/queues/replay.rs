@@ -55,7 +55,7 @@ pub struct Replay<'a> {
 }
 
 impl<'a> Replay<'a> {
-    /// The model at the end of the log.
+    /// Replays the whole log and returns the final model.
     pub fn run(
         scene: &'a LoadContext,
         queue: Queue,
@@ -72,7 +72,7 @@ impl<'a> Replay<'a> {
                     *shown == expected,
                     "Q8",
                     NAME,
-                    "the queue shows {shown:?}, and its log makes {expected:?}"
+                    "the queue reported {shown:?}, expected {expected:?}"
                 );
             }
         }
@@ -103,15 +103,10 @@ impl<'a> Replay<'a> {
             entry.change.is_none() || handed == expected,
             "Q5",
             NAME,
-            "receivers wait, and do not get {expected:?}"
+            "waiting receivers were not assigned {expected:?}"
         );
         for id in self.queue.messages(entry, "removed") {
-            ensure!(
-                !model.messages.contains_key(&id),
-                "Q1",
-                NAME,
-                "{id} is removed, and nobody has finished it"
-            );
+            ensure!(!model.messages.contains_key(&id), "Q1", NAME, "{id} was removed before it was finished");
         }
         let late =
             model.overdue().filter(|_| self.scene.was_quiet(entry.at.saturating_sub(CALL_TIMEOUT), entry.at));
@@ -119,7 +114,7 @@ impl<'a> Replay<'a> {
             late.is_none_or(|late| late < CALL_TIMEOUT),
             "Q5",
             NAME,
-            "a delay or a visibility has been over for {late:?}"
+            "a delay or visibility timeout is overdue by {late:?}"
         );
         Ok(())
     }
@@ -133,7 +128,7 @@ impl<'a> Replay<'a> {
                 !is_taken_back(self.scene, joined, entry.at),
                 "Q5",
                 NAME,
-                "a message has waited in vain for the receiver that came at {:?}",
+                "the receiver that joined at {:?} did not collect its message",
                 joined.at
             );
         }
@@ -153,9 +148,9 @@ impl<'a> Replay<'a> {
                     !(0..).zip(it.messages).all(fits),
                     "Q8",
                     NAME,
-                    "a send is refused that there is room for"
+                    "a send was rejected although the queue had capacity"
                 );
-                self.scene.count("queues: refused as full");
+                self.scene.count("queues: rejected as full");
             }
             (Operation::Receive(wanted), Some(Outcome::Delivered(got))) => {
                 self.receive(&wanted, &got.acked, &got.messages, None)?;
@@ -177,7 +172,12 @@ impl<'a> Replay<'a> {
                     self.deliver(delivery, receiver)?;
                     self.scene.count("queues: delivered after a wait");
                 }
-                ensure!(assigned.is_empty(), "Q1", NAME, "a receiver collects, and {assigned:?} is missing");
+                ensure!(
+                    assigned.is_empty(),
+                    "Q1",
+                    NAME,
+                    "a receiver collected its messages without {assigned:?}"
+                );
             }
             (Operation::Collect(_, ticket), None | Some(Outcome::Waiting(..)))
                 if !model.called.contains_key(&ticket) => {}
@@ -201,7 +201,7 @@ impl<'a> Replay<'a> {
                 return Err(Violation::new(
                     "Q1",
                     NAME,
-                    format_args!("{operation:?} is answered with {outcome:?}"),
+                    format_args!("{operation:?} had the unexpected outcome {outcome:?}"),
                 ));
             }
         }
@@ -215,14 +215,14 @@ impl<'a> Replay<'a> {
                 original == sent.duplicate.then_some(sent.id),
                 "Q1",
                 NAME,
-                "{:?} repeats {original:?}, and is {sent:?}",
+                "{:?} is a duplicate of {original:?} in the model, but the reply was {sent:?}",
                 message.value
             );
             ensure!(
                 sent.duplicate || self.model.add(sent.id, message),
                 "Q8",
                 NAME,
-                "the full queue takes {}",
+                "the full queue accepted {}",
                 sent.id
             );
             self.scene.count(if sent.duplicate { "queues: duplicates" } else { "queues: sent" });
@@ -253,7 +253,7 @@ impl<'a> Replay<'a> {
         }
         if got.len() < wanted.terms.max as usize {
             let ready = self.model.take(receiver);
-            ensure!(ready.is_none(), "Q5", NAME, "a receiver has room, and does not get {ready:?}");
+            ensure!(ready.is_none(), "Q5", NAME, "a receiver had capacity but did not get {ready:?}");
         }
         self.model.line.extend(ticket.map(|ticket| (ticket, receiver)));
         Ok(())
@@ -268,16 +268,22 @@ impl<'a> Replay<'a> {
             got.value == kept.sent.value,
             "Q2",
             NAME,
-            "{id} was sent as {:?} and comes as {:?}",
+            "{id} was sent as {:?} but delivered as {:?}",
             kept.sent.value,
             got.value
         );
-        ensure!(got.until == until, "Q4", NAME, "{id} is handed out until {:?}, not {until:?}", got.until);
+        ensure!(
+            got.until == until,
+            "Q4",
+            NAME,
+            "{id} is invisible until {:?}, expected {until:?}",
+            got.until
+        );
         ensure!(
             got.deliveries == kept.deliveries,
             "Q5",
             NAME,
-            "delivery {} of {id} is counted as {}",
+            "delivery {} of {id} was counted as {}",
             kept.deliveries,
             got.deliveries
         );
@@ -298,10 +304,10 @@ impl<'a> Replay<'a> {
     ) -> Verdict {
         for (&receipt, &is_taken) in receipts.iter().zip(current) {
             if self.model.is_current(receipt) {
-                ensure!(is_taken, "Q4", NAME, "{receipt:?} is refused before its delivery is over");
+                ensure!(is_taken, "Q4", NAME, "{receipt:?} was rejected before its delivery ended");
                 effect(&mut self.model, receipt.id);
             } else {
-                ensure!(!is_taken, "Q7", NAME, "{receipt:?} is accepted after its delivery is over");
+                ensure!(!is_taken, "Q7", NAME, "{receipt:?} was accepted after its delivery ended");
                 self.scene.count("queues: stale receipts");
             }
         }
@@ -312,11 +318,11 @@ impl<'a> Replay<'a> {
     fn out_of_turn(&self, id: MessageId) -> Violation {
         let (rule, why) = match self.model.messages.get(&id).map(|it| it.state) {
             None => ("Q3", "after it was finished"),
-            Some(State::Assigned { .. } | State::InFlight { .. }) => ("Q4", "while another receiver has it"),
-            Some(State::Delayed(_) | State::BackingOff(_)) => ("Q7", "before its delay is over"),
-            Some(State::Ready) if self.model.ready().contains(&id) => ("Q6", "before its turn"),
-            Some(State::Ready) => ("Q6", "while another of its group comes first"),
+            Some(State::Assigned { .. } | State::InFlight { .. }) => ("Q4", "while another receiver held it"),
+            Some(State::Delayed(_) | State::BackingOff(_)) => ("Q7", "before its delay ended"),
+            Some(State::Ready) if self.model.ready().contains(&id) => ("Q6", "out of order"),
+            Some(State::Ready) => ("Q6", "ahead of another message of its group"),
         };
-        Violation::new(rule, NAME, format_args!("{id} is handed out {why}"))
+        Violation::new(rule, NAME, format_args!("{id} was delivered {why}"))
     }
 }

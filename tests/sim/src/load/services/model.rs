@@ -49,8 +49,8 @@ pub fn check(scene: &LoadContext) -> Verdict {
             rule = "D3";
             let done = table.operate(operation, entry.revision).map_err(store::Rejection::from);
             let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
-            ensure!(is_same, rule, NAME, "a table answers {done:?} to {entry:?}");
-            scene.count(done.unwrap_or("services: a late call refused"));
+            ensure!(is_same, rule, NAME, "the model expects the reply {done:?} for {entry:?}");
+            scene.count(done.unwrap_or("services: late call rejected"));
         } else if entry.command.as_ref().is_some_and(|command| command.action == Action::Advance) {
             table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time));
         }
@@ -65,12 +65,18 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     event.cause == Cause::SessionExpired,
                     "D1",
                     NAME,
-                    "an instance loses its session by {entry:?}"
+                    "an instance's session ended without expiring in {entry:?}"
                 );
                 scene.count("services: lost");
             }
         }
-        ensure!(real == table.rows, rule, NAME, "it has {real:?} and not {:?} after {entry:?}", table.rows);
+        ensure!(
+            real == table.rows,
+            rule,
+            NAME,
+            "the instances are {real:?}, expected {:?} after {entry:?}",
+            table.rows
+        );
     }
     Ok(())
 }
@@ -84,7 +90,9 @@ impl Table {
                 Ok("services: configured")
             }
             Operation::Register(register) => {
-                let Attach::Private(open) = register.attach else { unreachable!("each has a ttl") };
+                let Attach::Private(open) = register.attach else {
+                    unreachable!("every registration has a ttl")
+                };
                 let row = Row { generation, session: open.id, status: register.status, leaves: None };
                 Ok(self
                     .rows
@@ -97,14 +105,14 @@ impl Table {
                     return Err(Rejection::Lost(row.session));
                 }
                 row.status = news.status.unwrap_or(row.status);
-                Ok("services: a new status")
+                Ok("services: status updated")
             }
             Operation::Deregister(named) => {
                 self.find(&named)?;
                 self.rows.remove(&named.id);
                 Ok("services: deregistered")
             }
-            other => unreachable!("nobody draws {other:?}"),
+            other => unreachable!("the workload never generates {other:?}"),
         }
     }
 

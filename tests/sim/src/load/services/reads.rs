@@ -37,7 +37,7 @@ async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
     };
     let Some((told, at)) = reader.read("list", look).await? else { return Ok(()) };
     let real = Vec::from_iter(instances(reader, &filter, at));
-    ensure!(told == real, "D2", NAME, "a list at {at} shows {told:?}, of {real:?}");
+    ensure!(told == real, "D2", NAME, "a list at revision {at} returned {told:?}, expected {real:?}");
     reader.scene.count("services: listed");
     Ok(())
 }
@@ -65,7 +65,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
         picked.len() == count.min(left.len()),
         "D2",
         NAME,
-        "a pick of {count} at {at} has {} of {:?}",
+        "a pick of {count} at revision {at} returned {} of the candidates {:?}",
         picked.len(),
         left.keys()
     );
@@ -75,7 +75,7 @@ async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
             real.as_ref() == Some(&it.instance),
             "D2",
             NAME,
-            "a pick at {at} has {it:?}, which was {real:?}"
+            "a pick at revision {at} returned {it:?}, expected {real:?}"
         );
         reader.scene.count("services: picked");
     }

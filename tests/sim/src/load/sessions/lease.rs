@@ -74,7 +74,7 @@ impl<'a> Lease<'a> {
                 *valid_for == self.ttl,
                 self.rules.early,
                 self.subject,
-                "a ttl of {:?} is renewed for {valid_for:?}",
+                "a ttl of {:?} was renewed for {valid_for:?}",
                 self.ttl
             );
             self.until = self.until.max(call.sent_at + *valid_for);
@@ -82,7 +82,7 @@ impl<'a> Lease<'a> {
         self.answered(call)
     }
 
-    /// Any call that needs the session alive.
+    /// Checks the result of any call that requires a live session.
     pub fn answered<T>(&mut self, call: &Call<T>) -> Verdict {
         match &call.result {
             CallResult::Success(_) => self.told_alive(call.sent_at),
@@ -98,7 +98,7 @@ impl<'a> Lease<'a> {
             asked <= end,
             rules.over,
             subject,
-            "session {session} ended at {end:?}, and a call of {asked:?} finds it alive"
+            "session {session} ended at {end:?}, but a call sent at {asked:?} found it alive"
         );
         Ok(())
     }
@@ -109,7 +109,7 @@ impl<'a> Lease<'a> {
             self.end().is_some(),
             self.rules.over,
             self.subject,
-            "session {} lives, and is said to be over",
+            "live session {} was reported as ended",
             self.session
         );
         Ok(())
@@ -127,7 +127,7 @@ impl<'a> Lease<'a> {
                 !is_late,
                 rules.late,
                 subject,
-                "session {session} was left at {tried:?}, and lives at {alive:?}"
+                "session {session} was abandoned at {tried:?}, but was still alive at {alive:?}"
             );
             if let Some((at, cause)) = end {
                 let is_due = if cause == Cause::SessionExpired { at >= *until } else { self.may_be_ended };
@@ -135,7 +135,7 @@ impl<'a> Lease<'a> {
                     is_due,
                     rules.early,
                     subject,
-                    "session {session} was good until {until:?}, and ends at {at:?}: {cause:?}"
+                    "session {session} was valid until {until:?}, but ended at {at:?}: {cause:?}"
                 );
                 return Ok(());
             }

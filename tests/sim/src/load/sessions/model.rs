@@ -12,7 +12,7 @@ use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
 pub fn check(scene: &LoadContext) -> Verdict {
-    // Each with the time of the last entry that opened or renewed it.
+    // Each live session, with the time of the last entry that opened or renewed it.
     let mut living = BTreeMap::<_, (Session, Time)>::new();
     let mut owners = BTreeMap::new();
     for (entry, change) in scene.ledger().changes() {
@@ -31,7 +31,7 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     !is_early,
                     "S4",
                     session.name,
-                    "the log renews {id} at {renewed:?}, and lets it expire at {:?}",
+                    "session {id} was renewed at {renewed:?}, but expired too early at {:?}",
                     entry.at
                 );
                 scene.count(if has_expired { "sessions: expired" } else { "sessions: closed" });
@@ -47,9 +47,9 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     due == Some(&done),
                     "S3",
                     "",
-                    "revision {at} does {done:?} to {key:?}, where {due:?} is due"
+                    "revision {at} applied {done:?} to {key:?}, expected {due:?}"
                 );
-                scene.count("sessions: a key let go at the end");
+                scene.count("sessions: attached keys deleted or released");
             }
             owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session?))));
         }

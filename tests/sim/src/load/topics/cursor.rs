@@ -37,7 +37,7 @@ enum State {
     Finished,
 }
 
-/// `in_vain`: from when to when workers waited and got nothing.
+/// Replays the log against the model. `in_vain` lists the intervals in which workers waited and received nothing.
 pub fn replay(
     scene: &LoadContext,
     model: &Model,
@@ -52,7 +52,7 @@ pub fn replay(
         is_excused: !message.is_loss,
     });
     let mut cursor = Cursor { scene, subscription, letters: letters.collect(), consumer: None };
-    // The first message that a worker could have, and since when.
+    // The first deliverable message, and the time at which it became first.
     let mut first = (None, Time::ZERO);
     for entry in &scene.ledger().entries {
         cursor.apply(entry).map_err(|violation| violation.during(entry))?;
@@ -71,7 +71,7 @@ pub fn replay(
                 !in_vain.iter().any(slept),
                 "P2",
                 NAME,
-                "{body:?} is ready from {since:?} to {:?}, and a worker waits in vain",
+                "{body:?} was ready from {since:?} to {:?}, but a waiting worker received nothing",
                 entry.at
             );
         }
@@ -129,10 +129,10 @@ impl Cursor<'_> {
             .iter_mut()
             .find(|it| matches!(it.state, State::Out { receipt, .. } if receipt == shown));
         let Some(letter) = letter else {
-            ensure!(!is_taken, "P2", NAME, "{shown:?} is accepted after its delivery is over");
+            ensure!(!is_taken, "P2", NAME, "{shown:?} was accepted after its delivery ended");
             return Ok(());
         };
-        ensure!(is_taken, "P2", NAME, "{shown:?} is refused before its delivery is over");
+        ensure!(is_taken, "P2", NAME, "{shown:?} was rejected before its delivery ended");
         match (how, &mut letter.state) {
             (Settle::Nack(how), _) => letter.fail(how, self.subscription.max_deliveries, now),
             (Settle::Renew(span), State::Out { until, .. }) => {
@@ -149,13 +149,13 @@ impl Cursor<'_> {
             self.consumer.is_none() || self.consumer == session,
             "P2",
             NAME,
-            "{session:?} receives beside {:?}",
+            "{session:?} received messages while {:?} was the exclusive consumer",
             self.consumer
         );
         self.consumer = session.filter(|_| self.subscription.is_exclusive());
         let until =
             asked.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
-        // The cursor of a pattern may stand within a revision, and a gap begins where the cursor stands.
+        // A pattern's cursor may be in the middle of a revision, and a gap starts at the cursor.
         let gap = got.gap.map(|(from, to)| (from.saturating_sub(is_pattern(subject).into()), to));
         let (mut deliveries, mut room) = (got.deliveries.iter(), asked.max);
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
@@ -168,7 +168,7 @@ impl Cursor<'_> {
                     it.is_excused || it.state != State::Due || room == 0,
                     "P2",
                     NAME,
-                    "the subscription goes past the lost {body:?} without a gap"
+                    "the subscription skipped the dropped message {body:?} without reporting a gap"
                 );
             } else if it.state == State::Due && room > 0 {
                 (room, it.deliveries) = (room - 1, it.deliveries + 1);
@@ -178,7 +178,7 @@ impl Cursor<'_> {
                     told == Some((body, it.deliveries)),
                     "P2",
                     NAME,
-                    "delivery {} of {body:?} is due, and a worker gets {told:?}",
+                    "expected delivery {} of {body:?}, but a worker received {told:?}",
                     it.deliveries
                 );
                 let kept = delivery.filter(|_| !asked.ack);
@@ -192,7 +192,7 @@ impl Cursor<'_> {
             }
         }
         let extra = deliveries.next().map(|it| &it.message.body);
-        ensure!(extra.is_none(), "P2", NAME, "a worker gets {extra:?}, which is not due");
+        ensure!(extra.is_none(), "P2", NAME, "a worker received the unexpected message {extra:?}");
         Ok(())
     }
 }

@@ -84,7 +84,13 @@ impl Model {
                 .filter(|it| *it.topic == *topic && Some(it.seq) == seq && it.gone.is_none())
             {
                 let is_old = self.bounds[topic].max_age.is_some_and(|age| it.time.after(age) <= entry.time);
-                ensure!(is_old, "P1", NAME, "{:?} is dropped within the bounds of {topic}", it.body);
+                ensure!(
+                    is_old,
+                    "P1",
+                    NAME,
+                    "{:?} was dropped within the retention limits of {topic}",
+                    it.body
+                );
                 (it.gone, it.is_loss) = (Some(entry.revision), true);
             }
         }
@@ -99,7 +105,12 @@ impl Model {
     ) -> Verdict {
         let (last, bounds, revision) = (self.of(&topic).len() as u64, &self.bounds[&topic], entry.revision);
         let expected = Outcome::Published(last + 1, last + messages.len() as u64);
-        ensure!(*outcome == expected, "P1", NAME, "{topic} answers {outcome:?}, not {expected:?}");
+        ensure!(
+            *outcome == expected,
+            "P1",
+            NAME,
+            "a publish to {topic} returned {outcome:?}, expected {expected:?}"
+        );
         self.messages.extend((last + 1..).zip(messages).map(|(seq, it)| Published {
             seq,
             revision,
@@ -119,7 +130,7 @@ impl Model {
                     bounds.overflow == Overflow::DropOldest,
                     "P1",
                     NAME,
-                    "{topic} is full and takes more"
+                    "{topic} is full but accepted a message"
                 );
                 (it.gone, it.is_loss) = (Some(revision), true);
             } else {

@@ -36,7 +36,7 @@ pub struct Reader {
     name: String,
     subject: &'static str,
     news: Vec<(Time, ReadBatch)>,
-    /// From when to when it waited for messages.
+    /// The intervals in which the reader waited for messages.
     listened: Vec<(Time, Time)>,
 }
 
@@ -97,10 +97,10 @@ impl Reader {
                     is_true,
                     "P3",
                     NAME,
-                    "at {at:?} {name} is told of the gap {gap:?}, and has lost nothing there"
+                    "at {at:?} {name} was notified of the gap {gap:?}, but missed no message in it"
                 );
                 gaps.push(gap);
-                scene.count("topics: gaps told to readers");
+                scene.count("topics: gaps reported to readers");
             }
             let mut passed = Vec::<&Published>::new();
             for (seq, body) in &news.messages {
@@ -109,7 +109,7 @@ impl Reader {
                     skipped < ahead.len(),
                     "P1",
                     NAME,
-                    "at {at:?} {name} gets {body:?} as {seq}, which is not ahead of it"
+                    "at {at:?} {name} received {body:?} as {seq}, which is not after its position"
                 );
                 passed.extend(&ahead[..skipped]);
                 self.was_woken(scene, ahead[skipped].revision, *at)?;
@@ -128,7 +128,7 @@ impl Reader {
                     is_excused,
                     "P2",
                     NAME,
-                    "at {at:?} {name} is past {:?}, without the message and without a gap",
+                    "at {at:?} {name} moved past {:?} without receiving the message or a gap",
                     it.body
                 );
             }
@@ -148,7 +148,7 @@ impl Reader {
             arrived <= due || !listened,
             "P3",
             NAME,
-            "{} listens, and gets at {arrived:?} what was published at {published:?}",
+            "{} was waiting, but a message published at {published:?} arrived only at {arrived:?}",
             self.name
         );
         Ok(())

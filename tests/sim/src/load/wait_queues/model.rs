@@ -52,13 +52,14 @@ pub fn check(
     for stay in stays {
         let given = |by| claims.iter().rfind(|it| it.stay.session == by && it.stay.name == stay.name);
         let terms = asked(stay.came).or_else(|| Some(given(giver(stay.came)?)?.terms));
-        let terms = terms.ok_or_else(|| Violation::new(told, subject, format!("nobody asked for {stay}")))?;
+        let terms =
+            terms.ok_or_else(|| Violation::new(told, subject, format!("no client requested {stay}")))?;
         claims.push(Claim { stay, terms });
         scene.count(match stay.granted {
-            None => "lines: left without a grant",
-            Some(grant) if giver(grant).is_some() => "lines: granted by a transfer",
-            Some(grant) if grant.revision == stay.came.revision => "lines: granted at once",
-            Some(_) => "lines: granted after a wait",
+            None => "wait queues: left without a grant",
+            Some(grant) if giver(grant).is_some() => "wait queues: granted by a transfer",
+            Some(grant) if grant.revision == stay.came.revision => "wait queues: granted immediately",
+            Some(_) => "wait queues: granted after a wait",
         });
     }
     for at in stays.iter().flat_map(LoggedClaim::turns).collect::<BTreeSet<_>>() {
@@ -73,7 +74,7 @@ pub fn check(
                 !is_traced,
                 told,
                 subject,
-                "who asks for {wished:?} is granted {stay}, which is {terms:?}"
+                "a request for {wished:?} was granted {stay}, which is {terms:?}"
             );
         }
     }
@@ -95,9 +96,9 @@ fn is_in_order(ClaimRules { subject, prompt, .. }: &ClaimRules, claims: &[&Claim
         let mut parts = claims.iter().filter(|part| part.stay.came.revision == stay.came.revision);
         if stay.waits(at) {
             let is_due = parts.all(|part| is_first(part) && used(&part.stay.name) + part.units() <= UNITS);
-            ensure!(!is_due, prompt, subject, "at revision {at} {stay} waits, and nobody is in its way");
+            ensure!(!is_due, prompt, subject, "at revision {at} {stay} is waiting, but nothing blocks it");
         } else if stay.is_granted_at(at) {
-            ensure!(used(&stay.name) <= UNITS, "L2", subject, "there is no room for {stay}");
+            ensure!(used(&stay.name) <= UNITS, "L2", subject, "granting {stay} exceeded the capacity");
             ensure!(
                 parts.all(|it| it.stay.holds(at)),
                 "L2",
@@ -105,7 +106,7 @@ fn is_in_order(ClaimRules { subject, prompt, .. }: &ClaimRules, claims: &[&Claim
                 "{stay} is granted without its other locks"
             );
             let is_transfer = stay.granted.and_then(giver).is_some();
-            ensure!(is_first(claim) || is_transfer, "L7", subject, "{stay} jumps the line");
+            ensure!(is_first(claim) || is_transfer, "L7", subject, "{stay} was granted out of order");
         }
     }
     Ok(())
@@ -118,7 +119,12 @@ fn tokens_rise(subject: &str, stays: &[LoggedClaim]) -> Verdict {
         // Locks acquired together share a token. At feature level 1, all grants of an entry do.
         let is_one = former.came.revision == stay.came.revision
             || (before.revision == entry.revision && entry.level < FeatureLevel::UNIQUE_TOKENS);
-        ensure!(former.token < stay.token || is_one, "L1", subject, "{stay} follows {former}");
+        ensure!(
+            former.token < stay.token || is_one,
+            "L1",
+            subject,
+            "{stay} does not have a higher token than {former}"
+        );
     }
     Ok(())
 }
@@ -142,14 +148,23 @@ fn tokens_fence(scene: &LoadContext, subject: &str, stays: &[LoggedClaim]) -> Ve
             (holds.any(|hold| session.is_none_or(|session| session == hold.session)), entry.change.is_some())
         };
         let at = entry.at;
-        ensure!(is_good || !is_done, rule, subject, "at {at:?} the stale token {token} is taken for {name}");
+        ensure!(
+            is_good || !is_done,
+            rule,
+            subject,
+            "at {at:?} the stale token {token} was accepted for {name}"
+        );
         ensure!(
             !is_good || !is_refused,
             rule,
             subject,
-            "at {at:?} the good token {token} is refused for {name}"
+            "at {at:?} the valid token {token} was rejected for {name}"
         );
-        scene.count(if is_good { "lines: good tokens shown" } else { "lines: stale tokens shown" });
+        scene.count(if is_good {
+            "wait queues: valid tokens presented"
+        } else {
+            "wait queues: stale tokens presented"
+        });
     }
     Ok(())
 }

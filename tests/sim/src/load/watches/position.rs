@@ -38,11 +38,21 @@ impl<'a> Position<'a> {
         match (frame, self.awaits_snapshot) {
             (Frame::Snapshot { revision, items: SnapshotItems::Records(told), more: false }, true) => {
                 let real = scene.ledger().records(&self.keys, *revision);
-                ensure!(*told == real, "C4", subject, "{name} is shown {told:?} at {revision}, of {real:?}");
-                ensure!(*revision >= after, "W1", subject, "{name} is taken back from {after} to {revision}");
+                ensure!(
+                    *told == real,
+                    "C4",
+                    subject,
+                    "{name} received the snapshot {told:?} at revision {revision}, expected {real:?}"
+                );
+                ensure!(
+                    *revision >= after,
+                    "W1",
+                    subject,
+                    "{name} moved backwards from revision {after} to {revision}"
+                );
                 (self.after, self.awaits_snapshot) = (*revision, false);
             }
-            // The revision of its snapshot was compacted before it read that.
+            // The snapshot's revision was compacted before the watcher read it.
             (Frame::Lagged { after: 0 }, true) => self.is_compacted()?,
             (Frame::Changes(changes), false) => changes.iter().try_for_each(|change| self.step(change))?,
             (Frame::Synced { after, .. } | Frame::Progress { after, .. }, false) => {
@@ -51,7 +61,7 @@ impl<'a> Position<'a> {
             }
             (Frame::Bye { after, .. }, false) => {
                 self.pass("W5", Revision(*after))?;
-                scene.count("watches: sent elsewhere");
+                scene.count("watches: ended with bye");
             }
             (Frame::Lagged { after }, false) => {
                 self.pass("W10", Revision(*after))?;
@@ -60,11 +70,22 @@ impl<'a> Position<'a> {
             }
             (Frame::Gap { from, to }, false) => {
                 let is_true = *from == after.0 && from < to && *to <= scene.ledger().compacted().0;
-                ensure!(is_true, "W10", subject, "{name} is at {after}, and there is no {frame:?}");
+                ensure!(
+                    is_true,
+                    "W10",
+                    subject,
+                    "{name} is at revision {after}, and received the incorrect {frame:?}"
+                );
                 self.awaits_snapshot = true;
                 scene.count("watches: gaps");
             }
-            _ => return Err(Violation::new("W10", subject, format!("{name} is told {frame:?} out of turn"))),
+            _ => {
+                return Err(Violation::new(
+                    "W10",
+                    subject,
+                    format!("{name} received the unexpected frame {frame:?}"),
+                ));
+            }
         }
         Ok(())
     }
@@ -72,8 +93,8 @@ impl<'a> Position<'a> {
     fn step(&mut self, told: &Change) -> Verdict {
         let Self { scene, subject, after, .. } = *self;
         let at = told.revision;
-        ensure!(at >= after, "W1", subject, "{} is told revision {at} after {after}", self.name);
-        ensure!(at != after, "W2", subject, "{} is told revision {at} twice", self.name);
+        ensure!(at >= after, "W1", subject, "{} received revision {at} after {after}", self.name);
+        ensure!(at != after, "W2", subject, "{} received revision {at} twice", self.name);
         self.pass("W4", Revision(at.0 - 1))?;
         let ledger = scene.ledger();
         let real = ledger.touching(&self.keys, self.after).next().map(|(_, change)| change);
@@ -81,12 +102,12 @@ impl<'a> Position<'a> {
             real.is_some_and(|real| real.revision == at),
             "W7",
             subject,
-            "{} did not ask for {told:?}",
+            "{} received {told:?}, which it does not watch",
             self.name
         );
-        ensure!(real == Some(told), "W3", subject, "{} is told {told:?}, and it was {real:?}", self.name);
+        ensure!(real == Some(told), "W3", subject, "{} received {told:?}, expected {real:?}", self.name);
         self.after = at;
-        scene.count("watches: changes told");
+        scene.count("watches: changes received");
         Ok(())
     }
 
@@ -104,12 +125,12 @@ impl<'a> Position<'a> {
         let Self { name, subject, after, .. } = &*self;
         let furthest =
             self.next().map_or(self.scene.ledger().revision().max(*after), |(next, _)| Revision(next.0 - 1));
-        ensure!(to >= *after, rule, subject, "{name} is taken back from {after} to {to}");
+        ensure!(to >= *after, rule, subject, "{name} moved backwards from revision {after} to {to}");
         ensure!(
             to <= furthest,
             rule,
             subject,
-            "{name} is taken from {after} to {to}, and misses {}",
+            "{name} moved from revision {after} to {to} and missed {}",
             furthest.next()
         );
         self.after = to;
@@ -123,7 +144,7 @@ impl<'a> Position<'a> {
             *after < scene.ledger().compacted(),
             "W10",
             subject,
-            "{name} is refused what follows {after}, which is kept"
+            "{name} was told that the history after {after} is compacted, but it is retained"
         );
         Ok(())
     }
@@ -137,7 +158,7 @@ impl<'a> Position<'a> {
             !is_late,
             "W11",
             self.subject,
-            "{} still waits for revision {revision} of {made:?}",
+            "{} has not received revision {revision}, created at {made:?}",
             self.name
         );
         Ok(())
