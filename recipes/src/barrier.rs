@@ -32,8 +32,8 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, ClaimedResource, Event, FeatureLevel, Key, Millis, Principal, Record, Rejection as StoreRejection,
-    ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
+    Cause, ClaimedResource, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType,
+    Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
 use crate::common::{declared_members, idle_ttl, incremental, names};
@@ -415,7 +415,7 @@ fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreReject
         return match state.outcome_of(asked) {
             None => Err(Rejection::NoSuchGeneration(state.generation).into()),
             // Feature level 1 reported a forgotten generation as `Lost`.
-            Some(Err(BreakReason::Forgotten)) if txn.level() < FeatureLevel::UNIQUE_TOKENS => {
+            Some(Err(BreakReason::Forgotten)) if !txn.level().reports_forgotten_generations() => {
                 Err(Rejection::Broken(asked, BreakReason::Lost).into())
             }
             Some(Err(reason)) => Err(Rejection::Broken(asked, reason).into()),

@@ -12,8 +12,8 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, ClaimedResource, ContentType, Event, FeatureLevel, Key, Principal, Record,
-    Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Timestamp, Txn, Value, View,
+    Cause, ClaimedResource, ContentType, Event, Key, Principal, Record, Rejection as StoreRejection,
+    ResourceType, Revision, Selection, SessionId, Timestamp, Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -446,7 +446,7 @@ fn resign(txn: &mut Txn<'_>, claim: &CandidateRef, again: bool) -> Result<Outcom
     if let Some(SessionClaim::Wait(..)) = election.claim(txn.view(), claim.session)
         && claim.token.is_none()
     {
-        if again && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        if again && txn.level().idempotent_resign() {
             // The session has already resigned and is a candidate again.
             return Ok(Outcome::Resigned(leader(txn.view(), &claim.election).map(leader_without_value)));
         }

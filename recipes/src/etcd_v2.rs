@@ -13,7 +13,7 @@ mod tree;
 use std::sync::Arc;
 
 use coracle_store::{
-    Cause, FeatureLevel, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
+    Cause, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
 };
 
 use crate::EventDescription;
@@ -34,7 +34,7 @@ pub(crate) fn apply(
     _: &Principal,
     operation: Operation,
 ) -> Result<Outcome, StoreRejection> {
-    if txn.level() < FeatureLevel::ETCD_API {
+    if !txn.level().etcd_commands() {
         // Nodes that do not support feature level 5 cannot decode this operation.
         return Err(StoreRejection::Malformed);
     }

@@ -26,8 +26,8 @@ use std::sync::Arc;
 
 use coracle_store::command::Attach;
 use coracle_store::{
-    Cause, ClaimedResource, Event, FeatureLevel, InjectedBug, Key, Principal, Record,
-    Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
+    Cause, ClaimedResource, Event, InjectedBug, Key, Principal, Record, Rejection as StoreRejection,
+    ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
 use crate::common::{incremental, names};
@@ -331,7 +331,7 @@ fn break_holds(txn: &mut Txn<'_>, name: &str, reason: &str) -> Result<Outcome, S
     let most = incremental::batch_size(txn);
     let holds = lock.holds(txn.view()).map(|(_, hold)| hold).take(most.saturating_add(1));
     let mut holds: Vec<Hold> = holds.collect();
-    let was_closed = txn.level() >= FeatureLevel::EPOCHS && config::reopen(txn, &lock);
+    let was_closed = txn.level().break_ends_lock_delay() && config::reopen(txn, &lock);
     if holds.is_empty() && !was_closed {
         return Err(Rejection::NotFound.into());
     }

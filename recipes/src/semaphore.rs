@@ -19,7 +19,7 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
 use coracle_store::{
-    Cause, ClaimedResource, ContentType, Event, FeatureLevel, InjectedBug, Key, Principal, Record,
+    Cause, ClaimedResource, ContentType, Event, InjectedBug, Key, Principal, Record,
     Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Txn, View,
 };
 
@@ -322,7 +322,7 @@ fn grant_waiters_into(txn: &mut Txn<'_>, semaphore: &Semaphore, granted: &mut Ve
             );
             break;
         }
-        if waiter.terms.0 > limit.limit && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        if waiter.terms.0 > limit.limit && txn.level().evicts_oversized_waiters() {
             semaphore.evict(txn, &mut counts, &key);
             left += 1;
         } else if fits(counts, waiter.terms.0, limit) {
@@ -448,7 +448,7 @@ fn configure(txn: &mut Txn<'_>, name: &str, limit: u64) -> Result<Outcome, Store
         txn.check_quota(KEY_OVERHEAD + name.len() + 16)?;
     }
     set_limit(txn, &semaphore, Limit { limit, is_configured: true });
-    if txn.level() >= FeatureLevel::UNIQUE_TOKENS && before.is_some_and(|before| limit < before.limit) {
+    if txn.level().evicts_oversized_waiters() && before.is_some_and(|before| limit < before.limit) {
         evict_oversized(txn, &semaphore, limit);
     }
     let granted = grant_waiters(txn, &semaphore);

@@ -42,8 +42,7 @@ use std::sync::Arc;
 
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES, VALUE_BYTES};
 use coracle_store::{
-    Cause, Event, FeatureLevel, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection,
-    Txn, View,
+    Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn, View,
 };
 
 use crate::common::names;
@@ -265,14 +264,12 @@ fn check_last_seq(
     log: &TopicState,
     expected: u64,
 ) -> Result<(), StoreRejection> {
-    let actual = if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    let actual = if txn.level().records_initial_seq() {
         log.last_seq
     } else {
         topic.log(txn.view()).map_or(0, |log| log.last_seq)
     };
-    if expected == actual
-        || (expected == 0 && log.is_unpublished() && txn.level() >= FeatureLevel::UNIQUE_TOKENS)
-    {
+    if expected == actual || (expected == 0 && log.is_unpublished() && txn.level().records_initial_seq()) {
         return Ok(());
     }
     Err(Rejection::LastSeq(actual).into())
@@ -322,8 +319,7 @@ fn delete(txn: &mut Txn<'_>, name: &str) -> Result<Outcome, StoreRejection> {
     let mut messages = 0;
     if let Some(mut log) = known {
         topic.set_retention(txn, None);
-        let slice =
-            if txn.level() < FeatureLevel::UNIQUE_TOKENS { legacy::DELETE_BATCH } else { DELETE_BATCH };
+        let slice = if txn.level().small_delete_batches() { DELETE_BATCH } else { legacy::DELETE_BATCH };
         while messages < slice && topic.drop_oldest(txn, &mut log) {
             messages += 1;
         }

@@ -101,8 +101,8 @@ fn authorize(
     action: Action,
 ) -> Result<Action, Rejection> {
     let (credential, mut action) = match action {
-        Action::Cleanup(action) if state.level >= FeatureLevel::ACCESS_CONTROL => return Ok(*action),
-        Action::WithCredential(credential, action) if state.level >= FeatureLevel::ACCESS_CONTROL => {
+        Action::Cleanup(action) if state.level.access_control() => return Ok(*action),
+        Action::WithCredential(credential, action) if state.level.access_control() => {
             (Some(credential), *action)
         }
         action => (None, action),
@@ -131,7 +131,7 @@ fn run(
 ) -> Result<Outcome, Rejection> {
     check_guards(View::of(state), program, guards)?;
     match action {
-        Action::Claim(claim_command) if state.level >= FeatureLevel::CLAIM_TRACKING => {
+        Action::Claim(claim_command) if state.level.tracks_claims() => {
             let spared = matches!(claim_command.step, ClaimStep::Withdraw | ClaimStep::Abandon)
                 .then_some(claim_command.requester.claim);
             let is_recorded = claim_command.step == ClaimStep::Request && principal.is_authenticated();
@@ -142,7 +142,7 @@ fn run(
                 })
             })
         }
-        Action::BeginEpoch(epoch) if state.level >= FeatureLevel::WAITER_EVICTION => {
+        Action::BeginEpoch(epoch) if state.level.logged_epochs() => {
             restore::begin_pending(state, program, epoch);
             Ok(Outcome::None)
         }
@@ -170,7 +170,7 @@ pub(crate) fn apply_atomically(
     if state.revision > before {
         claim::end_released_claims(state, program, spared);
         if is_oversized(state, state.history.bytes().saturating_sub(kept))
-            && state.level >= FeatureLevel::ETCD_API
+            && state.level.drops_oversized_changes()
         {
             state.clear_history();
         }
@@ -222,23 +222,21 @@ impl EntryContext<'_> {
             Action::RaiseLevel(level) => {
                 let before = self.txn.state.level;
                 self.txn.state.level = before.max(level);
-                if before < FeatureLevel::WAITER_EVICTION {
+                if !before.evicts_waiters() {
                     self.record_earlier_waiters();
                 }
                 Ok(Outcome::None)
             }
-            Action::Etcd(command) if self.txn.state.level >= FeatureLevel::ETCD_API => {
-                self.apply_etcd(command)
-            }
+            Action::Etcd(command) if self.txn.state.level.etcd_commands() => self.apply_etcd(command),
             Action::Auth(changes)
-                if self.txn.state.level >= FeatureLevel::ACCESS_CONTROL
+                if self.txn.state.level.access_control()
                     && changes.iter().all(|change| change.applies_at(self.txn.state.level)) =>
             {
                 self.txn.apply_auth_changes(self.principal, changes)?;
                 self.evict_revoked();
                 Ok(Outcome::None)
             }
-            Action::SetIncarnation(incarnation) if self.txn.state.level >= FeatureLevel::WAITER_EVICTION => {
+            Action::SetIncarnation(incarnation) if self.txn.state.level.incarnations() => {
                 let state = &mut *self.txn.state;
                 state.incarnation.get_or_insert((incarnation, state.revision));
                 Ok(Outcome::None)
@@ -273,7 +271,7 @@ impl EntryContext<'_> {
         let succeeded =
             conditions.iter().all(|condition| evaluate_condition(view, self.program, condition).is_ok());
         let results = self.apply_operations(if succeeded { then } else { otherwise })?;
-        if self.txn.level() >= FeatureLevel::WAITER_EVICTION {
+        if self.txn.level().limits_transaction_cost() {
             // The results share their values with the state, so nothing has been copied yet.
             let mut budget = ResponseBudget::new(TRANSACTION_RESPONSE_BYTES);
             for result in &results {

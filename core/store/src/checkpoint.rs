@@ -15,7 +15,6 @@ use minicbor::{Decode, Encode};
 
 use crate::command::Principal;
 use crate::command::reply::Reply;
-use crate::feature_level::FeatureLevel;
 use crate::idempotency::legacy::{LegacyReply, LegacyReplyChange};
 use crate::idempotency::{ReplyRow, ReplyRowValue};
 use crate::ids::{Key, Revision, Timestamp};
@@ -310,7 +309,7 @@ impl State {
     pub(crate) fn compact(&mut self, target: Revision) {
         let Self { history, tombstones, level, .. } = self;
         history.compact(target.min(self.revision), |change| {
-            if *level >= FeatureLevel::WAITER_EVICTION {
+            if level.tombstones() {
                 tombstones.record(change);
             } else {
                 tombstones.since = change.revision;

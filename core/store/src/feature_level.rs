@@ -5,10 +5,12 @@
 //! effect at a new feature level. The level is part of the state. The leader raises it with
 //! [`crate::Action::RaiseLevel`] once every member supports it, and earlier entries keep their old behavior.
 //!
-//! Each constant of [`FeatureLevel`] is named after one feature of its level, and its comment lists the others.
+//! A level bundles unrelated rules, so code never compares levels. It calls the predicate of one rule, such as
+//! `txn.level().unique_tokens()`. The table at the end of this file defines the predicates and so lists what each level
+//! changed. The constants are for places where a level is a value, such as the level that a request requires.
 //!
-//! A check such as `txn.level() < FeatureLevel::UNIQUE_TOKENS` selects the old behavior. Its code is collected in
-//! `legacy` modules, and can be removed once logs of that level no longer have to be opened.
+//! Longer code for old behavior is collected in `legacy` modules. It can be removed once logs of that level no longer
+//! have to be opened.
 
 use minicbor::{Decode, Encode};
 
@@ -20,28 +22,202 @@ pub struct FeatureLevel(#[n(0)] pub u8);
 impl FeatureLevel {
     /// Level 1, the level of a log in which it was never raised (data format 1).
     pub const FIRST: Self = Self(1);
-    /// Level 2: each grant has its own fencing token, and the time to apply an entry does not grow with the stored
-    /// data.
+    /// Level 2: unique fencing tokens, and entries whose cost does not grow with the stored data.
     pub const UNIQUE_TOKENS: Self = Self(2);
-    /// Level 3: the store tracks the requests of each claim, and a receiver has a second to collect its messages.
+    /// Level 3: the store tracks the requests of each claim.
     pub const CLAIM_TRACKING: Self = Self(3);
-    /// Level 4: epochs. Also, dropped messages and permanent instances are counted, a delay must end in time, and
-    /// breaking a lock ends its lock delay.
+    /// Level 4: epochs and normalized names.
     pub const EPOCHS: Self = Self(4);
-    /// Level 5: etcd's transactions, leases, compaction and v2 keys. Also, an oversized change is not kept in the
-    /// history, and keys of any length can be read, compared and deleted.
+    /// Level 5: etcd's transactions, leases, compaction and v2 keys.
     pub const ETCD_API: Self = Self(5);
-    /// Level 6: users, roles and tokens. Entries are authorized while authentication is enabled.
+    /// Level 6: users, roles and tokens.
     pub const ACCESS_CONTROL: Self = Self(6);
-    /// Level 7, unreleased: waiters that lose access are removed. Also self-service tokens, incarnations, epochs that
-    /// begin with a log entry, tombstones, and cost limits for transactions. `CHANGELOG.md` marks its changes with (7).
+    /// Level 7, unreleased: eviction of waiters that lose access, and self-service tokens (see
+    /// [`crate::auth::AuthChange::required_level`]). `CHANGELOG.md` marks its changes with (7).
     pub const WAITER_EVICTION: Self = Self(7);
     /// The highest level that this build supports.
     pub const NEWEST: Self = Self::WAITER_EVICTION;
+
+    /// Whether this build knows the rules of this level.
+    #[must_use]
+    pub const fn is_supported(self) -> bool {
+        self.0 <= Self::NEWEST.0
+    }
 }
 
 impl Default for FeatureLevel {
     fn default() -> Self {
         Self::FIRST
+    }
+}
+
+/// Defines one predicate per rule. It is true from the level under which the rule is listed.
+macro_rules! rules {
+    ($($level:ident { $($(#[$doc:meta])+ $rule:ident,)+ })+) => {
+        impl FeatureLevel {
+            $($(
+                $(#[$doc])+
+                #[inline]
+                #[must_use]
+                pub const fn $rule(self) -> bool {
+                    self.0 >= Self::$level.0
+                }
+            )+)+
+        }
+    };
+}
+
+// Each comment states the rule, and then what happens below its level. A rule of a released level must never move.
+rules! {
+    UNIQUE_TOKENS {
+        // Store and cluster
+
+        /// Each grant has its own fencing token. Below, the token is the revision, so grants in one entry share it.
+        unique_tokens,
+        /// Range deletes, session expiry and topic deletion use the current batch sizes, and a transaction that would
+        /// delete too many keys is rejected. Below, batches are larger and such a transaction deletes only some.
+        small_delete_batches,
+        /// The idempotency table stores replies in blocks and ages them by its own clock. Below, each reply has its own
+        /// row and expires by log time.
+        reply_blocks,
+        /// A client may exceed the quota by a reserve in order to free space. Below, there is no reserve.
+        drain_reserve,
+        /// The data directory is marked as format 2. Below, it stays at format 1, which the first release can open.
+        data_format_2,
+        /// Peers connect with protocol version 2. Below, they use version 1, which the first release speaks.
+        peer_protocol_2,
+        /// The leader records the addresses that a member announces. Below, the leader may be a version that does not.
+        records_addresses,
+
+        // All recipes
+
+        /// A recipe spreads large work over several entries. Below, one entry does all of it, however long that takes.
+        bounded_entries,
+        /// A barrier or latch can have an idle TTL. Below, the TTL is ignored.
+        idle_ttl,
+        /// Objects can be deleted by name prefix. Below, the operation is rejected as malformed.
+        delete_by_prefix,
+
+        // Locks, semaphores, elections and barriers
+
+        /// Converting a lock to the mode that is already held cancels a pending upgrade. Below, the upgrade keeps
+        /// waiting.
+        cancels_upgrades,
+        /// Lowering a semaphore's limit evicts waiters that need more permits than the limit. Below, they block the
+        /// wait queue.
+        evicts_oversized_waiters,
+        /// Repeating a resignation that re-enters the election keeps the candidacy. Below, the repeat withdraws it.
+        idempotent_resign,
+        /// A double barrier counts the parties that entered, so that each has its own index. Below, the index of a
+        /// party that left can be reused.
+        counts_entered_parties,
+        /// Consecutive barrier generations that broke for the same reason share one record. Below, each has its own.
+        merges_broken_generations,
+        /// A barrier generation whose outcome is no longer stored is reported as `Forgotten`. Below, it is reported as
+        /// `Lost`.
+        reports_forgotten_generations,
+
+        // Queues
+
+        /// One operation deletes a queue. Below, it is rejected as malformed, and the server deletes the queue in
+        /// parts.
+        queue_delete,
+        /// A configuration that exists only because the queue was paused is marked, and removed on resume. Below, any
+        /// configuration that equals the default is removed.
+        implied_queue_config,
+        /// A redrive restores the send order, priority, group and item ID of dead letters. Below, these are lost.
+        lossless_redrive,
+        /// A session's uncollected messages are requeued when it stops being the active consumer. Below, they stay
+        /// assigned.
+        revokes_assignments,
+        /// A receive from a broadcast queue is rejected. Below, it is accepted.
+        rejects_broadcast_receive,
+        /// A barrier queue stores the number of its released generations. Below, no count is stored.
+        counts_queued_generations,
+        /// A barrier queue deletes a generation as soon as it is empty. Below, the generation stays until it reaches
+        /// the front.
+        ends_empty_generations,
+
+        // Topics
+
+        /// Lost messages are numbered and recorded per topic and key, so that a subscriber gets exactly its own gaps.
+        /// Below, gaps are derived from positions.
+        numbers_losses,
+        /// A topic records the seq at which it was created, and `expect_last_seq` accepts that seq or 0 until the first
+        /// publish. Below, a topic that does not exist matches only 0.
+        records_initial_seq,
+        /// A change of retention applies `max_per_key` before the other limits. Below, the other limits apply first.
+        sweeps_keys_first,
+        /// A receive applies its acks before it attaches to a session. Below, it applies them afterwards.
+        acks_before_receive,
+        /// A delivery that is requeued because its session was closed does not count as a failed attempt. Below, it
+        /// counts.
+        clean_close_is_no_attempt,
+        /// A dead letter lists the subscriptions in which it failed earlier. Below, it names only the last one.
+        dead_letter_history,
+        /// A dead letter larger than its topic's `max_bytes` is kept until the next publish. Below, the limit applies
+        /// to it too.
+        keeps_oversized_dead_letter,
+        /// The number of a subject's subscriptions is stored. Below, they are counted by listing them.
+        counts_subscriptions,
+        /// Changing a subscription to shared mode removes its exclusive consumer. Below, the consumer stays recorded.
+        releases_exclusive_consumer,
+        /// A subscription's keys include an incarnation. Below, a recreated subscription uses the keys of the deleted
+        /// one.
+        subscription_incarnations,
+        /// A subscription can start with `Start::Last`. Below, the server proposes an explicit position instead.
+        start_at_last,
+    }
+    CLAIM_TRACKING {
+        /// The store tracks the requests of each claim. Below, it knows only sessions and rejects claim steps.
+        tracks_claims,
+        /// A waiting receiver has 1 second to collect its messages. Below, it has 15 seconds.
+        short_collect_timeout,
+    }
+    EPOCHS {
+        /// The server normalizes object names. Below, it uses them as given, because members that disagree could map
+        /// one name to two objects.
+        normalizes_names,
+        /// Breaking a lock also ends its lock delay. Below, the delay continues.
+        break_ends_lock_delay,
+        /// A lock delay is stored with the rule and the hold that caused it. Below, only its end is stored.
+        records_lock_delay_cause,
+        /// A queue counts the messages that it drops. Below, it does not.
+        counts_dropped_messages,
+        /// A message whose delay would outlast its TTL or the queue's retention is rejected. Below, it is accepted.
+        checks_message_delay,
+        /// A service stores the number of its permanent instances. Below, no count is stored.
+        counts_permanent_instances,
+    }
+    ETCD_API {
+        /// etcd's transactions, leases, compaction and v2 keys are applied. Below, they are rejected as malformed.
+        etcd_commands,
+        /// An oversized change clears the history. Below, it is kept in the history.
+        drops_oversized_changes,
+        /// Keys of any length can be read, compared and deleted. Below, the length limit for writes applies.
+        reads_long_keys,
+    }
+    ACCESS_CONTROL {
+        /// Entries can change users, roles and tokens, carry a credential, or be marked as cleanup. Below, such entries
+        /// are rejected as malformed.
+        access_control,
+    }
+    WAITER_EVICTION {
+        /// A waiter's credentials are recorded, and it is removed when it loses access. Below, it keeps its position.
+        evicts_waiters,
+        /// Reading or closing a session that has no owner and holds nothing requires a rule. Below, any principal may.
+        hides_empty_sessions,
+        /// A principal that renews a session without an owner becomes its owner. Below, the session stays without one.
+        adopts_sessions,
+        /// The cluster stores an incarnation ID. Below, the entry that sets it is rejected as malformed.
+        incarnations,
+        /// A restored cluster begins its epoch with a log entry and sends it in the peer handshake. Below, the entry is
+        /// rejected as malformed and the handshake has no epoch.
+        logged_epochs,
+        /// Compaction keeps tombstones of deleted keys. Below, it keeps none.
+        tombstones,
+        /// The state machine limits a transaction's response size and the keys that an etcd transaction scans. Below,
+        /// the server checks both before it proposes the transaction.
+        limits_transaction_cost,
     }
 }

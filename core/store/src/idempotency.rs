@@ -66,7 +66,7 @@ impl ReplyCache {
     /// Advances the clock and evicts one batch of records that are too old or over the size limit. A batch is larger
     /// than what one entry adds.
     pub fn advance_time(&mut self, level: FeatureLevel, before: Timestamp, now: Timestamp, quota_bytes: u64) {
-        if level < FeatureLevel::UNIQUE_TOKENS {
+        if !level.reply_blocks() {
             self.age = now;
             return self.legacy.purge(now);
         }
@@ -124,7 +124,7 @@ impl ReplyCache {
         if reply.result.as_ref().is_err_and(|rejection| !is_final(rejection)) {
             return;
         }
-        if level < FeatureLevel::UNIQUE_TOKENS {
+        if !level.reply_blocks() {
             return self.legacy.remember(now, principal, request, reply);
         }
         if self.blocks.back().is_none_or(|block| block.is_full()) {

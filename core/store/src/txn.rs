@@ -251,7 +251,7 @@ impl<'a> Txn<'a> {
     /// revision, unless more tokens than revisions have been issued recently.
     pub fn next_token(&mut self) -> Revision {
         let revision = self.revision();
-        if self.state.level < FeatureLevel::UNIQUE_TOKENS || InjectedBug::TokenGivenTwice.is_on() {
+        if !self.state.level.unique_tokens() || InjectedBug::TokenGivenTwice.is_on() {
             return revision;
         }
         self.state.token = self.state.token.next().max(revision);
@@ -367,7 +367,7 @@ impl<'a> Txn<'a> {
     /// [`Refusal::QuotaExceeded`].
     pub fn check_drain_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
-        let reserve = if self.level() < FeatureLevel::UNIQUE_TOKENS { 0 } else { reserve_bytes(quota) };
+        let reserve = if self.level().drain_reserve() { reserve_bytes(quota) } else { 0 };
         if live.saturating_add(bytes as u64) > quota.saturating_add(reserve) {
             return Err(Rejection::QuotaExceeded(live, quota));
         }

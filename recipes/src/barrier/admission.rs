@@ -1,7 +1,7 @@
 //! Admits the waiting parties of a double barrier. All of them count as inside at once, but their records are updated
 //! in batches, and each party is notified by the entry that updates its record.
 
-use coracle_store::{Cause, FeatureLevel, Key, Txn};
+use coracle_store::{Cause, Key, Txn};
 
 use super::lifecycle::{BarrierHandle, WAIT_QUEUE};
 use super::state::{PendingAdmission, State};
@@ -24,7 +24,7 @@ impl BarrierHandle {
         let Some(last) = places.last().and_then(|(place, _)| self.arrival_of(place)) else { return };
         state.entering = Some(PendingAdmission { last, next: 0 });
         (state.inside, state.waiting) = (most, state.waiting - most);
-        state.entered = (txn.level() >= FeatureLevel::UNIQUE_TOKENS).then_some(most);
+        state.entered = txn.level().counts_entered_parties().then_some(most);
         if let Some(id) = comer.filter(|_| most > incremental::batch_size(txn) as u64) {
             self.admit_party(txn, id, most - 1);
         }

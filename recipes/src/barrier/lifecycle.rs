@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use coracle_store::limits::KEY_OVERHEAD;
 use coracle_store::{
-    Cause, ContentType, FeatureLevel, InjectedBug, Key, Millis, Record, Rejection as StoreRejection,
-    SessionId, Timestamp, Txn, Value, View,
+    Cause, ContentType, InjectedBug, Key, Millis, Record, Rejection as StoreRejection, SessionId, Timestamp,
+    Txn, Value, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -206,7 +206,7 @@ impl BarrierHandle {
             let index = state.entered.unwrap_or(state.inside + state.leaving);
             party.inside = Some(index);
             state.inside += 1;
-            state.entered = (txn.level() >= FeatureLevel::UNIQUE_TOKENS).then_some(index + 1);
+            state.entered = txn.level().counts_entered_parties().then_some(index + 1);
             self.write_party(txn, id, session, &party);
             self.write_state(txn, &state);
             return self.outcome(txn.view(), config, id, session, &party);
@@ -357,7 +357,7 @@ impl BarrierHandle {
     }
 
     fn break_generation(&self, txn: &mut Txn<'_>, state: &mut State, reason: BreakReason) {
-        state.record_broken(reason, txn.level() >= FeatureLevel::UNIQUE_TOKENS);
+        state.record_broken(reason, txn.level().merges_broken_generations());
         self.end_generation(txn, state, Cause::Broken);
     }
 

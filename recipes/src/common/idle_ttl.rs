@@ -3,9 +3,7 @@
 //! An object with a TTL has one key (its name followed by [`IDLE_TTL_TAG`]) and one timer. An object without a TTL has
 //! neither, and exists until it is deleted.
 
-use coracle_store::{
-    Cause, ContentType, FeatureLevel, Key, Millis, Rejection as StoreRejection, Timestamp, Txn, View,
-};
+use coracle_store::{Cause, ContentType, Key, Millis, Rejection as StoreRejection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use crate::common::timer;
@@ -39,7 +37,7 @@ pub(crate) fn get(view: View<'_>, object: &Key) -> Option<Millis> {
 /// Returns [`StoreRejection::OutOfBounds`] if the TTL is outside [`TTL_RANGE_MS`].
 pub(crate) fn set(txn: &mut Txn<'_>, object: &Key, ttl: Option<Millis>) -> Result<(), StoreRejection> {
     // Nodes that support only feature level 1 do not read the TTL.
-    let ttl = ttl.filter(|_| txn.level() >= FeatureLevel::UNIQUE_TOKENS);
+    let ttl = ttl.filter(|_| txn.level().idle_ttl());
     if ttl == get(txn.view(), object) {
         return Ok(());
     }

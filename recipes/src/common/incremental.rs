@@ -4,9 +4,7 @@
 //! immediately. The remaining work is scheduled as a [`timer`] that is already due, so the next batch follows as soon
 //! as this entry is applied, and other requests can run in between.
 
-use coracle_store::{
-    Cause, FeatureLevel, Key, Rejection as StoreRejection, ResourceType, Revision, Txn, View,
-};
+use coracle_store::{Cause, Key, Rejection as StoreRejection, ResourceType, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
 use crate::common::{names, timer};
@@ -20,7 +18,7 @@ const SWEEP: u8 = b'~';
 
 /// Returns the maximum number of items that one entry processes. At feature level 1 there is no limit.
 pub(crate) fn batch_size(txn: &Txn<'_>) -> usize {
-    if txn.level() < FeatureLevel::UNIQUE_TOKENS { usize::MAX } else { BATCH_SIZE }
+    if txn.level().bounded_entries() { BATCH_SIZE } else { usize::MAX }
 }
 
 /// Schedules a call of the recipe's `on_timer` with the payload `what` in the next entry.
@@ -110,7 +108,7 @@ pub(crate) fn delete_by_prefix(
     named: &NamePrefix,
     mut forget: impl FnMut(&mut Txn<'_>, &str) -> Option<usize>,
 ) -> Result<DeletedBatch, StoreRejection> {
-    if txn.level() < FeatureLevel::UNIQUE_TOKENS {
+    if !txn.level().delete_by_prefix() {
         // Nodes that support only feature level 1 cannot decode this operation.
         return Err(StoreRejection::Malformed);
     }

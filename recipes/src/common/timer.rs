@@ -6,7 +6,7 @@
 //! order on every node. A recipe must check a fired timer against its own state, and must clear the timers of anything
 //! that it removes.
 
-use coracle_store::{Cause, ContentType, FeatureLevel, Key, ResourceType, Timestamp, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Key, ResourceType, Timestamp, Txn, Value, View};
 
 /// The first byte of every timer's key.
 pub(crate) const RESOURCE_TYPE: ResourceType = ResourceType(b't');
@@ -17,7 +17,7 @@ const ENTRY_COST_BUDGET: usize = 2_000;
 
 /// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
 pub(crate) fn is_over_budget(txn: &Txn<'_>) -> bool {
-    txn.level() >= FeatureLevel::UNIQUE_TOKENS && txn.cost() >= ENTRY_COST_BUDGET
+    txn.level().bounded_entries() && txn.cost() >= ENTRY_COST_BUDGET
 }
 
 /// Sets a timer that calls the recipe's `on_timer` with `what` once log time reaches `at`. Setting an identical timer

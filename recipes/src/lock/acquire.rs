@@ -2,9 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::{KEY_OVERHEAD, META_BYTES, NAME_BYTES};
-use coracle_store::{
-    Cause, FeatureLevel, InjectedBug, Key, Rejection as StoreRejection, SessionId, Txn, View,
-};
+use coracle_store::{Cause, InjectedBug, Key, Rejection as StoreRejection, SessionId, Txn, View};
 
 use super::grant::{self, RANK_NORMAL, RANK_UPGRADE};
 use super::{
@@ -95,9 +93,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     };
     if hold.terms == mode {
         // Asking for the current mode cancels a pending upgrade.
-        let converts = |(key, _): &(Key, _)| {
-            lock.rank(key) == RANK_UPGRADE && txn.level() >= FeatureLevel::UNIQUE_TOKENS
-        };
+        let converts = |(key, _): &(Key, _)| lock.rank(key) == RANK_UPGRADE && txn.level().cancels_upgrades();
         if let Some((key, waiter)) = lock.waiter(view, session).filter(converts) {
             grant::withdraw(txn, lock, &key, &waiter);
         }

@@ -1,9 +1,7 @@
 //! Lock configuration (`lock_delay`, `min_hold`, `max_hold`), the temporary closing of locks, and lock timers.
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
-use coracle_store::{
-    Cause, ContentType, FeatureLevel, Millis, Rejection as StoreRejection, Timestamp, Txn, View,
-};
+use coracle_store::{Cause, ContentType, Millis, Rejection as StoreRejection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::{Config, Hold, Lock, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, Mode, Outcome, RESOURCE_TYPE, grant};
@@ -103,7 +101,7 @@ fn close(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, rule: ClosureRule, until: 
     timer::set(txn, until, RESOURCE_TYPE, &what);
     let closure = LockClosure { until, rule, after: Hold { meta: "".into(), ..hold.clone() } };
     let value =
-        if txn.level() < FeatureLevel::EPOCHS { encode_value(&until) } else { encode_value(&closure) };
+        if txn.level().records_lock_delay_cause() { encode_value(&closure) } else { encode_value(&until) };
     txn.put(lock.part(CLOSED), value, ContentType::Binary, None);
 }
 

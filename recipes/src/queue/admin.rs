@@ -175,13 +175,13 @@ pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outc
     let mut queue_txn = QueueTxn::open(txn, queue);
     if queue_txn.config.paused != paused {
         queue_txn.config.paused = paused;
-        let stays = if queue_txn.is_legacy() {
-            legacy::keeps_config(&queue_txn, queue)
-        } else {
+        let stays = if queue_txn.txn.level().implied_queue_config() {
             if !queue_txn.head.configured {
                 queue_txn.config.implied = Some(true);
             }
             paused || queue_txn.config.implied.is_none()
+        } else {
+            legacy::keeps_config(&queue_txn, queue)
         };
         if !stays {
             queue_txn.config.implied = None;

@@ -14,7 +14,7 @@ use super::{Outcome, Rejection, check_queue, decoded, read, timers};
 pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
     let mut queue_txn = QueueTxn::open(txn, queue);
-    if queue_txn.is_legacy() {
+    if !queue_txn.txn.level().queue_delete() {
         return Err(StoreRejection::Malformed);
     }
     if !queue_txn.head.configured && !queue_txn.head.is_visible() {

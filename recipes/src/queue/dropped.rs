@@ -1,7 +1,7 @@
 //! Counts the messages that are dropped without being acknowledged or dead-lettered, and rejects delays that could only
 //! end that way. Both apply from feature level 4.
 
-use coracle_store::{FeatureLevel, Millis, Timestamp};
+use coracle_store::{Millis, Timestamp};
 use minicbor::{Decode, Encode};
 
 use super::barrier::ItemOutcome;
@@ -29,7 +29,7 @@ impl QueueTxn<'_, '_> {
     }
 
     pub fn count_dropped(&mut self) {
-        if self.txn.level() < FeatureLevel::EPOCHS {
+        if !self.txn.level().counts_dropped_messages() {
             return;
         }
         let (before, until) = (self.head.dropped, self.txn.now().after(DROPPED_COUNT_RETENTION));
@@ -55,7 +55,7 @@ impl QueueTxn<'_, '_> {
     pub fn check_delay(&self, delay: Millis, ttl: Option<Millis>) -> Result<(), Rejection> {
         let retention = self.config.retention;
         match ttl {
-            _ if self.txn.level() < FeatureLevel::EPOCHS => Ok(()),
+            _ if !self.txn.level().checks_message_delay() => Ok(()),
             _ if delay >= retention => Err(Rejection::DelayPastRetention(delay, retention)),
             Some(ttl) if delay >= ttl => Err(Rejection::DelayPastTtl(delay, ttl)),
             _ => Ok(()),

@@ -41,7 +41,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
     }
     let to_all =
         queue_txn.config.barrier.as_ref().is_some_and(|barrier| barrier.delivery == DeliveryMode::Broadcast);
-    if to_all && !queue_txn.is_legacy() {
+    if to_all && queue_txn.txn.level().rejects_broadcast_receive() {
         // The items of a broadcast queue are read, not received.
         return Err(Rejection::WrongKind(queue_txn.config.kind, "receive".into()).into());
     }
@@ -87,7 +87,7 @@ impl QueueTxn<'_, '_> {
             return self.active_consumer().is_none_or(|active| Some(active) == session);
         }
         // If the entry ran out of budget while assigning, the ready messages still belong to the waiting receivers.
-        self.head.waiting == 0 || self.is_legacy() || self.next_ready().is_none()
+        self.head.waiting == 0 || !self.txn.level().bounded_entries() || self.next_ready().is_none()
     }
 }
 

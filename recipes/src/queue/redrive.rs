@@ -63,7 +63,7 @@ pub(super) fn redrive(
         .ok_or(Rejection::NotFound)?;
     let letters = RedriveBatch { source, to, limit, after };
     let mut queue_txn = QueueTxn::open(txn, &letters.source);
-    if queue_txn.is_legacy() {
+    if !queue_txn.txn.level().lossless_redrive() {
         return legacy::redrive(txn, &letters);
     }
     let (mut taken, next) = letters.take(&mut queue_txn);

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use coracle_store::{
-    Cause, ContentType, FeatureLevel, InjectedBug, Key, Millis, Record, Rejection as StoreRejection,
-    Timestamp, Txn, Value,
+    Cause, ContentType, InjectedBug, Key, Millis, Record, Rejection as StoreRejection, Timestamp, Txn, Value,
 };
 
 use super::barrier::{ItemOutcome, SweepReason};
@@ -47,11 +46,6 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         let head = QueueHead { configured: known.is_some(), ..head.unwrap_or_default() };
         let config = known.unwrap_or_else(|| read::default_config(name));
         Self { txn, keys, config, before: head.clone(), head }
-    }
-
-    /// Returns whether this entry is applied under the rules of feature level 1.
-    pub fn is_legacy(&self) -> bool {
-        self.txn.level() < FeatureLevel::UNIQUE_TOKENS
     }
 
     /// Returns whether this entry has used its cost budget, so that remaining work must go to the next entry.
@@ -381,7 +375,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             group: None,
             item: None,
         };
-        if !self.is_legacy() {
+        if self.txn.level().lossless_redrive() {
             // A dead letter that fails again keeps its original priority, group and item ID.
             let before = body.death.as_ref();
             let group = body.group.or(before.and_then(|before| before.group.as_deref()));

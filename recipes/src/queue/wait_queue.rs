@@ -1,6 +1,6 @@
 //! The wait queue of receivers. Ready messages are assigned to the receiver that has waited longest.
 
-use coracle_store::{ContentType, FeatureLevel, Key, SessionId};
+use coracle_store::{ContentType, Key, SessionId};
 
 use super::delivery::DeliveryFailure;
 use super::keys::Ticket;
@@ -34,10 +34,10 @@ impl QueueTxn<'_, '_> {
             self.delete(&key);
             self.head.waiting -= 1;
             let session = waiter.session;
-            let collect = if self.txn.level() < FeatureLevel::CLAIM_TRACKING {
-                legacy::COLLECT_TIMEOUT
-            } else {
+            let collect = if self.txn.level().short_collect_timeout() {
                 COLLECT_TIMEOUT
+            } else {
+                legacy::COLLECT_TIMEOUT
             };
             let until = self.txn.now().after(collect);
             timers::set_collect_timeout(self.txn, &self.keys, ticket, until);
@@ -121,7 +121,7 @@ impl QueueTxn<'_, '_> {
 
     /// Requeues a session's uncollected assignments, and returns its receivers to their old wait queue positions.
     pub fn revoke_assignments(&mut self, session: SessionId) {
-        if self.is_legacy() {
+        if !self.txn.level().revokes_assignments() {
             return;
         }
         let view = self.txn.view();

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, ContentType, FeatureLevel, Key, Record, SessionId, Timestamp, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Key, Record, SessionId, Timestamp, Txn, Value, View};
 use minicbor::{Decode, Encode};
 
 use super::{Instance, RESOURCE_TYPE, Settings};
@@ -165,7 +165,7 @@ impl ServiceKeys {
         if was == is {
             return;
         }
-        let permanent = (txn.level() >= FeatureLevel::EPOCHS).then(|| self.permanent(txn.view()));
+        let permanent = txn.level().counts_permanent_instances().then(|| self.permanent(txn.view()));
         let key = self.instance_key(id);
         if let Some(instance) = is {
             txn.put(key, encoded(instance), ContentType::Binary, None);

@@ -3,7 +3,7 @@
 //! A few are published immediately. The rest are stored under the subscription as pending dead letters, and a timer
 //! publishes them in later entries. A message counts as dead from the moment it is given up.
 
-use coracle_store::{Cause, FeatureLevel, Revision, Txn};
+use coracle_store::{Cause, Revision, Txn};
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
@@ -69,7 +69,7 @@ pub(super) fn move_to_dead_letters(
 ) {
     subscription.dead += 1;
     let Some(bytes) = stored_size(txn, &delivery.topic, position) else {
-        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        if txn.level().numbers_losses() {
             subscription.record_missed(txn.view(), keys.subject, &delivery.topic, position);
         }
         return;
@@ -79,7 +79,7 @@ pub(super) fn move_to_dead_letters(
     let InFlight { topic, deliveries, .. } = delivery;
     let letter =
         PendingDeadLetter { topic: topic.clone(), deliveries: *deliveries, reason: reason.into(), to };
-    if txn.level() < FeatureLevel::UNIQUE_TOKENS || dead_letters.admits(bytes) {
+    if !txn.level().bounded_entries() || dead_letters.admits(bytes) {
         return publish(txn, keys, position, letter);
     }
     put(txn, keys.dead_letter(position), &letter);
@@ -148,8 +148,7 @@ fn publish(
         return;
     };
     let Message { key, headers, body, dead: before, .. } = message;
-    let new_rules = txn.level() >= FeatureLevel::UNIQUE_TOKENS;
-    let before = before.filter(|_| new_rules).map(|dead| {
+    let before = before.filter(|_| txn.level().dead_letter_history()).map(|dead| {
         let mut names = dead.earlier_subscriptions.unwrap_or_default();
         names.push(dead.subscription);
         names
@@ -167,7 +166,8 @@ fn publish(
     let mut log = topic.open(txn);
     let bounds = topic.retention(txn.view()).unwrap_or_default();
     // A message larger than `max_bytes` is kept until the next one is published.
-    let max_bytes = bounds.max_bytes.map(|most| if new_rules { most.max(draft.size()) } else { most });
+    let keeps_oversized = txn.level().keeps_oversized_dead_letter();
+    let max_bytes = bounds.max_bytes.map(|most| if keeps_oversized { most.max(draft.size()) } else { most });
     let retention = Retention { max_bytes, overflow: Overflow::DropOldest, ..bounds };
     let published = PublishSummary::of(std::slice::from_ref(&draft));
     topic.append(txn, &mut log, vec![draft]);

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use coracle_store::command::Attach;
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, ContentType, FeatureLevel, Key, Millis, Record, Rejection as StoreRejection, Revision, SessionId,
-    Timestamp, Txn, View,
+    Cause, ContentType, Key, Millis, Record, Rejection as StoreRejection, Revision, SessionId, Timestamp,
+    Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -311,7 +311,7 @@ pub(super) fn on_sessions_ended(
     gone: &[(SubscriptionName, SubscriptionKeyKind, Key, Arc<Record>)],
     cause: Cause,
 ) {
-    let uncounted = cause == Cause::SessionClosed && txn.level() >= FeatureLevel::UNIQUE_TOKENS;
+    let uncounted = cause == Cause::SessionClosed && txn.level().clean_close_is_no_attempt();
     let mut dead_letters = DeadLetters::for_entry();
     for of_one in gone.chunk_by(|one, next| one.0 == next.0) {
         let mut keys = of_one[0].0.keys();

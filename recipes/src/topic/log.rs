@@ -1,8 +1,6 @@
 //! The storage of one topic's message log: its keys, and how messages are appended and removed.
 
-use coracle_store::{
-    Cause, ContentType, Epoch, FeatureLevel, Key, Record, Revision, Timestamp, Txn, Value, View,
-};
+use coracle_store::{Cause, ContentType, Epoch, Key, Record, Revision, Timestamp, Txn, Value, View};
 use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
@@ -203,7 +201,7 @@ impl<'n> TopicHandle<'n> {
     pub fn open(&self, txn: &Txn<'_>) -> TopicState {
         self.log(txn.view()).unwrap_or_else(|| {
             let log = self.initial_state(txn.view());
-            let born = (txn.level() >= FeatureLevel::UNIQUE_TOKENS).then_some(log.last_seq);
+            let born = txn.level().records_initial_seq().then_some(log.last_seq);
             TopicState { initial_seq: born, ..log }
         })
     }
@@ -333,7 +331,7 @@ impl<'n> TopicHandle<'n> {
         let oldest = self.messages_from(txn.view(), log.floor + 1).next().map(|(seq, _)| seq);
         let Some(seq) = oldest else { return false };
         let Some((place, key)) = self.remove(txn, log, seq) else { return false };
-        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        if txn.level().numbers_losses() {
             lost_keys::record_loss(txn, self, log, key.as_deref(), place);
             log.spare(seq);
             (log.floor_number, log.lost) = (Some(place.number), Some(0));
@@ -346,8 +344,8 @@ impl<'n> TopicHandle<'n> {
     /// is reused and no loss goes unreported.
     pub fn save(&self, txn: &mut Txn<'_>, mut log: TopicState) {
         let key = self.key(STATE, &[]);
-        let as_before = txn.level() < FeatureLevel::UNIQUE_TOKENS;
-        if as_before {
+        let is_legacy = !txn.level().numbers_losses();
+        if is_legacy {
             legacy::record_loss(txn, &log);
         } else {
             losses::assign_loss_number(txn, &mut log);
@@ -359,7 +357,7 @@ impl<'n> TopicHandle<'n> {
             return put(txn, key, &log);
         }
         txn.delete(&key, Cause::Command);
-        if as_before {
+        if is_legacy {
             return legacy::record_deleted_topic(txn, &log);
         }
         lost_keys::compact_for_tombstone(txn, self, &mut log);

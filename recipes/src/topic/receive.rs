@@ -2,9 +2,7 @@
 
 use coracle_store::command::Attach;
 use coracle_store::limits::HOLDS;
-use coracle_store::{
-    Cause, ContentType, FeatureLevel, Millis, Rejection as StoreRejection, SessionId, Timestamp, Txn,
-};
+use coracle_store::{Cause, ContentType, Millis, Rejection as StoreRejection, SessionId, Timestamp, Txn};
 
 use super::delivery::{
     Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Receipt, Receive, Received, acknowledge, check_visibility,
@@ -35,7 +33,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
     };
     let before = subscription.clone();
     let mut acked = Vec::new();
-    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    if txn.level().acks_before_receive() {
         // Acknowledge first, because that frees capacity in the session.
         acked = acknowledged(txn, &keys, &mut subscription, acks);
     }
@@ -48,7 +46,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, wanted: &Receive) -> Result<Outcome, St
         (_, None) if *ack => None,
         (_, None) => Some(txn.now().after(subscription.settings.visibility)),
     };
-    if txn.level() < FeatureLevel::UNIQUE_TOKENS {
+    if !txn.level().acks_before_receive() {
         acked = acknowledged(txn, &receiving.subscriber, &mut subscription, acks);
     }
     let max = max.min(receiving.session_capacity(txn));
@@ -88,7 +86,7 @@ fn save_subscription(
     before: &Subscription,
     mut now: Subscription,
 ) {
-    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    if txn.level().numbers_losses() {
         let read = before.last_read.unwrap_or(before.created);
         if now == *before && read.after(LAST_READ_INTERVAL) > txn.now() {
             return;
@@ -158,15 +156,15 @@ impl ReceiveContext<'_> {
             txn.delete(&self.subscriber.returned(position), Cause::Command);
             subscription.returned -= 1;
             let Some(found) = read::message(txn.view(), &returned.topic, position.seq) else {
-                if txn.level() < FeatureLevel::UNIQUE_TOKENS {
-                    subscription.gaps += 1;
-                } else {
+                if txn.level().numbers_losses() {
                     subscription.record_missed(
                         txn.view(),
                         self.subscriber.subject,
                         &returned.topic,
                         position,
                     );
+                } else {
+                    subscription.gaps += 1;
                 }
                 continue;
             };
@@ -207,7 +205,7 @@ impl ReceiveContext<'_> {
 
 /// Returns the gap to report, if any, and marks it so that it is reported only once.
 fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscription) -> Option<(u64, u64)> {
-    if txn.level() < FeatureLevel::UNIQUE_TOKENS {
+    if !txn.level().numbers_losses() {
         return legacy::report_gap(txn, name, subscription);
     }
     let (heard, filter) = (subscription.last_loss_seen, subscription.settings.filter.as_deref());

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coracle_store::{FeatureLevel, Millis, Rejection as StoreRejection, Timestamp, Txn};
+use coracle_store::{Millis, Rejection as StoreRejection, Timestamp, Txn};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
@@ -162,7 +162,7 @@ pub(super) fn on_config_change(
         timer::clear(txn, at, RESOURCE_TYPE, &TopicTimer::Age(topic.name.into()).encode());
     }
     let sweeps = retention.max_per_key.is_some();
-    if sweeps && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    if sweeps && txn.level().sweeps_keys_first() {
         log.sweeps = Some(log.sweeps.unwrap_or_default() + 1);
         return sweep(txn, topic, log, retention, Vec::new());
     }
@@ -291,7 +291,7 @@ fn sweep(
             retention.max_per_key.and_then(|most| Some((most, topic.keyed_after(txn.view(), &place)?)));
         let Some((most, (next, key, seq))) = next else {
             log.sweeps = log.sweeps.and_then(|sweeps| sweeps.checked_sub(1)).filter(|sweeps| *sweeps > 0);
-            if log.sweeps.is_none() && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+            if log.sweeps.is_none() && txn.level().sweeps_keys_first() {
                 shrink(txn, topic, log, retention);
             }
             return;

@@ -6,7 +6,7 @@
 
 use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{
-    Cause, FeatureLevel, Key, Millis, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
+    Cause, Key, Millis, Rejection as StoreRejection, Revision, Selection, Timestamp, Txn, View,
 };
 use minicbor::{Decode, Encode};
 
@@ -212,7 +212,7 @@ pub fn count(view: View<'_>, subject: &str) -> u64 {
 fn recount(txn: &mut Txn<'_>, subject: &str, count: u64) {
     let key = TopicHandle::new(subject).key(COUNT, &[]);
     match count {
-        _ if txn.level() < FeatureLevel::UNIQUE_TOKENS => {}
+        _ if !txn.level().counts_subscriptions() => {}
         0 => drop(txn.delete(&key, Cause::Command)),
         _ => log::put_number(txn, key, count),
     }
@@ -275,7 +275,7 @@ impl Subscription {
     /// `First`, `Last` or `New`, earlier losses are not.
     fn reset_gap_tracking(&mut self, txn: &Txn<'_>, name: &SubscriptionName, start: Start) {
         self.missed = None;
-        if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+        if txn.level().numbers_losses() {
             let known = matches!(start, Start::After(_));
             (self.last_loss_seen, self.gap_reported_upto) =
                 (Some(if known { 0 } else { losses::latest_loss_number(txn.view()) }), 0);
@@ -345,13 +345,13 @@ pub(super) fn subscribe(
             return Err(Rejection::NoSubject(filter.clone()).into());
         }
     }
-    if settings.filter.is_some() && txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    if settings.filter.is_some() && txn.level().numbers_losses() {
         lost_keys::enable(txn);
     }
     let mut keys = name.keys();
     if let Some(mut subscription) = keys.load(txn.view()) {
         if subscription.settings != settings {
-            if txn.level() >= FeatureLevel::UNIQUE_TOKENS && settings.mode == Mode::Shared {
+            if txn.level().releases_exclusive_consumer() && settings.mode == Mode::Shared {
                 // The subscription is no longer exclusive. Deleting the key also wakes the other receivers.
                 txn.delete(&keys.consumer(), Cause::Command);
             }
@@ -382,7 +382,7 @@ pub(super) fn subscribe(
         missed: None,
     };
     subscription.reset_gap_tracking(txn, name, start);
-    if txn.level() >= FeatureLevel::UNIQUE_TOKENS {
+    if txn.level().subscription_incarnations() {
         // A deleted subscription of the same name may still await cleanup, which must not touch this one's keys.
         subscription.incarnation = Some(txn.revision().0);
     }

@@ -12,7 +12,7 @@
 //! timers delete the old keys. The deliveries of a numbered incarnation are under `g` and `wg`, followed by the
 //! incarnation and the position.
 
-use coracle_store::{Cause, FeatureLevel, Key, Revision, Timestamp, Txn, View};
+use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::RESOURCE_TYPE;
@@ -150,7 +150,7 @@ impl<'n> SubscriptionKeys<'n> {
     /// Deletes one batch of this incarnation's deliveries, which invalidates their receipts. Returns true if a timer
     /// will delete the rest, in which case the caller must start a new incarnation.
     pub fn delete_deliveries(&self, txn: &mut Txn<'_>) -> bool {
-        let most = if txn.level() < FeatureLevel::UNIQUE_TOKENS { usize::MAX } else { MAX_DELETED_PER_ENTRY };
+        let most = if txn.level().bounded_entries() { MAX_DELETED_PER_ENTRY } else { usize::MAX };
         let (flying, back) = (self.all_in_flight(), self.delivery_key(&[RETURNED], &[WAKE], &[]));
         let view = txn.view();
         let flying =

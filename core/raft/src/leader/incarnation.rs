@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Action, Command, FeatureLevel, Incarnation, Principal};
+use coracle_store::{Action, Command, Incarnation, Principal};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
@@ -44,7 +44,7 @@ pub async fn on_elected(node: &NodeInner) {
 
 fn is_missing(node: &NodeInner) -> bool {
     let store = &node.shared.read().store;
-    store.level() >= FeatureLevel::WAITER_EVICTION && store.incarnation().is_none()
+    store.level().incarnations() && store.incarnation().is_none()
 }
 
 /// Returns whether the entry was committed.

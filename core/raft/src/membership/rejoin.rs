@@ -5,8 +5,6 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use coracle_store::FeatureLevel;
-
 use crate::node::inner::NodeInner;
 
 #[derive(Debug, Default)]
@@ -43,7 +41,7 @@ impl NodeInner {
             return Some("this node is a learner, and has asked to be promoted to a voter".to_owned());
         }
         // Below level 2, the leader may be a version that does not record addresses.
-        if level < FeatureLevel::UNIQUE_TOKENS || membership.membership().nodes().count() == 1 {
+        if !level.records_addresses() || membership.membership().nodes().count() == 1 {
             return None;
         }
         let announced = self.notices.lock().get(&self.id).and_then(|own| own.updated_member(recorded));

@@ -21,7 +21,7 @@ pub(crate) const FILE: &str = "IDENTITY";
 /// # Errors
 /// If the file cannot be read or written. It is unchanged in that case.
 pub fn record_level_and_epoch(data: &Path, level: FeatureLevel, epoch: Option<Epoch>) -> io::Result<()> {
-    let format = if level < FeatureLevel::UNIQUE_TOKENS { 1 } else { 2 };
+    let format = if level.data_format_2() { 2 } else { 1 };
     match NodeIdentity::read(data).map_err(io::Error::other)? {
         Some(old) if old.format < format || old.epoch < epoch => {
             NodeIdentity { format: format.max(old.format), epoch: epoch.max(old.epoch), ..old }.write(data)

@@ -41,7 +41,7 @@ impl EntryContext<'_> {
                 let outcome = self.program.apply(&mut self.txn, self.principal, &encoded)?;
                 Ok(Outcome::Program(ByteVec::from(outcome)))
             }
-            Operation::Etcd(transaction) if self.txn.state.level >= FeatureLevel::ETCD_API => {
+            Operation::Etcd(transaction) if self.txn.state.level.etcd_commands() => {
                 self.apply_etcd(EtcdCommand::Transact(*transaction))
             }
             Operation::Etcd(_) => Err(Rejection::Malformed),
@@ -84,7 +84,7 @@ impl EntryContext<'_> {
 
     fn delete_range(&mut self, range: &DeleteRange) -> Result<Outcome, Rejection> {
         check_resource_type(&range.start)?;
-        let is_legacy = self.txn.level() < FeatureLevel::UNIQUE_TOKENS;
+        let is_legacy = !self.txn.level().small_delete_batches();
         let max = match self.delete_budget {
             _ if is_legacy => LEGACY_BATCH,
             Some(left) => left,
@@ -224,7 +224,7 @@ fn check_key(key: &Key) -> Result<(), Rejection> {
 
 /// Like [`check_key`], for a key that is read, compared or deleted. An etcd client may have created it with any length.
 pub(crate) fn check_existing_key(key: &Key, level: FeatureLevel) -> Result<(), Rejection> {
-    if level >= FeatureLevel::ETCD_API && key.name().len() > KEY_BYTES {
+    if level.reads_long_keys() && key.name().len() > KEY_BYTES {
         check_resource_type(key)
     } else {
         check_key(key)

@@ -8,7 +8,6 @@ use super::{AuthChange, Denial, NameSet, RequiredPermission, Rights, Verb};
 use crate::command::reply::Rejection;
 use crate::command::{Action, Attach, Condition, Operation, Precondition, Principal};
 use crate::etcd::{self, EtcdCommand, EtcdKeyRange, EtcdOp, FIRST_REVISION};
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, SessionId};
 use crate::program::Program;
 use crate::session::Session;
@@ -98,7 +97,7 @@ impl Authorizer<'_> {
         let has_rule = self.has_rule(verb, session);
         let is_hidden = || {
             matches!(access, SessionAccess::Read | SessionAccess::Close)
-                && self.view.level() >= FeatureLevel::WAITER_EVICTION
+                && self.view.level().hides_empty_sessions()
                 && self.view.attached(session.id).next().is_none()
         };
         let is_shared = !session.owner.is_authenticated() && !is_hidden();
@@ -113,7 +112,7 @@ impl Authorizer<'_> {
     #[must_use]
     pub fn adopts(self, session: &Session) -> bool {
         !session.owner.is_authenticated()
-            && self.view.level() >= FeatureLevel::WAITER_EVICTION
+            && self.view.level().adopts_sessions()
             && !self.has_rule(Verb::Write, session)
     }
 

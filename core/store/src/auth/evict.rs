@@ -12,7 +12,6 @@ use super::waiters::{WaiterCredentials, principal_key, record_key};
 use super::{AuthKeyKind, Authorizer, NameSet, SessionAccess, Verb};
 use crate::apply::EntryContext;
 use crate::command::Principal;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::mvcc::record::Cause;
 use crate::session::claim::{self, ClaimedResource};
@@ -71,7 +70,7 @@ impl EntryContext<'_> {
     }
 
     fn is_enforced(&self) -> bool {
-        self.txn.state.level >= FeatureLevel::WAITER_EVICTION && self.txn.state.policy.is_auth_enabled()
+        self.txn.state.level.evicts_waiters() && self.txn.state.policy.is_auth_enabled()
     }
 
     fn has_written(&self, key: &Key) -> bool {

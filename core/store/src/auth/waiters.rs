@@ -10,7 +10,6 @@ use minicbor::{Decode, Encode};
 
 use super::{AccessToken, AuthKeyKind, CredentialId, NEVER, decode_stored};
 use crate::command::Principal;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, Timestamp};
 use crate::mvcc::record::{Cause, ContentType, Record};
 use crate::store::State;
@@ -96,7 +95,7 @@ impl Txn<'_> {
     /// Records that the caller of this entry waits at `position`. The position is removed if the caller's credentials
     /// end, or if it loses a permission that [`crate::Program::awaited`] names.
     pub fn record_waiter(&mut self, position: &Key) {
-        if self.state.level >= FeatureLevel::WAITER_EVICTION && self.principal.is_authenticated() {
+        if self.state.level.evicts_waiters() && self.principal.is_authenticated() {
             let (principal, credential) = (self.principal.clone(), self.state.credential);
             let check_at = self.state.valid_until(&principal, credential.as_ref()).unwrap_or(self.now());
             self.set_waiter_credentials(position, &WaiterCredentials { check_at, principal, credential });
@@ -106,9 +105,7 @@ impl Txn<'_> {
     /// Like [`Self::record_waiter`], for a position that this entry's caller did not request. The owner of its session
     /// counts as the requester, and is checked before the next entry.
     pub fn record_owner_as_waiter(&mut self, position: &Key) {
-        if let Some(principal) =
-            self.owner_of(position).filter(|_| self.state.level >= FeatureLevel::WAITER_EVICTION)
-        {
+        if let Some(principal) = self.owner_of(position).filter(|_| self.state.level.evicts_waiters()) {
             self.set_waiter_credentials(
                 position,
                 &WaiterCredentials { check_at: self.now(), principal, credential: None },

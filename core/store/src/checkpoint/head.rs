@@ -4,7 +4,6 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::command::Settings;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Incarnation, Revision, Timestamp};
 use crate::mvcc::hash;
 use crate::restore::epoch::Epoch;
@@ -66,14 +65,13 @@ impl State {
             hash: self.hash().to_be_bytes().into(),
             next_reply: self.replies.legacy.next,
             token: Some(self.token).filter(|token| token.0 > 0),
-            replies_age: Some(self.replies.age).filter(|_| self.level >= FeatureLevel::UNIQUE_TOKENS),
+            replies_age: Some(self.replies.age).filter(|_| self.level.reply_blocks()),
             replies_evicted_until: Some(self.replies.evicted_until).filter(|forgotten| forgotten.0 > 0),
             restores: Some(self.restores.clone()).filter(|lost| !lost.is_empty()),
             etcd_compact_revision: Some(self.etcd_compact_revision).filter(|floor| floor.0 > 0),
             incarnation: self.incarnation,
             lineage: Some(self.lineage.clone()).filter(|lineage| *lineage != Lineage::default()),
-            tombstones_since: Some(self.tombstones.since)
-                .filter(|_| self.level >= FeatureLevel::WAITER_EVICTION),
+            tombstones_since: Some(self.tombstones.since).filter(|_| self.level.tombstones()),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

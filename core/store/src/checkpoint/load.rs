@@ -87,7 +87,7 @@ impl Loader {
         if table == Table::Head {
             let bytes = hash::strip_checksum(value).ok_or_else(|| row("checksum mismatch".into()))?;
             let Some((&level, bytes)) = bytes.split_first() else { return Err(row("empty row".into())) };
-            if FeatureLevel(level) > FeatureLevel::NEWEST {
+            if !FeatureLevel(level).is_supported() {
                 return Err(LoadError::Newer(FeatureLevel(level)));
             }
             let head = minicbor::decode(bytes).map_err(|error| row(error.to_string()))?;

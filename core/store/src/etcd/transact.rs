@@ -8,7 +8,6 @@ use super::{
 };
 use crate::apply::cost;
 use crate::command::reply::Rejection;
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType};
 use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType, Record};
@@ -35,7 +34,7 @@ enum ChosenOp<'a> {
 }
 
 pub(super) fn write(txn: &mut Txn<'_>, transaction: &EtcdTxn) -> Result<EtcdTxnResult, Rejection> {
-    if txn.level() >= FeatureLevel::WAITER_EVICTION {
+    if txn.level().limits_transaction_cost() {
         cost::check_scans(txn.state, transaction)?;
     }
     let mut budget = ResponseBudget::new(TXN_RESPONSE_BYTES);

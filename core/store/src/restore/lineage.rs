@@ -4,7 +4,6 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::command::Operation;
-use crate::feature_level::FeatureLevel;
 use crate::restore::epoch::Epoch;
 use crate::store::Store;
 
@@ -70,6 +69,6 @@ impl Store {
     pub fn restored_epoch(&self) -> Option<Epoch> {
         let state = &self.state;
         let has_begun = state.epoch != Epoch::FIRST && state.lineage.pending.is_none();
-        (has_begun && state.level >= FeatureLevel::WAITER_EVICTION).then_some(state.epoch)
+        (has_begun && state.level.logged_epochs()).then_some(state.epoch)
     }
 }

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use crate::apply::EntryContext;
 use crate::command::reply::{Outcome, Rejection};
 use crate::command::{Expiry, OnExpire};
-use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, SessionId};
 use crate::limits::{EXPIRE_BATCH, EXPIRE_KEYS, HOLDS, LEGACY_BATCH};
 use crate::mvcc::record::{Cause, Record};
@@ -20,7 +19,7 @@ impl EntryContext<'_> {
     /// at most one batch. The remaining sessions stay alive until the leader proposes them again.
     pub(crate) fn expire_sessions(&mut self, expiries: &[Expiry]) -> u64 {
         let mut ending: Vec<Arc<Session>> = Vec::new();
-        let max = if self.txn.level() < FeatureLevel::UNIQUE_TOKENS { LEGACY_BATCH } else { EXPIRE_KEYS };
+        let max = if self.txn.level().small_delete_batches() { EXPIRE_KEYS } else { LEGACY_BATCH };
         let mut keys = 0;
         for expiry in expiries {
             let state = &*self.txn.state;

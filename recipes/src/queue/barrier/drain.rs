@@ -33,7 +33,7 @@ impl QueueTxn<'_, '_> {
                 }
                 self.close_generation(slot);
                 ended += 1;
-                if ended == MAX_EMPTY_PER_ENTRY && !self.is_legacy() {
+                if ended == MAX_EMPTY_PER_ENTRY && self.txn.level().bounded_entries() {
                     // `front` now points to a deleted generation. The next entry continues after it.
                     return self.schedule_continuation();
                 }
@@ -145,7 +145,8 @@ impl QueueTxn<'_, '_> {
     /// Counts a newly released generation. Counting starts with a generation that has no other ahead of it.
     pub fn count_queued_generation(&mut self, slot: u64) {
         let before = if self.head.front == slot { Some(0) } else { self.head.queued_generations };
-        self.head.queued_generations = before.filter(|_| !self.is_legacy()).map(|count| count + 1);
+        self.head.queued_generations =
+            before.filter(|_| self.txn.level().counts_queued_generations()).map(|count| count + 1);
     }
 
     /// Stops counting a released generation that is finished or being swept.

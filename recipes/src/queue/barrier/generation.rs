@@ -240,7 +240,10 @@ impl QueueTxn<'_, '_> {
                 let all = generation.live == 0 && !self.is_batch_pending(slot);
                 if all && (slot == self.head.front || !Self::drains_in_order(&self.barrier())) {
                     self.complete(slot, generation);
-                } else if all && !self.is_legacy() && self.txn.get(&self.keys.finalizer()).is_none() {
+                } else if all
+                    && self.txn.level().ends_empty_generations()
+                    && self.txn.get(&self.keys.finalizer()).is_none()
+                {
                     // Nothing is left to deliver. Delete the generation now, so that it need not be skipped later.
                     self.uncount_queued_generation(&generation);
                     self.end_generation(slot);

@@ -35,7 +35,7 @@ impl App {
     /// members support that.
     #[must_use]
     pub fn tracks_claims(&self) -> bool {
-        self.node.read(Store::level) >= FeatureLevel::CLAIM_TRACKING
+        self.node.read(Store::level).tracks_claims()
     }
 
     /// Generates an identity for a new request of the caller's claim. `None` while the feature level tracks only

@@ -10,7 +10,7 @@ use coracle_store::etcd::{
     max_bump_revision,
 };
 use coracle_store::watch::gap::{GapCheck, GapCheckResult};
-use coracle_store::{FeatureLevel, Key, Outcome, Record, ResourceType, Revision, Selection, Store};
+use coracle_store::{Key, Outcome, Record, ResourceType, Revision, Selection, Store};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
@@ -123,11 +123,8 @@ pub async fn transact(
     }
     // From level 7 the state machine makes this check.
     app.node.read(|store| {
-        let checked = if store.level() < FeatureLevel::WAITER_EVICTION {
-            store.check_scans(&transaction)
-        } else {
-            Ok(())
-        };
+        let checked =
+            if store.level().limits_transaction_cost() { Ok(()) } else { store.check_scans(&transaction) };
         checked.map_err(|rejection| rejection_to_error(&rejection, store.revision()))
     })?;
     match propose_request(app, caller, EtcdCommand::Transact(transaction)).await? {

@@ -11,9 +11,6 @@ use tokio::time::Instant;
 
 use crate::{ApiError, App};
 
-/// The feature level from which all members normalize names. Below it, two members could map one name to two objects.
-const NORMALIZATION_LEVEL: FeatureLevel = FeatureLevel::EPOCHS;
-
 impl App {
     /// Resolves the name of an object of a resource type, such as `locks`.
     #[must_use]
@@ -40,8 +37,7 @@ impl App {
     }
 
     fn resolve_name(&self, given: &str, folded: String, stays: impl Fn(View<'_>) -> bool) -> String {
-        if folded != given
-            && self.node.read(|store| store.level() < NORMALIZATION_LEVEL || stays(store.view()))
+        if folded != given && self.node.read(|store| !store.level().normalizes_names() || stays(store.view()))
         {
             return given.to_owned();
         }
@@ -52,7 +48,7 @@ impl App {
     /// the normalized name, so this claim must not recreate it.
     #[must_use]
     pub fn unnormalized_name_guard(&self, family: &str, name: &str) -> Option<Condition> {
-        (fold(name) != name && self.node.read(Store::level) >= NORMALIZATION_LEVEL)
+        (fold(name) != name && self.node.read(Store::level).normalizes_names())
             .then(|| recipes::Condition::Exists(family.into(), name.into()).encode())
     }
 
@@ -61,7 +57,7 @@ impl App {
     /// # Errors
     /// The leader cannot be reached in time.
     pub async fn sync_normalization_level(&self, deadline: Instant) -> Result<(), ApiError> {
-        self.has_level(NORMALIZATION_LEVEL, deadline).await.map(drop)
+        self.has_level(FeatureLevel::EPOCHS, deadline).await.map(drop)
     }
 }
 

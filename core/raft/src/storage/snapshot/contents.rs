@@ -66,9 +66,7 @@ impl SnapshotHeadRow {
         let (&level, rest) = row.split_first().ok_or(LoadError::MissingHead)?;
         match minicbor::decode(rest) {
             Ok(head) => Ok((FeatureLevel(level), head)),
-            Err(_) if FeatureLevel(level) > FeatureLevel::NEWEST => {
-                Err(LoadError::Newer(FeatureLevel(level)))
-            }
+            Err(_) if !FeatureLevel(level).is_supported() => Err(LoadError::Newer(FeatureLevel(level))),
             Err(error) => Err(LoadError::Row { table: Table::Head, reason: error.to_string() }),
         }
     }

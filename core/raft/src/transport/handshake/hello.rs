@@ -21,7 +21,7 @@ const WITH_EPOCH: u16 = 3;
 pub fn version(level: FeatureLevel, epoch: Option<Epoch>) -> u16 {
     match epoch {
         Some(_) => WITH_EPOCH,
-        None if level < FeatureLevel::UNIQUE_TOKENS => 1,
+        None if !level.peer_protocol_2() => 1,
         None => 2,
     }
 }

@@ -7,7 +7,7 @@ use coracle_recipes::queue::barrier::Control;
 use coracle_recipes::queue::{
     self, Config, MAX_MESSAGES_PER_ENTRY, Operation, Outcome, Rejection, Statistics,
 };
-use coracle_store::{FeatureLevel, Revision, SessionId, Store};
+use coracle_store::{Revision, SessionId, Store};
 use tokio::time::Instant;
 
 use super::{QUEUES, QueueSnapshot, moved, rejection_error};
@@ -125,7 +125,7 @@ pub async fn transfer(
 /// # Errors
 /// There is no such queue.
 pub async fn delete(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
-    if app.node.read(Store::level) < FeatureLevel::UNIQUE_TOKENS {
+    if !app.node.read(Store::level).queue_delete() {
         return delete_in_parts(app, caller, name).await;
     }
     let done = app.run_recipe(caller, Operation::Delete(name.into())).await?;

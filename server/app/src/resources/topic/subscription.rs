@@ -4,7 +4,7 @@ use coracle_recipes::topic::{
     self, Lag, LagCounter, Operation, Outcome, Receipt, Settings, Settle, Start, Subscription,
     SubscriptionName,
 };
-use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, SessionId, Store, View};
+use coracle_store::{HistoryError, Millis, Revision, SessionId, Store, View};
 
 use super::messages::TopicStart;
 use crate::request::objects::{ListNames, ObjectLister, ReadObject};
@@ -184,7 +184,7 @@ async fn start(
     }
     app.read_barrier(caller.deadline).await?;
     let place = begin.position_before(app, &name.subject).await;
-    let decided = begin == TopicStart::Last && app.node.read(Store::level) >= FeatureLevel::UNIQUE_TOKENS;
+    let decided = begin == TopicStart::Last && app.node.read(Store::level).start_at_last();
     Ok(if decided { Start::Last(place) } else { Start::After(place) })
 }
 

@@ -5,7 +5,7 @@
 //! backlog, its client is too slow, and the stream ends.
 
 use coracle_recipes::topic::{self, MessagePosition, ScanLimits, TopicScan};
-use coracle_store::{FeatureLevel, Revision, Store};
+use coracle_store::{Revision, Store};
 
 use super::messages::{SCAN_LIMIT, TopicStart, position};
 use crate::request::read::Freshness;
@@ -72,7 +72,7 @@ pub async fn watch_messages(
 /// The number of the newest loss. Feature level 1 does not number losses, so there it is 0 and the stream checks on
 /// every read.
 fn newest_loss_number(store: &Store) -> u64 {
-    if store.level() < FeatureLevel::UNIQUE_TOKENS { 0 } else { topic::latest_loss_number(store.view()) }
+    if store.level().numbers_losses() { topic::latest_loss_number(store.view()) } else { 0 }
 }
 
 impl WatchSource for TopicSource {
