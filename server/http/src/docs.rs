@@ -1,20 +1,18 @@
 //! Serves the manual in `docs/` from every node, with a search, so that it is available without internet access.
 
 pub mod home;
-mod html;
-mod search;
+pub mod html;
+pub mod search;
 
 use std::fmt::Write as _;
 
 use coracle_api::{Code, Problem};
-use coracle_app::request::objects;
 use http::{StatusCode, header};
 
 use crate::message::Response;
 use crate::request::call::HttpCall;
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::respond;
-use crate::routes::openapi;
 
 /// Every page by its name, such as `recipes/locks`.
 const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
@@ -72,16 +70,6 @@ const CONTENTS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// `GET /docs`: the API reference, with the manual's contents in the sidebar. `q=` searches the manual instead.
-pub async fn index(mut call: HttpCall) -> HandlerResult {
-    let words = call.query.text("q")?;
-    call.query.finish()?;
-    Ok(match words {
-        None => html_response(&call, openapi::page::html()),
-        Some(words) => html_response(&call, &objects::aside(move || search::page(&words)).await),
-    })
-}
-
 /// `GET /docs/{page}`
 pub async fn page(call: HttpCall) -> HandlerResult {
     let name = call.uri.path().strip_prefix("/docs/").unwrap_or_default().trim_end_matches(".md").to_owned();
@@ -121,7 +109,7 @@ fn is_browser(call: &HttpCall) -> bool {
 }
 
 /// Builds an HTML response with relative links, because a proxy may serve the node under a path prefix.
-fn html_response(call: &HttpCall, page: &str) -> Response {
+pub fn html_response(call: &HttpCall, page: &str) -> Response {
     let up = "../".repeat(call.uri.path().matches('/').count().saturating_sub(1));
     let page = page.replace("<a href=\"/", &format!("<a href=\"./{up}"));
     respond::page(StatusCode::OK, page.replacen("<form action=\"/", &format!("<form action=\"./{up}"), 1))
@@ -176,7 +164,7 @@ pub fn contents() -> String {
 
 /// Wraps `main` in a complete HTML page with the sidebar.
 fn with_sidebar(title: &str, main: &str) -> String {
-    openapi::page::html_document(title, &contents(), main)
+    html::document(title, &contents(), main)
 }
 
 #[cfg(test)]

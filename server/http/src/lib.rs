@@ -4,12 +4,15 @@
 //! A request passes through these modules in order:
 //!
 //! 1. `listener` accepts connections and speaks HTTP/1.1 and HTTP/2.
-//! 2. `middleware` applies admission control, checks `Host` and `SettingOrigin`, authenticates, and traces the request.
+//! 2. `middleware` applies admission control, checks `Host` and `Origin`, authenticates, and traces the request.
 //! 3. [`routes`] finds the handler. Its tables also produce the OpenAPI document.
 //! 4. `handlers` has one module per resource type. Handlers parse with `request` and serialize with `response`.
 //!
-//! `metrics` renders `/metrics`, and `docs` serves the manual.
+//! Imports point in the same direction. Below these modules are `state`, which all requests share, `message` with the
+//! request and response types, and `socket`, which detects dead clients. `metrics` renders `/metrics`, and `docs`
+//! serves the manual.
 
+mod docs;
 mod handlers;
 mod listener;
 mod message;
@@ -17,17 +20,16 @@ mod metrics;
 mod middleware;
 mod request;
 mod response;
+mod routes;
+mod socket;
 mod state;
 
-mod docs;
-mod routes;
-
-pub use handlers::cluster::cluster_id;
 pub use listener::accept::{ClientListener, listen};
 pub use listener::probes::ProbeListener;
 pub use message::Request;
-pub use middleware::delegate::{DelegatedRequest, ProtocolMatcher};
-pub use middleware::hosts::AllowedHosts;
+pub use message::delegate::{DelegatedRequest, ProtocolMatcher};
 pub use request::json::JsonBody;
+pub use response::wire::cluster_id;
 pub use routes::openapi::text as document;
 pub use state::HttpState;
+pub use state::hosts::AllowedHosts;

@@ -1,5 +1,5 @@
-//! Accepts client connections and serves HTTP/1.1 and HTTP/2 on them: connection limits, timeouts, detection of dead
-//! clients, and graceful shutdown. Requests are passed on to `middleware`.
+//! Accepts client connections and serves HTTP/1.1 and HTTP/2 on them: connection limits, timeouts and
+//! graceful shutdown. Requests are passed on to `middleware`.
 
 pub mod accept;
 pub mod activity;
@@ -10,4 +10,3 @@ mod cork;
 pub(crate) mod http2;
 mod malformed;
 pub mod probes;
-pub mod socket;

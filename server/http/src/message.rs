@@ -1,5 +1,9 @@
 //! Defines the request, response and body types that pass between connections and handlers.
 
+pub mod delegate;
+pub mod http2_body;
+pub mod request_id;
+
 use std::error::Error;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -10,8 +14,21 @@ use coracle_app::request::body_budget::{Packed, TooSlow};
 use futures::Stream;
 use http_body::{Frame, SizeHint};
 
-use crate::listener::http2::Http2Body;
-use crate::middleware::delegate::DelegatedBody;
+use crate::message::delegate::DelegatedBody;
+use crate::message::http2_body::Http2Body;
+
+/// Marks a request that has both a `Content-Length` and a `Transfer-Encoding`.
+#[derive(Clone, Copy)]
+pub struct AmbiguousFraming;
+
+/// The byte with which the listener overwrites an invalid `:authority`. It is valid in an authority, but not in a host
+/// name.
+pub const AUTHORITY_FILLER: u8 = b'~';
+
+/// Whether an authority was invalid and has been overwritten. Only gRPC requests may have one.
+pub fn is_overwritten(authority: &str) -> bool {
+    !authority.is_empty() && authority.bytes().all(|byte| byte == AUTHORITY_FILLER)
+}
 
 pub type Request = http::Request<Incoming>;
 pub type Response = http::Response<Body>;

@@ -9,6 +9,7 @@ mod process;
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
+use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::ObjectCounts;
@@ -21,7 +22,6 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use crate::state::HttpState;
 use encoder::MetricsEncoder;
 pub use encoder::to_prometheus_text;
 
@@ -171,7 +171,7 @@ impl HttpMetrics {
     }
 
     /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
-    pub async fn render(&self, state: &HttpState, sight: &ReadFilter) -> String {
+    pub async fn render(&self, state: &App, sight: &ReadFilter) -> String {
         let locks = self.census.locks(state).await;
         let queues = self.census.queues(state, health::figures(state).now).await;
         let subscriptions = self.census.subscriptions(state, health::figures(state).now).await;

@@ -2,11 +2,7 @@
 //! runs these steps in order.
 
 mod auth;
-pub(crate) mod delegate;
 pub(crate) mod event_source;
-pub(crate) mod hosts;
-pub(crate) mod identity;
-pub(crate) mod overload;
 mod request_log;
 pub(crate) mod response_guard;
 pub(crate) mod service;

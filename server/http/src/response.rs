@@ -5,6 +5,7 @@ pub mod frame;
 pub mod frame_cache;
 pub mod json;
 pub mod legacy;
+pub mod overload;
 pub mod problem;
 pub mod respond;
 pub mod wire;

@@ -1,4 +1,8 @@
-//! Defines the state that all HTTP requests of a node share.
+//! Defines the state that all HTTP requests of a node share, including the allowed hosts and the cluster identity that
+//! the middleware checks requests against.
+
+pub mod hosts;
+pub mod identity;
 
 use std::ops::Deref;
 use std::sync::Arc;
@@ -6,12 +10,12 @@ use std::sync::Arc;
 use coracle_app::App;
 use http::HeaderValue;
 
+use crate::message::delegate::ProtocolMatcher;
 use crate::metrics::HttpMetrics;
-use crate::middleware::delegate::ProtocolMatcher;
-use crate::middleware::hosts::AllowedHosts;
-use crate::middleware::identity::ClusterHeader;
-use crate::middleware::overload::OverloadResponse;
 use crate::response::frame_cache::FrameCache;
+use crate::response::overload::OverloadResponse;
+use crate::state::hosts::AllowedHosts;
+use crate::state::identity::ClusterHeader;
 
 /// The [`App`] together with the state that only HTTP needs. Clones are cheap.
 #[derive(Clone)]
@@ -47,14 +51,14 @@ impl Deref for HttpStateInner {
 
 impl HttpState {
     #[must_use]
-    pub fn new(app: App, hosts: AllowedHosts, guest: ProtocolMatcher) -> Self {
+    pub fn new(app: App, hosts: AllowedHosts, delegate: ProtocolMatcher) -> Self {
         Self(Arc::new(HttpStateInner {
             member: HeaderValue::from(app.id()),
             identity: ClusterHeader::new(&app),
             overload: OverloadResponse::new(app.config.max_requests),
             metrics: HttpMetrics::default(),
             hosts,
-            delegate: guest,
+            delegate,
             frame_cache: FrameCache::default(),
             app,
         }))

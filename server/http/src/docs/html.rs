@@ -7,6 +7,19 @@ use pulldown_cmark::{CowStr, Event, Options, Parser, Tag, TagEnd, html};
 
 use super::{find, url_path};
 
+const STYLE: &str = include_str!("page.css");
+
+/// Builds a complete HTML page from its navigation and its main content.
+pub fn document(title: &str, nav: &str, main: &str) -> String {
+    let title = escaped(title);
+    format!(
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" \
+         content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style><nav>{nav}</nav>\
+         <main>{main}</main></html>\n"
+    )
+}
+
+/// Renders the Markdown `text` of the page `name`.
 pub fn page(name: &str, text: &str) -> String {
     let mut events: Vec<Event<'_>> = Parser::new_ext(text, Options::ENABLE_TABLES).collect();
     add_heading_anchors(&mut events);
@@ -19,6 +32,7 @@ pub fn page(name: &str, text: &str) -> String {
     out
 }
 
+/// Escapes text for an element or a quoted attribute.
 pub fn escaped(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }

@@ -10,9 +10,10 @@ use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
 use crate::handlers::common::claims::{self, ClaimParams};
-use crate::handlers::common::objects::{self, NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::{self, ResourceReader};
 use crate::handlers::latches;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body};
 use crate::response::respond;
 

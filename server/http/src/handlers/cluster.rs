@@ -11,12 +11,7 @@ use crate::handlers::members;
 use crate::request::call::HttpCall;
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond;
-
-/// Formats a cluster ID as 32 hex digits.
-#[must_use]
-pub fn cluster_id(id: u128) -> String {
-    format!("{id:032x}")
-}
+use crate::response::wire::cluster_id;
 
 /// `GET /v1/cluster`
 pub async fn show(mut call: HttpCall) -> HandlerResult {

@@ -7,10 +7,11 @@ use coracle_app::resources::counter::{self as app, COUNTERS};
 use coracle_recipes::counter::{Add, Counter, MAX, MIN, Set};
 use http::{StatusCode, header};
 
-use crate::handlers::common::objects::{self, NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::{self, ResourceReader};
 use crate::handlers::common::watch;
 use crate::handlers::keys::precondition;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::request::query;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_body};

@@ -10,14 +10,13 @@ use coracle_store::Value;
 use http::StatusCode;
 
 use crate::handlers::common::claims::{self, ClaimParams, owner, renewed};
-use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::ResourceReader;
 use crate::handlers::common::watch;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query, too_large};
 use crate::response::{respond, wire};
-
-pub use body::append_leader_fields;
 
 static OBJECTS: ResourceReader<ElectionDetails, api::Election> =
     ResourceReader { resource: &ELECTIONS, to_json: body::election, sessions: Some(body::leader_session) };

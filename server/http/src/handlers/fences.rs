@@ -9,8 +9,9 @@ use coracle_recipes::fence::Fence;
 use coracle_store::Revision;
 use http::StatusCode;
 
-use crate::handlers::common::objects::{self, NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::{self, ResourceReader};
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 

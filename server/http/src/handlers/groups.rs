@@ -10,12 +10,13 @@ use coracle_recipes::group::{GroupSummary, Join, Leave, MAX_MEMBERS, MAX_SLOTS};
 use coracle_store::{Attach, Revision, Value, limits};
 use http::StatusCode;
 
-use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::ResourceReader;
 use crate::handlers::common::{holds, watch};
 use crate::handlers::sessions;
 use crate::request::body as bodies;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;
+use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query, too_large};
 use crate::response::respond;

@@ -11,9 +11,9 @@ use coracle_store::Millis;
 use http::StatusCode;
 
 use crate::handlers::common::claims::{self, ClaimParams, note, owner, renewed};
-use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::ResourceReader;
 use crate::request::call::HttpCall;
-use crate::request::names;
+use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond;
 

@@ -11,11 +11,11 @@ use http::{StatusCode, header};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::handlers::cluster::cluster_id;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::query;
 use crate::response::problem::{HandlerResult, bad_body};
 use crate::response::respond;
+use crate::response::wire::cluster_id;
 
 pub use body::role;
 

@@ -1,4 +1,4 @@
-//! Handlers for operators and their tools: liveness, readiness, limits, version, metrics and the OpenAPI document.
+//! Handlers for operators and their tools: liveness, readiness, limits, version and metrics.
 
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -23,7 +23,6 @@ use crate::request::call::{HttpCall, WAIT_MAX};
 use crate::request::query::Query;
 use crate::response::problem::HandlerResult;
 use crate::response::respond;
-use crate::routes::openapi;
 use crate::state::HttpState;
 
 /// Timeout of the linearizable read that checks readiness.
@@ -199,12 +198,4 @@ fn preference(headers: &HeaderMap, media_type: &str) -> Option<(f32, usize)> {
         Some((weight.unwrap_or(1.0_f32), specificity))
     });
     matches.max_by(|a, b| a.1.cmp(&b.1).then(a.0.total_cmp(&b.0))).filter(|(weight, _)| *weight > 0.0)
-}
-
-/// `GET /openapi.json`
-pub async fn openapi(call: HttpCall) -> HandlerResult {
-    call.query.finish()?;
-    let mut response = Response::new(Body::from(openapi::text()));
-    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-    Ok(response)
 }

@@ -16,9 +16,9 @@ use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
 use crate::handlers::common::claims;
-use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::ResourceReader;
 use crate::request::call::{HttpCall, check_name};
-use crate::request::names;
+use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 

@@ -9,8 +9,9 @@ use coracle_recipes::semaphore::{Acquire, MAX_PERMITS, PermitClaimRef, Semaphore
 use http::StatusCode;
 
 use crate::handlers::common::claims::{self, ClaimParams, note, owner, renewed};
-use crate::handlers::common::objects::{NAME_SEGMENT, ResourceReader};
+use crate::handlers::common::objects::ResourceReader;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body};
 use crate::response::{respond, wire};
 

@@ -16,10 +16,10 @@ use coracle_store::{Attach, ClaimId, Millis, Revision};
 use http::{StatusCode, header};
 
 use crate::handlers::common::holds;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::handlers::sessions;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 

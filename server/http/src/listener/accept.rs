@@ -23,11 +23,11 @@ use tokio_util::task::TaskTracker;
 
 use crate::listener::activity::{ConnectionActivity, ConnectionCommand, ConnectionMonitor, InFlightRequest};
 use crate::listener::connection_io::ConnectionIo;
-use crate::listener::socket::{ClientGone, ClientSocket, RecheckTimer};
 use crate::listener::{close, http2};
-use crate::message::{Incoming, Request, Response};
-use crate::middleware::service::{AmbiguousFraming, HttpService};
+use crate::message::{AmbiguousFraming, Incoming, Request, Response};
+use crate::middleware::service::HttpService;
 use crate::request::call::ClientInfo;
+use crate::socket::{ClientGone, ClientSocket, RecheckTimer};
 use crate::state::HttpState;
 
 /// Size limit for a request head, including the request line.

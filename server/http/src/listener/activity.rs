@@ -15,10 +15,11 @@ use coracle_app::request::body_budget::{PendingResponse, SMALL};
 use coracle_host::Config;
 use futures::Stream;
 use http::{HeaderValue, Version, header};
+use http_body::Frame;
 use tokio::time::Instant;
 
+use crate::message::delegate::DelegatedBody;
 use crate::message::{Body, Response};
-use crate::middleware::delegate::RelayedBody;
 use crate::state::HttpState;
 
 /// The shortest and the longest time between two sweeps.
@@ -363,6 +364,39 @@ impl<S: Stream<Item = Result<Bytes, axum::Error>> + Unpin> Stream for TrackedBod
                     return Poll::Ready(None);
                 }
                 other => return Poll::Ready(other),
+            }
+        }
+    }
+}
+
+/// The body of a delegated response, including trailers. Large frames are held in [`coracle_app::request::body_budget`] until the
+/// client reads them.
+struct RelayedBody {
+    body: DelegatedBody,
+    rest: Option<PendingResponse>,
+    state: HttpState,
+    _open: InFlightRequest,
+}
+
+impl http_body::Body for RelayedBody {
+    type Data = Bytes;
+    type Error = Box<dyn std::error::Error + Send + Sync>;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
+        loop {
+            if let Some(piece) = self.rest.as_mut().and_then(PendingResponse::next_chunk) {
+                return Poll::Ready(Some(piece.map(Frame::data).map_err(Into::into)));
+            }
+            self.rest = None;
+            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+            match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
+                Some(bytes) if bytes.len() > SMALL => {
+                    self.rest = Some(self.state.body_budget.keep(bytes.clone(), 0));
+                }
+                _ => return Poll::Ready(frame),
             }
         }
     }

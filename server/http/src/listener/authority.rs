@@ -13,6 +13,8 @@ use std::ops::Range;
 use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
 
+use crate::message::AUTHORITY_FILLER;
+
 const PREFACE_BYTES: usize = 24;
 /// The largest frame that is inspected. A larger one ends its connection anyway.
 const FRAME_BYTES: usize = 16 * 1024;
@@ -21,14 +23,6 @@ const PADDED: u8 = 0x08;
 const PRIORITY: u8 = 0x20;
 /// Index of `:authority` in the HPACK static table.
 const INDEX: usize = 1;
-
-/// Valid in an authority, but not in a host name.
-const FILLER: u8 = b'~';
-
-/// Whether an authority was invalid and has been overwritten. Only gRPC requests may have one.
-pub fn is_overwritten(authority: &str) -> bool {
-    !authority.is_empty() && authority.bytes().all(|byte| byte == FILLER)
-}
 
 /// A filter over the incoming bytes of one HTTP/2 connection.
 pub struct AuthorityRewriter {
@@ -101,7 +95,7 @@ fn rewrite_authority(block: &mut [u8], at: usize) -> Option<()> {
         return None;
     }
     block[value.head] &= 0x7f;
-    block[value.bytes].fill(FILLER);
+    block[value.bytes].fill(AUTHORITY_FILLER);
     Some(())
 }
 
@@ -210,7 +204,7 @@ mod tests {
         for _ in 0..200 {
             for text in ["http://127.0.0.1:2379", "#initially=[127.0.0.1:2379;127.0.0.1:22379]", "a:1,b:2"] {
                 for (bytes, flag) in [(text.into(), 0), (coded(text), 0x80)] {
-                    let (old, new) = (string(&bytes, flag), string(&vec![FILLER; bytes.len()], 0));
+                    let (old, new) = (string(&bytes, flag), string(&vec![AUTHORITY_FILLER; bytes.len()], 0));
                     assert_eq!(through(&connection(&old, &old), rng).0, connection(&new, &old), "{text}");
                 }
             }

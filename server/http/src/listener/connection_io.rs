@@ -10,8 +10,8 @@ use crate::listener::accept::HEAD_BYTES;
 use crate::listener::activity::ConnectionActivity;
 use crate::listener::authority::AuthorityRewriter;
 use crate::listener::http2::Http2PollIo;
-use crate::listener::socket::ClientSocket;
 use crate::listener::{close, malformed};
+use crate::socket::ClientSocket;
 
 /// A socket that reports its reads and writes to [`ConnectionActivity`]. On HTTP/1 it replaces hyper's empty error
 /// responses with problems. On HTTP/2 it rewrites invalid authorities and coalesces writes.

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, ready};
 use tokio::io::AsyncWrite;
 
 use crate::listener::activity::ConnectionActivity;
-use crate::listener::socket::ClientSocket;
+use crate::socket::ClientSocket;
 
 /// Capacity of the buffer. Copying more would cost more than it saves.
 const CAPACITY: usize = 16 * 1024;

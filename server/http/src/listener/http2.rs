@@ -5,7 +5,6 @@
 //! [`POLL_READ_BYTES`] at a time, and then takes everything out of h2. Only flow control limits a client, and only flow
 //! control bounds its memory.
 
-mod inbox;
 mod response;
 
 use std::pin::{Pin, pin};
@@ -25,9 +24,9 @@ use crate::listener::accept::HEAD_BYTES;
 use crate::listener::activity::{ConnectionActivity, ConnectionCommand};
 use crate::listener::connection_io::ConnectionIo;
 use crate::listener::cork::Cork;
-use crate::listener::socket::{ClientGone, ClientSocket};
+use crate::message::http2_body::Http2Body;
 use crate::message::{Incoming, Request, Response};
-pub use inbox::Http2Body;
+use crate::socket::{ClientGone, ClientSocket};
 
 /// Concurrent requests on one connection. etcd clients use one connection, and some open a stream for each watch.
 const MAX_STREAMS: u32 = 16_384;

@@ -6,11 +6,11 @@ use std::time::Duration;
 use coracle_raft::node::{MemberMetrics, NodeMetrics, NodeStatus};
 
 use super::encoder::{MetricsEncoder, labels, seconds};
+use crate::response::wire::cluster_id;
 
 pub fn consensus(page: &mut MetricsEncoder, status: &NodeStatus, figures: &NodeMetrics) {
     let incarnation = status.incarnation.map(|id| id.to_string()).unwrap_or_default();
-    let identity =
-        labels(&[("cluster_id", &crate::cluster_id(status.cluster)), ("incarnation", &incarnation)]);
+    let identity = labels(&[("cluster_id", &cluster_id(status.cluster)), ("incarnation", &incarnation)]);
     page.gauges("cluster_info", "Always 1, with the cluster that this node belongs to", [(identity, 1)]);
     page.gauge("epoch", "When the cluster was last restored, in seconds since 1970, or 0", status.epoch);
     page.flag("server_has_leader", "Whether a leader is known", status.leader.is_some());

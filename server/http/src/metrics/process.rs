@@ -2,6 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
+use coracle_app::App;
 use coracle_app::auth::exposure;
 use coracle_app::cluster::health;
 use coracle_host::{logging, memory};
@@ -9,7 +10,6 @@ use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_raft::storage::files::DiskSpace;
 
 use super::encoder::{MetricsEncoder, labels};
-use crate::state::HttpState;
 
 pub fn machine(
     page: &mut MetricsEncoder,
@@ -46,45 +46,45 @@ pub fn machine(
     );
 }
 
-pub fn load(page: &mut MetricsEncoder, state: &HttpState) {
-    page.gauge("connections_max", "Limit on concurrent client connections", state.config.max_connections);
-    page.gauge("requests_in_flight", "Requests in progress", state.requests.current());
-    page.gauge("parked_requests", "Requests waiting for something to change", state.waiters.current());
-    page.gauge("watch_streams", "Open streams", state.streams.current());
-    page.counter("spans_sent", "Spans accepted by the collector", state.spans.sent());
+pub fn load(page: &mut MetricsEncoder, app: &App) {
+    page.gauge("connections_max", "Limit on concurrent client connections", app.config.max_connections);
+    page.gauge("requests_in_flight", "Requests in progress", app.requests.current());
+    page.gauge("parked_requests", "Requests waiting for something to change", app.waiters.current());
+    page.gauge("watch_streams", "Open streams", app.streams.current());
+    page.counter("spans_sent", "Spans accepted by the collector", app.spans.sent());
     page.counter(
         "spans_dropped",
         "Spans dropped because the buffer was full or the collector did not accept them",
-        state.spans.dropped(),
+        app.spans.dropped(),
     );
-    let (unsent, dropped) = state.body_budget.stats();
+    let (unsent, dropped) = app.body_budget.stats();
     page.gauge("unsent_bytes", "Bytes of large requests and responses in transit", unsent);
     page.counter("unsent_dropped", "Large responses dropped because the client stopped reading", dropped);
 }
 
-pub fn rejections(page: &mut MetricsEncoder, state: &HttpState) {
-    page.flag("quota_full", "Whether the storage quota rejects writes", health::is_quota_full(state));
-    let counts = state.rejected().map(|(code, count)| (labels(&[("reason", code.as_str())]), count));
+pub fn rejections(page: &mut MetricsEncoder, app: &App) {
+    page.flag("quota_full", "Whether the storage quota rejects writes", health::is_quota_full(app));
+    let counts = app.rejected().map(|(code, count)| (labels(&[("reason", code.as_str())]), count));
     page.counters(
         "rejected_requests",
         "Requests of any protocol that were rejected for lack of capacity",
         counts,
     );
     let help = "etcd watches canceled because their next revision was no longer in the history";
-    page.counter("etcd_watches_compacted", help, state.etcd.compacted_watches.load(Ordering::Relaxed));
+    page.counter("etcd_watches_compacted", help, app.etcd.compacted_watches.load(Ordering::Relaxed));
 }
 
-pub fn unauthenticated_ports(page: &mut MetricsEncoder, state: &HttpState) {
+pub fn unauthenticated_ports(page: &mut MetricsEncoder, app: &App) {
     let doors =
-        exposure::ports(state).into_iter().map(|it| (labels(&[("door", it.name)]), u8::from(it.is_exposed)));
+        exposure::ports(app).into_iter().map(|it| (labels(&[("door", it.name)]), u8::from(it.is_exposed)));
     page.gauges("open", "Whether a port listens beyond loopback without authentication", doors);
 }
 
 /// Writes the metrics of scheduled backups, if this node makes them.
-pub fn backups(page: &mut MetricsEncoder, state: &HttpState) {
-    if state.config.snapshot_dir.is_some() {
+pub fn backups(page: &mut MetricsEncoder, app: &App) {
+    if app.config.snapshot_dir.is_some() {
         let [saved, failures] =
-            [&state.backups.last_success, &state.backups.failures].map(|it| it.load(Ordering::Relaxed));
+            [&app.backups.last_success, &app.backups.failures].map(|it| it.load(Ordering::Relaxed));
         page.gauge(
             "backup_last_success_timestamp_seconds",
             "When the newest backup was saved, 0 if none",
@@ -94,20 +94,20 @@ pub fn backups(page: &mut MetricsEncoder, state: &HttpState) {
     }
 }
 
-pub fn access(page: &mut MetricsEncoder, state: &HttpState) {
-    let [strangers, denied, limited] = state.auth.denied.each_ref().map(|it| it.load(Ordering::Relaxed));
+pub fn access(page: &mut MetricsEncoder, app: &App) {
+    let [strangers, denied, limited] = app.auth.denied.each_ref().map(|it| it.load(Ordering::Relaxed));
     page.counter("access_unauthenticated", "Requests rejected as unauthenticated", strangers);
     page.counter("access_denied", "Requests rejected for a missing permission", denied);
     page.counter("access_limited", "Requests rejected by a role's limit or after wrong passwords", limited);
-    let dry_run = state.auth.dry_run.total.load(Ordering::Relaxed);
+    let dry_run = app.auth.dry_run.total.load(Ordering::Relaxed);
     page.counter(
         "access_would_reject",
         "Requests that would have been rejected with authentication enabled",
         dry_run,
     );
-    let tokens = coracle_app::auth::token_expiry::TokenExpiries::of(state);
+    let tokens = coracle_app::auth::token_expiry::TokenExpiries::of(app);
     let earliest = tokens.earliest.map(|end| end.0 / 1000);
     page.optional_gauge("token_expiry_timestamp_seconds", "When the next access token expires", earliest);
     page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len());
-    page.counter("audit_left_out", "Entries omitted from the audit log", state.auth.audit.dropped());
+    page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped());
 }

@@ -8,14 +8,14 @@ use coracle_store::{ResourceType, SessionId};
 use futures::FutureExt;
 use http::header;
 
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::handlers::topics;
 use crate::middleware::response_guard::{AuthorizedRequest, HttpResponseGuard};
-use crate::request::call::HttpCall;
+use crate::request::call::{HandlerFuture, HttpCall};
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::response::respond::{self, REVISION};
 use crate::routes::permissions::RoutePermission;
-use crate::routes::router::{HandlerFuture, MethodRoute};
+use crate::routes::router::MethodRoute;
 
 /// Starts the handler of an authorized request.
 ///

@@ -13,10 +13,9 @@ use tokio::time::Instant;
 use tracing::field::{DisplayValue, display};
 
 use crate::message::Request;
-use crate::middleware::service::RequestId;
+use crate::message::request_id::RequestId;
 use crate::middleware::span::SpanRecorder;
-use crate::request::call::ClientInfo;
-use crate::routes::router::HandlerFuture;
+use crate::request::call::{ClientInfo, HandlerFuture};
 use crate::state::HttpState;
 
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");

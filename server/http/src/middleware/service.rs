@@ -3,9 +3,8 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 
 use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::AdmissionSlot;
@@ -13,29 +12,25 @@ use futures::FutureExt;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
 use http_body::Body as _;
 
-use crate::listener::authority::is_overwritten;
-use crate::listener::socket::{ClientGone, ClientSocket, while_connected};
-use crate::message::{Body, Request, Response};
+use crate::message::delegate::{self, DelegatedRequest};
+use crate::message::request_id::RequestId;
+use crate::message::{AmbiguousFraming, Body, Request, Response, is_overwritten};
 use crate::middleware::auth;
-use crate::middleware::delegate::{self, DelegatedRequest};
 use crate::middleware::event_source::EventSource;
-use crate::middleware::hosts;
-use crate::middleware::identity::CLUSTER;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
 use crate::middleware::response_guard::AuthorizedRequest;
 use crate::request::body;
-use crate::request::call::{ClientInfo, HttpCall};
+use crate::request::call::{ClientInfo, HandlerFuture, HttpCall};
 use crate::response::problem::{HandlerResult, HttpError, PendingProblem, retry_after};
 use crate::response::respond::{LEADER, MEMBER, REQUEST_ID, REVISION};
 use crate::response::{json, respond};
-use crate::routes::router::{self, HandlerFuture, MethodRoute};
+use crate::routes::router::{self, MethodRoute};
+use crate::socket::{ClientGone, ClientSocket, while_connected};
 use crate::state::HttpState;
+use crate::state::hosts;
+use crate::state::identity::CLUSTER;
 
 const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
-
-/// Marks a request that has both a `Content-Length` and a `Transfer-Encoding`.
-#[derive(Clone, Copy)]
-pub struct AmbiguousFraming;
 
 /// The whole HTTP service of a node; clones are cheap.
 #[derive(Clone)]
@@ -217,9 +212,10 @@ fn start_handler(
         return ("", Box::pin(std::future::ready(Err(error))), None);
     }
     let (route, found) = router::resolve(request.method(), request.uri().path());
-    match found
-        .and_then(|way| Ok(auth::start(HttpCall::new(state.clone(), request, client, Some(admitted))?, way)))
-    {
+    match found.and_then(|found| {
+        let call = HttpCall::new(state.clone(), request, &found.parameters, client, Some(admitted))?;
+        Ok(auth::start(call, found))
+    }) {
         Ok((handled, authorized)) => (route, handled, authorized),
         Err(error) => (route, Box::pin(std::future::ready(Err(error))), None),
     }
@@ -419,48 +415,9 @@ fn problem_response(
     response
 }
 
-/// Identifies a request. It is a version 7 UUID, formatted only when needed.
-#[derive(Clone, Copy)]
-pub struct RequestId(uuid::Uuid);
-
-impl RequestId {
-    pub fn next() -> Self {
-        static COUNTER: AtomicU64 = AtomicU64::new(0);
-        static PROCESS: std::sync::OnceLock<[u8; 10]> = std::sync::OnceLock::new();
-        let millis = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| u64::try_from(d.as_millis()).unwrap_or(0));
-        // Random per process and counted within it, so IDs are unique without generating randomness per request.
-        let mut random = *PROCESS.get_or_init(rand::random);
-        let count = COUNTER.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        random[4..].iter_mut().zip(&count[2..]).for_each(|(byte, count)| *byte ^= count);
-        Self(uuid::Builder::from_unix_timestamp_millis(millis, &random).into_uuid())
-    }
-
-    pub fn text(self) -> [u8; uuid::fmt::Hyphenated::LENGTH] {
-        let mut text = [0; uuid::fmt::Hyphenated::LENGTH];
-        self.0.hyphenated().encode_lower(&mut text);
-        text
-    }
-}
-
-impl std::fmt::Display for RequestId {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.0.hyphenated().fmt(f)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn request_ids_are_unique() {
-        let ids: std::collections::HashSet<String> =
-            (0..1000).map(|_| RequestId::next().to_string()).collect();
-        assert_eq!(ids.len(), 1000);
-        assert!(ids.iter().all(|id| id.as_bytes()[14] == b'7' && id.len() == 36));
-    }
 
     #[test]
     fn cross_origin_writes_are_rejected() {

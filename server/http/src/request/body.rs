@@ -18,7 +18,6 @@ use crate::message::{Incoming, Request};
 use crate::request::call::HttpCall;
 use crate::request::misplaced;
 use crate::response::problem::{HandlerResult, HttpError, bad_body, too_large};
-use crate::routes::router;
 
 /// Size limit for JSON bodies other than raw values. It allows several values in a transaction of 128 operations.
 pub const JSON_BYTES: usize = 4 * 1024 * 1024;
@@ -61,7 +60,7 @@ impl HttpCall {
     pub async fn read_ignored_body(&mut self) -> HandlerResult<Bytes> {
         let body = self.read_body("body_bytes", 64 * 1024).await?;
         if !body.is_empty() {
-            let mut missing = router::parameters(&self.method, self.uri.path());
+            let mut missing = self.parameters.to_vec();
             missing.retain(|name| !self.query.has(&[name]));
             misplaced::check(&body, &missing)?;
         }

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::net::IpAddr;
+use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use coracle_store::{ClaimId, IdempotencyKey, SessionId, limits};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use tokio::time::Instant;
 
-use crate::listener::socket::ClientSocket;
 use crate::message::{Incoming, Request};
 use crate::request::query::{self, Query};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
+use crate::response::respond::CLAIM;
+use crate::socket::ClientSocket;
 use crate::state::HttpState;
 
 /// The longest `wait` that a request may specify.
@@ -29,8 +31,14 @@ pub const WAIT_MAX: Span = match Span::from_secs(600) {
 const PREFER: HeaderName = HeaderName::from_static("prefer");
 pub const IF_HELD: HeaderName = HeaderName::from_static("if-held");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
-pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 pub const LAST_EVENT_ID: HeaderName = HeaderName::from_static("last-event-id");
+
+/// A type-erased request handler.
+pub type Handler = Box<dyn Fn(HttpCall) -> HandlerFuture + Send + Sync>;
+
+/// A running handler. It is boxed because hyper keeps the memory of its future for the lifetime of the connection, and
+/// most connections are idle.
+pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// Information about the client, shared by all requests on its connection.
 #[derive(Debug, Clone)]
@@ -66,6 +74,8 @@ pub struct HttpCall {
     pub uri: Uri,
     pub headers: HeaderMap,
     pub query: Query,
+    /// The names of the query parameters that the endpoint accepts.
+    pub parameters: &'static [&'static str],
     /// Unnamed until [`HttpCall::claim_name`] has parsed the parameter.
     claim_name: ClaimId,
     /// Guards that the server adds to those of the client. See [`HttpCall::guard_spelling`].
@@ -91,6 +101,7 @@ impl HttpCall {
     pub fn new(
         state: HttpState,
         request: Request,
+        parameters: &'static [&'static str],
         client: Arc<ClientInfo>,
         admitted: Option<AdmissionSlot>,
     ) -> HandlerResult<Self> {
@@ -105,6 +116,7 @@ impl HttpCall {
             uri: parts.uri,
             headers: parts.headers,
             query,
+            parameters,
             claim_name: ClaimId::UNNAMED,
             implied_guards: Vec::new(),
             body: Some(body),

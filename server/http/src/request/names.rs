@@ -6,11 +6,12 @@ use coracle_app::App;
 use coracle_recipes::RECIPE_NAMES;
 use percent_encoding::percent_decode_str;
 
-use crate::handlers::common::objects::NAME_SEGMENT;
-use crate::request::call::{HttpCall, check_name};
+use crate::request::call::{Handler, HandlerFuture, HttpCall, check_name};
 use crate::response::legacy;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::routes::router::{Handler, HandlerFuture};
+
+/// Index of the object's name segment in `/v1/{family}/{name}`.
+pub const NAME_SEGMENT: usize = 2;
 
 impl HttpCall {
     fn segment(&self, index: usize) -> &str {

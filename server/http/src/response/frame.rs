@@ -280,10 +280,23 @@ fn append_value(out: &mut Vec<u8>, event: &Event) {
                 json::value_fields(out, &Record { value: payload, content_type, ..record.clone() });
             }
         }
-        election::RESOURCE_TYPE => crate::handlers::elections::append_leader_fields(out, event),
+        election::RESOURCE_TYPE => append_leader_fields(out, event),
         _ => {}
     }
     out.push(b'}');
+}
+
+/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
+fn append_leader_fields(out: &mut Vec<u8>, event: &Event) {
+    if let Some(Some(led)) = election::leader_after(event) {
+        let election::Leader { owner, candidacy, .. } = led;
+        if !owner.is_empty() {
+            json::field(out, "owner");
+            json::string(out, &owner);
+        }
+        json::number_field(out, "priority", u64::from(candidacy.priority));
+        json::typed_value_fields(out, &candidacy.value, &candidacy.content_type);
+    }
 }
 
 /// Appends the event of a recipe's object.

@@ -22,6 +22,7 @@ pub const MEMBER: HeaderName = HeaderName::from_static("coracle-member");
 pub const LEADER: HeaderName = HeaderName::from_static("coracle-leader");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("coracle-request-id");
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
+pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");
@@ -168,7 +169,7 @@ pub fn waited(mut response: Response, waited: Duration) -> Response {
 /// Sets `Coracle-Claim` to the name under which the claim is recorded.
 pub fn with_claim_name(mut response: Response, claim: Option<HeaderValue>) -> Response {
     if let Some(claim) = claim {
-        response.headers_mut().insert(crate::request::call::CLAIM, claim);
+        response.headers_mut().insert(CLAIM, claim);
     }
     response
 }

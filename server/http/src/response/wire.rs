@@ -88,3 +88,9 @@ pub fn blocker(by: &Blocker) -> api::Blocker {
 pub fn waits_for(step: &DeadlockEdge) -> api::WaitsFor {
     api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
 }
+
+/// Formats a cluster ID as 32 hex digits.
+#[must_use]
+pub fn cluster_id(id: u128) -> String {
+    format!("{id:032x}")
+}

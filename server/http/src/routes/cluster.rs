@@ -13,6 +13,7 @@ use crate::docs;
 use crate::handlers::{cluster, members, operations, snapshot};
 use crate::response::respond::HTML;
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post};
+use crate::routes::openapi;
 use crate::routes::params::{ParamKind, ParamSpec};
 
 const ID: ParamSpec =
@@ -102,10 +103,10 @@ fn operations_rows() -> Vec<Endpoint> {
             .response_with(200, ResponseContent::Text(operations::OPENMETRICS)),
         get("/problems/{code}", docs::problem).summary("Explain an error code and what to do about it.")
             .params(&[CODE]).response_with(200, TEXT).response_with(200, ResponseContent::Text(HTML)).problems(&[RouteNotFound]),
-        get("/docs", docs::index).summary("Show the API reference as HTML, or search the manual.")
+        get("/docs", openapi::page::serve).summary("Show the API reference as HTML, or search the manual.")
             .params(&[SEARCH]).response_with(200, ResponseContent::Text(HTML)),
         get("/docs/{*page}", docs::page).summary("Show a page of the manual.")
             .params(&[PAGE]).response_with(200, ResponseContent::Text(HTML)).problems(&[RouteNotFound]),
-        get("/openapi.json", operations::openapi).summary("Get the OpenAPI document.").response_with(200, ResponseContent::Text("application/json")),
+        get("/openapi.json", openapi::serve).summary("Get the OpenAPI document.").response_with(200, ResponseContent::Text("application/json")),
     ]
 }

@@ -8,11 +8,10 @@ use coracle_api::{Code, Frame};
 use http::Method;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 
-use crate::request::call::HttpCall;
+use crate::request::call::{Handler, HttpCall};
 use crate::response::problem::HandlerResult;
 use crate::routes::params::{self, ParamSpec};
 use crate::routes::permissions::RoutePermission;
-use crate::routes::router::Handler;
 
 /// Returns the schema of one type from a generator.
 pub type SchemaOf = fn(&mut SchemaGenerator) -> Schema;

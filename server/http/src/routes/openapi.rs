@@ -5,10 +5,13 @@ use std::sync::OnceLock;
 
 use coracle_api::{Code, PROBLEM_JSON, Problem, Span, schema};
 use coracle_app::stream::watch;
-use http::Method;
+use http::{HeaderValue, Method, header};
 use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
+use crate::message::{Body, Response};
+use crate::request::call::HttpCall;
+use crate::response::problem::HandlerResult;
 use crate::routes;
 use crate::routes::endpoint::{Endpoint, ROUTING_ERRORS, RequestBodyKind, ResponseContent, RouteGroup};
 use crate::routes::params::{ParamKind, ParamLocation, ParamSpec};
@@ -34,6 +37,14 @@ const DESCRIPTION: &str = "Coracle's HTTP API for keys, sessions and coordinatio
     events that it causes have a `traceparent` field.\n\n\
     Every response has the header `Coracle-Cluster`. If a request repeats it, a node of another cluster \
     rejects the request with 410 `epoch_changed`.";
+
+/// `GET /openapi.json`
+pub async fn serve(call: HttpCall) -> HandlerResult {
+    call.query.finish()?;
+    let mut response = Response::new(Body::from(text()));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    Ok(response)
+}
 
 /// Returns the OpenAPI document as JSON text, which is generated once.
 pub fn text() -> &'static str {

@@ -1,7 +1,5 @@
 //! Maps a method and a path to a handler. The lookup table is built once from the rows in [`routes`].
 
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::OnceLock;
 
 use coracle_api::{Code, Problem};
@@ -10,18 +8,11 @@ use coracle_store::auth::{SessionAccess, Verb};
 use http::Method;
 
 use crate::handlers::keys;
-use crate::request::call::HttpCall;
+use crate::request::call::Handler;
 use crate::response::problem::{HandlerResult, HttpError};
 use crate::routes;
 use crate::routes::params::ParamLocation;
 use crate::routes::permissions::RoutePermission;
-
-/// A type-erased request handler.
-pub type Handler = Box<dyn Fn(HttpCall) -> HandlerFuture + Send + Sync>;
-
-/// A running handler. It is boxed because hyper keeps the memory of its future for the lifetime of the connection, and
-/// most connections are idle.
-pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 
 /// The path prefix of all keys, which is also their route label. Keys bypass the lookup table.
 const KEYS: &str = "/v1/kv";
@@ -31,12 +22,14 @@ pub struct MethodRoute {
     pub method: Method,
     pub path: &'static str,
     pub permission: RoutePermission,
+    /// The names of the accepted query parameters.
+    pub parameters: Vec<&'static str>,
     pub handler: Handler,
 }
 
 impl MethodRoute {
-    fn new(method: Method, route: &'static str, handler: Handler) -> Self {
-        Self { permission: RoutePermission::of(&method, route), method, path: route, handler }
+    fn new(method: Method, path: &'static str, parameters: Vec<&'static str>, handler: Handler) -> Self {
+        Self { permission: RoutePermission::of(&method, path), method, path, parameters, handler }
     }
 
     /// Whether the response exposes state directly, as opposed to the result of a write that the state machine
@@ -78,7 +71,6 @@ impl MethodRoute {
 struct PathRoutes {
     path: &'static str,
     methods: Vec<MethodRoute>,
-    parameters: Vec<(Method, &'static str)>,
 }
 
 /// Routes a request. Also returns the route label for metrics, which never contains a client-chosen name.
@@ -87,35 +79,37 @@ struct PathRoutes {
 /// The second element is `route_not_found` or `method_not_allowed` if there is no handler.
 pub fn resolve(method: &Method, path: &str) -> (&'static str, HandlerResult<&'static MethodRoute>) {
     if is_key(path) {
-        return (KEYS, Ok(key_route(method)));
+        return (KEYS, Ok(key_route(method, path)));
     }
     let Ok(found) = table().at(path) else {
         let detail = format!("no endpoint at this path; see /docs for the API reference path={path:?}");
         return ("other", Err(Problem::new(Code::RouteNotFound, detail).into()));
     };
-    let PathRoutes { path, methods, .. } = found.value;
-    let of = |method: &Method| methods.iter().find(|way| way.method == method);
-    let taken = of(method).or_else(|| (method == Method::HEAD).then(|| of(&Method::GET)).flatten());
-    (path, taken.ok_or_else(|| method_not_allowed(method, path, methods)))
-}
-
-/// Returns the names of the query parameters that an endpoint accepts.
-pub fn parameters(method: &Method, path: &str) -> Vec<&'static str> {
-    let all = table().at(path).map_or(&[][..], |found| &found.value.parameters);
-    all.iter().filter(|(of, _)| of == method).map(|(_, name)| *name).collect()
+    let PathRoutes { path, methods } = found.value;
+    let of = |method: &Method| methods.iter().find(|route| route.method == method);
+    let found = of(method).or_else(|| (method == Method::HEAD).then(|| of(&Method::GET)).flatten());
+    (path, found.ok_or_else(|| method_not_allowed(method, path, methods)))
 }
 
 /// Returns the route for a key request. Unknown methods get the POST route, whose handler rejects them.
-fn key_route(method: &Method) -> &'static MethodRoute {
-    static WAYS: OnceLock<[MethodRoute; 5]> = OnceLock::new();
-    let way = |method| MethodRoute::new(method, KEYS, Box::new(|call| Box::pin(keys::serve(call))));
-    let ways =
-        WAYS.get_or_init(|| [Method::GET, Method::PUT, Method::DELETE, Method::HEAD, Method::POST].map(way));
-    ways.iter().find(|way| way.method == method).unwrap_or(&ways[4])
+fn key_route(method: &Method, path: &str) -> &'static MethodRoute {
+    static ROUTES: OnceLock<[[MethodRoute; 5]; 3]> = OnceLock::new();
+    // The accepted parameters depend on whether the path has a key.
+    let of_path = |path| {
+        let rows = table().at(path).map_or(&[][..], |found| &found.value.methods);
+        [Method::GET, Method::PUT, Method::DELETE, Method::HEAD, Method::POST].map(|method| {
+            let row = rows.iter().find(|row| row.method == method);
+            let parameters = row.map(|row| row.parameters.clone()).unwrap_or_default();
+            MethodRoute::new(method, KEYS, parameters, Box::new(|call| Box::pin(keys::serve(call))))
+        })
+    };
+    let routes =
+        &ROUTES.get_or_init(|| [KEYS, "/v1/kv/", "/v1/kv/a"].map(of_path))[(path.len() - KEYS.len()).min(2)];
+    routes.iter().find(|route| route.method == method).unwrap_or(&routes[4])
 }
 
 fn method_not_allowed(method: &Method, path: &str, methods: &[MethodRoute]) -> HttpError {
-    let mut allowed: Vec<&str> = methods.iter().map(|way| way.method.as_str()).collect();
+    let mut allowed: Vec<&str> = methods.iter().map(|route| route.method.as_str()).collect();
     if let Some(get) = allowed.iter().position(|method| *method == "GET")
         && !allowed.contains(&"HEAD")
     {
@@ -133,14 +127,14 @@ fn table() -> &'static matchit::Router<PathRoutes> {
     static TABLE: OnceLock<matchit::Router<PathRoutes>> = OnceLock::new();
     TABLE.get_or_init(|| {
         let mut paths: Vec<PathRoutes> = Vec::new();
-        for row in routes::route_groups().into_iter().flat_map(|family| family.rows) {
-            let place = paths.iter().position(|known| known.path == row.path).unwrap_or_else(|| {
-                paths.push(PathRoutes { path: row.path, methods: Vec::new(), parameters: Vec::new() });
+        for row in routes::route_groups().into_iter().flat_map(|group| group.rows) {
+            let index = paths.iter().position(|known| known.path == row.path).unwrap_or_else(|| {
+                paths.push(PathRoutes { path: row.path, methods: Vec::new() });
                 paths.len() - 1
             });
             let in_query = row.params.iter().filter(|param| matches!(param.location, ParamLocation::Query));
-            paths[place].parameters.extend(in_query.map(|param| (row.method.clone(), param.name)));
-            paths[place].methods.push(MethodRoute::new(row.method, row.path, row.handler));
+            let parameters = in_query.map(|param| param.name).collect();
+            paths[index].methods.push(MethodRoute::new(row.method, row.path, parameters, row.handler));
         }
         let mut table = matchit::Router::new();
         for path in paths {
@@ -176,6 +170,13 @@ mod tests {
         for path in ["/v1/locks/", "/v1/locks/secret/acquire/more", "/v1/nothing/secret", "/v1/kvx"] {
             assert_eq!(route(&Method::GET, path), ("other", Some(Code::RouteNotFound)), "{path}");
         }
+    }
+
+    #[test]
+    fn key_routes_have_the_parameters_of_their_rows() {
+        let accepts_prefix = |path| key_route(&Method::DELETE, path).parameters.contains(&"prefix");
+        assert!(accepts_prefix("/v1/kv") && !accepts_prefix("/v1/kv/a/b"));
+        assert!(key_route(&Method::DELETE, "/v1/kv/a/b").parameters.contains(&"if_match"));
     }
 
     #[test]

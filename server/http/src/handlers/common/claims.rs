@@ -8,10 +8,10 @@ use coracle_store::{Attach, Revision, SessionId, Timestamp, limits};
 use http::StatusCode;
 
 use crate::handlers::common::holds;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::message::Response;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};
+use crate::request::names::NAME_SEGMENT;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::{respond, wire};

@@ -11,13 +11,13 @@ use coracle_app::claim::WaitPosition;
 use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
 use coracle_store::{Revision, SessionId};
 
-use crate::listener::socket::{ClientPresence, ClientSocket};
 use crate::message::Response;
 use crate::request::call::HttpCall;
 use crate::request::read::ResponseFormat;
 use crate::response::frame::{self, FrameBuffer};
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
 use crate::response::wire;
+use crate::socket::{ClientPresence, ClientSocket};
 
 /// A hold stream that starts once its claim is made. Its stream slot and format are fixed before anything is proposed.
 pub struct PreparedHold {

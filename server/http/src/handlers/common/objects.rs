@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::handlers::common::list::Pagination;
 use crate::handlers::common::watch;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 
@@ -24,9 +25,6 @@ pub struct ResourceReader<T: 'static, B> {
 
 /// A session ID, and the response field that gives its remaining validity.
 pub type SessionValidityField<'a> = (Id, &'a mut Option<Span>);
-
-/// Index of the object's name segment in `/v1/{family}/{name}`.
-pub const NAME_SEGMENT: usize = 2;
 
 impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     /// `GET /v1/{family}/{name}`: reads or watches one object. `absent` builds the error if it does not exist.

@@ -3,8 +3,8 @@
 use coracle_api::{self as api, Granted, HoldFrame, Span};
 use coracle_app::AppReply;
 use coracle_app::resources::election::ElectionClaim;
-use coracle_recipes::election::{self, Candidacy, CandidatePosition, ElectionDetails, Leader};
-use coracle_store::{Event, Revision};
+use coracle_recipes::election::{Candidacy, CandidatePosition, ElectionDetails, Leader};
+use coracle_store::Revision;
 use http::{HeaderValue, StatusCode, header};
 
 use crate::handlers::common::claims::ClaimResponse;
@@ -63,19 +63,6 @@ pub fn raw_value(done: &AppReply<(Candidacy, Revision)>) -> Response {
     headers.insert(header::ETAG, respond::etag(*at));
     respond::add_sandbox_headers(headers);
     response
-}
-
-/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
-pub fn append_leader_fields(out: &mut Vec<u8>, event: &Event) {
-    if let Some(Some(led)) = election::leader_after(event) {
-        let Leader { owner, candidacy, .. } = led;
-        if !owner.is_empty() {
-            json::field(out, "owner");
-            json::string(out, &owner);
-        }
-        json::number_field(out, "priority", u64::from(candidacy.priority));
-        json::typed_value_fields(out, &candidacy.value, &candidacy.content_type);
-    }
 }
 
 impl ClaimResponse for ElectionClaim {

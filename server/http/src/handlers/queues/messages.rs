@@ -12,9 +12,9 @@ use serde::{Serialize, Serializer};
 
 use super::{body, receipt};
 use crate::handlers::common::list::Pagination;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::handlers::common::watch;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
 use crate::response::{frame, json, respond};
 

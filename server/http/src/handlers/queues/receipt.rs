@@ -5,8 +5,8 @@ use coracle_api as api;
 use coracle_recipes::queue::{MAX_RECEIVE_BATCH, Receipt, Receipts};
 use coracle_store::Revision;
 
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
 
 /// Collects the receipts of all `receipt=` parameters and of a `{"receipts":[..]}` body. If there is only one, a stale

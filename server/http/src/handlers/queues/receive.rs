@@ -10,10 +10,10 @@ use http::{HeaderName, HeaderValue, StatusCode, header};
 
 use super::{body, duration_range, receipt, send};
 use crate::handlers::common::holds;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::message::{Body, Response};
 use crate::request::call::HttpCall;
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};
+use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HandlerResult, bad_query};

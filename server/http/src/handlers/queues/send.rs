@@ -14,11 +14,11 @@ use http::{HeaderMap, StatusCode, header};
 
 use super::{duration_range, receipt};
 use crate::handlers::common::holds;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::handlers::keys::escape_key;
 use crate::message::Response;
 use crate::request::call::{HttpCall, check_name, header_text};
 use crate::request::lifetime::{SessionLifetime, parse_lifetime, ttl_range};
+use crate::request::names::NAME_SEGMENT;
 use crate::request::{body, query};
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};

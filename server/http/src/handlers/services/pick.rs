@@ -9,8 +9,8 @@ use http::StatusCode;
 
 use super::body;
 use super::parse::filter;
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;

@@ -9,9 +9,9 @@ use http::StatusCode;
 
 use super::{body, stream};
 use crate::handlers::common::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::handlers::common::watch;
 use crate::request::call::HttpCall;
+use crate::request::names::NAME_SEGMENT;
 use crate::request::query;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};

@@ -8,9 +8,9 @@ use coracle_recipes::topic::{NewTopicMessage, Publish};
 use coracle_store::{ContentType, Millis, Value, limits};
 use http::{HeaderMap, StatusCode};
 
-use crate::handlers::common::objects::NAME_SEGMENT;
 use crate::request::body;
 use crate::request::call::{HttpCall, check_name, header_text};
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body, bad_query, too_large};
 use crate::response::respond;
 

@@ -7,7 +7,7 @@ use coracle_recipes::topic::{MAX_RECEIVE_BATCH, Receive, Received};
 use coracle_store::{Attach, Millis};
 use http::StatusCode;
 
-use super::subscriptions::{self, VISIBILITY_MAX, VISIBILITY_MIN, texts};
+use super::subscriptions::{self, VISIBILITY_MAX, VISIBILITY_MIN};
 use super::{body, receipts};
 use crate::handlers::common::holds::{self, PreparedHold};
 use crate::request::call::HttpCall;
@@ -24,7 +24,7 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
     let wait = call.wait()?;
     let visibility = call.query.span("visibility", VISIBILITY_MIN..=VISIBILITY_MAX)?;
     let ack = call.query.flag("ack")?.unwrap_or(false);
-    let acks = texts(&mut call, "acks")?;
+    let acks = call.query.texts("acks")?;
     let receipts = receipts::parse_all(&acks)?;
     let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
         == Some(ResponseFormat::Raw);

@@ -174,7 +174,7 @@ async fn settle(
     how: impl FnOnce(&mut HttpCall) -> HandlerResult<Settle>,
 ) -> HandlerResult {
     let name = name(&call)?;
-    let mut texts = texts(&mut call, "receipt")?;
+    let mut texts = call.query.texts("receipt")?;
     let how = how(&mut call)?;
     let (more, bytes) = call.json::<api::Receipts>().await?;
     texts.extend(more.receipts);
@@ -204,13 +204,4 @@ async fn settle(
     let detail =
         format!("the deliveries were already settled or have been redelivered receipts={}", items.len());
     Err(Problem::new(Code::ReceiptStale, detail).with("items", items).at_revision(revision).into())
-}
-
-/// All values of a parameter that may be given several times.
-pub fn texts(call: &mut HttpCall, name: &'static str) -> HandlerResult<Vec<String>> {
-    let mut texts = Vec::new();
-    while let Some(text) = call.query.text(name)? {
-        texts.push(text);
-    }
-    Ok(texts)
 }

@@ -11,8 +11,8 @@ use h2::{Reason, SendStream};
 use http::{HeaderValue, header};
 use http_body::Body as _;
 
-use crate::listener::socket::ClientGone;
 use crate::message::{Body, Response};
+use crate::socket::ClientGone;
 
 pub async fn send(
     mut handler: impl Future<Output = Result<Response, ClientGone>> + Unpin,

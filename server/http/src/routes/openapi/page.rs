@@ -3,26 +3,28 @@
 use std::fmt::Write as _;
 use std::sync::OnceLock;
 
+use coracle_app::request::objects;
 use serde_json::{Map, Value};
 
+use crate::docs::html::{self, escaped};
+use crate::request::call::HttpCall;
+use crate::response::problem::HandlerResult;
 use crate::{docs, routes};
 
-const STYLE: &str = include_str!("page.css");
-
-/// Returns the page, which is rendered once.
-pub fn html() -> &'static str {
-    static HTML: OnceLock<String> = OnceLock::new();
-    HTML.get_or_init(|| ReferencePage { document: super::document() }.html())
+/// `GET /docs`: the API reference, with the manual's contents in the sidebar. `q=` searches the manual instead.
+pub async fn serve(mut call: HttpCall) -> HandlerResult {
+    let words = call.query.text("q")?;
+    call.query.finish()?;
+    Ok(match words {
+        None => docs::html_response(&call, html()),
+        Some(words) => docs::html_response(&call, &objects::aside(move || docs::search::page(&words)).await),
+    })
 }
 
-/// Builds a complete HTML page from its navigation and its main content.
-pub fn html_document(title: &str, nav: &str, main: &str) -> String {
-    let title = escaped(title);
-    format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><meta name=\"viewport\" \
-         content=\"width=device-width\"><title>{title}</title><style>{STYLE}</style><nav>{nav}</nav>\
-         <main>{main}</main></html>\n"
-    )
+/// Returns the page, which is rendered once.
+fn html() -> &'static str {
+    static HTML: OnceLock<String> = OnceLock::new();
+    HTML.get_or_init(|| ReferencePage { document: super::document() }.html())
 }
 
 struct ReferencePage {
@@ -60,7 +62,7 @@ impl ReferencePage {
             let _ = write!(main, "<h3 id=\"{name}\"><a href=\"#{name}\">{name}</a></h3>");
             render_schema(schema, &mut main);
         }
-        html_document("Coracle", &(docs::contents() + &nav), &main)
+        html::document("Coracle", &(docs::contents() + &nav), &main)
     }
 
     fn operation(&self, (method, path): &Operation, nav: &mut String, out: &mut String) {
@@ -294,10 +296,6 @@ fn list(value: &Value) -> &[Value] {
 
 fn object(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
-}
-
-fn escaped(text: &str) -> String {
-    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;").replace('"', "&quot;")
 }
 
 /// Escapes text and turns backtick spans into `<code>` elements.

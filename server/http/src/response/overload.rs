@@ -4,8 +4,8 @@
 use coracle_api::{Code, PROBLEM_JSON, Problem, TraceParent};
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
+use crate::message::request_id::RequestId;
 use crate::message::{Body, Response};
-use crate::middleware::service::RequestId;
 use crate::response::json;
 use crate::response::problem::retry_after;
 use crate::response::respond::{self, REVISION};

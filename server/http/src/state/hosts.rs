@@ -63,7 +63,7 @@ impl AllowedHosts {
 /// Whether a request must name an allowed host, on a plain port without authentication.
 ///
 /// `/v1` always requires it. etcd accepts any name by default, so its APIs and the monitoring endpoints require it only
-/// from browsers. A browser adds `SettingOrigin` to every request except a same-origin GET or HEAD. Those have no
+/// from browsers. A browser adds `Origin` to every request except a same-origin GET or HEAD. Those have no
 /// `Sec-Fetch-*` over plain HTTP either, but they have `Accept-Language`, which a page can change but not remove.
 pub(crate) fn is_checked<B>(request: &http::Request<B>) -> bool {
     let has = |name| request.headers().contains_key(name);

@@ -2,23 +2,18 @@
 //! produces their complete responses.
 
 use std::error::Error;
-use std::pin::Pin;
 use std::sync::{Arc, Weak};
-use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use coracle_app::App;
 use coracle_app::auth::ClientIdentity;
-use coracle_app::request::body_budget::{PendingResponse, SMALL};
 use futures::future::BoxFuture;
-use http_body::{Body as _, Frame};
+use http_body::Body as _;
 use http_body_util::BodyExt;
 use http_body_util::combinators::UnsyncBoxBody;
 
-use crate::listener::activity::InFlightRequest;
-use crate::listener::socket::{ClientPresence, ClientSocket};
 use crate::message::Request;
-use crate::state::HttpState;
+use crate::socket::{ClientPresence, ClientSocket};
 
 pub type DelegatedBody = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
 
@@ -29,7 +24,7 @@ pub type ProtocolMatcher = fn(&Request) -> Option<DelegatedRequest>;
 pub struct DelegatedRequest {
     /// The route label for metrics.
     pub route: &'static str,
-    /// `Host` and `SettingOrigin` are checked unless it is a gRPC call.
+    /// `Host` and `Origin` are checked unless it is a gRPC call.
     pub is_grpc: bool,
     /// The 421 response with this message, in the error format of the request's API.
     pub reject_host: fn(&Request, &str) -> http::Response<DelegatedBody>,
@@ -45,46 +40,13 @@ type DelegatedFuture = BoxFuture<'static, http::Response<DelegatedBody>>;
 
 /// Enables TCP keepalive while a streaming body is open. The stream may be silent indefinitely, and without probes a
 /// dead client would look the same.
-pub fn keepalive_while_streaming(body: &mut DelegatedBody, link: &Weak<ClientSocket>, state: &HttpState) {
+pub fn keepalive_while_streaming(body: &mut DelegatedBody, socket: &Weak<ClientSocket>, app: &App) {
     if body.size_hint().exact().is_none() {
-        let presence = ClientPresence::listening(link.clone(), state.config.idle_timeout.as_duration());
+        let presence = ClientPresence::listening(socket.clone(), app.config.idle_timeout.as_duration());
         let keep = move |frame| {
             let _kept = &presence;
             frame
         };
         *body = std::mem::take(body).map_frame(keep).boxed_unsync();
-    }
-}
-
-/// The body of a delegated response, including trailers. Large frames are held in [`coracle_app::request::body_budget`] until the
-/// client reads them.
-pub struct RelayedBody {
-    pub body: DelegatedBody,
-    pub rest: Option<PendingResponse>,
-    pub state: HttpState,
-    pub _open: InFlightRequest,
-}
-
-impl http_body::Body for RelayedBody {
-    type Data = Bytes;
-    type Error = Box<dyn Error + Send + Sync>;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
-        loop {
-            if let Some(piece) = self.rest.as_mut().and_then(PendingResponse::next_chunk) {
-                return Poll::Ready(Some(piece.map(Frame::data).map_err(Into::into)));
-            }
-            self.rest = None;
-            let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
-            match frame.as_ref().and_then(|frame| frame.as_ref().ok()?.data_ref()) {
-                Some(bytes) if bytes.len() > SMALL => {
-                    self.rest = Some(self.state.body_budget.keep(bytes.clone(), 0));
-                }
-                _ => return Poll::Ready(frame),
-            }
-        }
     }
 }
