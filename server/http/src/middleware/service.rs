@@ -63,15 +63,15 @@ impl HttpService {
         let socket = (method == Method::POST).then(|| client.socket.clone());
         let has_left =
             |socket: &Weak<ClientSocket>| socket.upgrade().is_none_or(|socket| socket.was_closed());
-        if socket.as_ref().is_some_and(|socket| acquires(request.uri().path()) && has_left(socket)) {
+        let routed = router::resolve(&method, request.uri().path());
+        if routed.1.as_ref().is_ok_and(|route| route.acquires) && socket.as_ref().is_some_and(has_left) {
             return Err(ClientGone);
         }
         let mut parked = None;
-        let admitted = state.admit(|| {
-            router::resolve(&method, request.uri().path()).1.is_ok_and(MethodRoute::is_limit_exempt)
-        });
+        let admitted = state.admit(|| routed.1.as_ref().is_ok_and(|route| route.is_limit_exempt()));
         let (route, mut response) = if let Some(admitted) = admitted {
-            let (route, handled, authorized) = start_handler(&state, request, client.clone(), admitted);
+            let (route, handled, authorized) =
+                start_handler(&state, routed, request, client.clone(), admitted);
             if let Some(record) = &mut record {
                 record.route = route;
             }
@@ -198,10 +198,11 @@ fn must_close(request: &Request) -> bool {
         || (request.body().size_hint().lower() > body::DRAIN_BYTES && request.version() < Version::HTTP_2)
 }
 
-/// Checks and routes a request, and starts its handler. Returns the route label for metrics, the handler's future, and
+/// Checks a routed request, and starts its handler. Returns the route label for metrics, the handler's future, and
 /// the response check if the future does not perform it.
 fn start_handler(
     state: &HttpState,
+    (route, found): (&'static str, HandlerResult<&'static MethodRoute>),
     request: Request,
     client: Arc<ClientInfo>,
     admitted: AdmissionSlot,
@@ -211,7 +212,6 @@ fn start_handler(
     {
         return ("", Box::pin(std::future::ready(Err(error))), None);
     }
-    let (route, found) = router::resolve(request.method(), request.uri().path());
     match found.and_then(|found| {
         let call = HttpCall::new(state.clone(), request, &found.parameters, client, Some(admitted))?;
         Ok(auth::start(call, found))
@@ -221,7 +221,7 @@ fn start_handler(
     }
 }
 
-/// Awaits a deferred response and serializes its error, if any. With a `link`, the wait is canceled when the client
+/// Awaits a deferred response and serializes its error, if any. With a `socket`, the wait is canceled when the client
 /// disconnects. Sets `parked` to the time at which the wait began.
 async fn complete(
     state: &HttpState,
@@ -271,13 +271,6 @@ fn without_body(response: Response) -> Response {
         head.headers.entry(header::CONTENT_LENGTH).or_insert(HeaderValue::from(length));
     }
     Response::from_parts(head, Body::Empty)
-}
-
-/// Whether the path acquires something that would block other clients. Such a request is skipped if its client has
-/// disconnected. Other writes are applied, because some clients send them and close without waiting.
-fn acquires(path: &str) -> bool {
-    path == "/v1/locks"
-        || ["/acquire", "/campaign", "/receive", "/enter"].iter().any(|verb| path.ends_with(verb))
 }
 
 /// Rejects requests for unknown hosts, cross-origin writes, and requests with ambiguous framing.

@@ -43,7 +43,7 @@ fn rows() -> Vec<Endpoint> {
             .responses::<Barrier>(200).responses::<Barrier>(201).problems(&[AlreadyExists]),
         delete("/v1/barriers/{name}", barriers::delete).summary("Delete a barrier, which breaks it for waiting parties.")
             .mutating().responses::<Deleted>(200).problems(&[BarrierNotFound]),
-        post("/v1/barriers/{name}/enter", barriers::enter).summary("Enter a barrier and wait until all parties have arrived.")
+        post("/v1/barriers/{name}/enter", barriers::enter).acquiring().summary("Enter a barrier and wait until all parties have arrived.")
             .description("Without `session`, `ttl` or `hold=true`, `id` is required and the arrival is not attached to any \
                 session. 202 means that the arrival is kept: repeat the request with its `generation`, on any node.")
             .params(&[ID, WAIT, KEEP.requires(""), GENERATION]).with_lifetime().example_query("id=a").with_claim_name().mutating()

@@ -62,7 +62,7 @@ fn semaphore_rows() -> Vec<Endpoint> {
             .json_required::<SemaphoreConfig>().example_body(r#"{"limit":5}"#).mutating().responses::<Semaphore>(200).responses::<Semaphore>(201),
         delete("/v1/semaphores/{name}", semaphores::break_all).summary("End every hold of a semaphore, and remove its limit once it has no waiters.")
             .params(&[REASON]).mutating().responses::<PermitsBroken>(200).problems(&[SemaphoreNotFound]),
-        post("/v1/semaphores/{name}/acquire", semaphores::acquire).summary("Acquire permits, or wait for them.")
+        post("/v1/semaphores/{name}/acquire", semaphores::acquire).acquiring().summary("Acquire permits, or wait for them.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")
             .params(PERMIT).params(&[WAIT, KEEP, OWNER, NOTE]).with_lifetime().example_query("ttl=1m").with_claim_name().mutating()
             .responses::<PermitsAcquired>(200).responses::<Waiting>(202).streams::<HoldFrame>("hold=true")
@@ -85,7 +85,7 @@ fn election_rows() -> Vec<Endpoint> {
             .description("`leader` is null if there is no leader. With `format=raw`, the response is only the leader's value.")
             .with_long_poll().formats(&["raw"]).with_watch::<Election>()
             .responses::<Election>(200).response_with(200, ResponseContent::Value).problems(&[ElectionVacant]),
-        post("/v1/elections/{name}/campaign", elections::campaign).summary("Become the leader, or wait as a candidate.")
+        post("/v1/elections/{name}/campaign", elections::campaign).acquiring().summary("Become the leader, or wait as a candidate.")
             .description("The body is the value that the candidate publishes once it is the leader. 202 means that the session \
                 keeps its position in the wait queue.")
             .params(&[PRIORITY, WAIT, KEEP, OWNER]).with_lifetime().example_query("ttl=1m").value_body().example_body("10.0.0.7:80").with_claim_name().mutating()

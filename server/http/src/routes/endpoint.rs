@@ -62,6 +62,8 @@ pub struct Endpoint {
     pub problems: Vec<Code>,
     /// Whether the endpoint writes to the log, and therefore accepts guards and an idempotency key.
     pub mutating: bool,
+    /// See [`Self::acquiring`].
+    pub acquires: bool,
 }
 
 /// The endpoints that share one OpenAPI tag.
@@ -92,6 +94,7 @@ where
         stream: None,
         problems: Vec::new(),
         mutating: false,
+        acquires: false,
     }
 }
 
@@ -214,6 +217,14 @@ impl Endpoint {
     pub fn mutating(mut self) -> Self {
         self.mutating = true;
         self.params(params::WRITE).problems(WRITE_ERRORS)
+    }
+
+    /// Marks a POST endpoint that acquires something that would block other clients. Such a request is skipped if its
+    /// client has already disconnected. Other writes are applied, because some clients send them and close without
+    /// waiting.
+    pub fn acquiring(mut self) -> Self {
+        self.acquires = true;
+        self
     }
 
     /// Declares that the body is a raw value.

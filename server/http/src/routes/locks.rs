@@ -32,7 +32,7 @@ fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/locks", locks::list).summary("List locks that are held or waited for.")
             .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Lock>().responses::<Page<Lock>>(200),
-        post("/v1/locks", locks::acquire_many).summary("Acquire several locks atomically.")
+        post("/v1/locks", locks::acquire_many).acquiring().summary("Acquire several locks atomically.")
             .description("The request joins the wait queue of every lock, and is granted when it is at the head of all of them.")
             .params(&[WAIT, KEEP, OWNER]).with_lifetime().example_query("ttl=1m").json_required::<AcquireMany>().example_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).with_claim_name().mutating()
             .responses::<AcquiredMany>(200).responses::<Waiting>(202).streams::<HoldFrame>("hold=true")
@@ -43,7 +43,7 @@ fn rows() -> Vec<Endpoint> {
             .json::<LockConfig>().example_body(r#"{"lock_delay":"5s","min_hold":"1s","max_hold":"1h"}"#).mutating().responses::<Lock>(200).responses::<Lock>(201),
         delete("/v1/locks/{name}", locks::break_all).summary("Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect.")
             .params(&[REASON]).mutating().responses::<Broken>(200).problems(&[LockNotFound]),
-        post("/v1/locks/{name}/acquire", locks::acquire).summary("Acquire a lock, or wait for it.")
+        post("/v1/locks/{name}/acquire", locks::acquire).acquiring().summary("Acquire a lock, or wait for it.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")
             .params(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE]).with_lifetime().example_query("ttl=1m").with_claim_name().mutating()
             .responses::<Acquired>(200).responses::<Waiting>(202).streams::<HoldFrame>("hold=true")

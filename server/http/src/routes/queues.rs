@@ -104,7 +104,7 @@ fn rows() -> Vec<Endpoint> {
             .params(&[ID]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
         delete("/v1/queues/{name}/messages/{id}", queues::remove).summary("Delete one message, in any state.")
             .params(&[ID]).mutating().responses::<Deleted>(200).problems(&[MessageNotFound]),
-        post("/v1/queues/{name}/receive", queues::receive).summary("Receive messages, or wait for them.")
+        post("/v1/queues/{name}/receive", queues::receive).acquiring().summary("Receive messages, or wait for them.")
             .description("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
             .params(RECEIVING).with_lifetime().formats(&["json", "raw"]).mutating()
             .responses::<Received>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")

@@ -22,6 +22,8 @@ pub struct MethodRoute {
     pub method: Method,
     pub path: &'static str,
     pub permission: RoutePermission,
+    /// Whether the request is skipped if its client has already disconnected.
+    pub acquires: bool,
     /// The names of the accepted query parameters.
     pub parameters: Vec<&'static str>,
     pub handler: Handler,
@@ -29,7 +31,14 @@ pub struct MethodRoute {
 
 impl MethodRoute {
     fn new(method: Method, path: &'static str, parameters: Vec<&'static str>, handler: Handler) -> Self {
-        Self { permission: RoutePermission::of(&method, path), method, path, parameters, handler }
+        Self {
+            permission: RoutePermission::of(&method, path),
+            method,
+            path,
+            acquires: false,
+            parameters,
+            handler,
+        }
     }
 
     /// Whether the response exposes state directly, as opposed to the result of a write that the state machine
@@ -134,7 +143,8 @@ fn table() -> &'static matchit::Router<PathRoutes> {
             });
             let in_query = row.params.iter().filter(|param| matches!(param.location, ParamLocation::Query));
             let parameters = in_query.map(|param| param.name).collect();
-            paths[index].methods.push(MethodRoute::new(row.method, row.path, parameters, row.handler));
+            let route = MethodRoute::new(row.method, row.path, parameters, row.handler);
+            paths[index].methods.push(MethodRoute { acquires: row.acquires, ..route });
         }
         let mut table = matchit::Router::new();
         for path in paths {
@@ -170,6 +180,26 @@ mod tests {
         for path in ["/v1/locks/", "/v1/locks/secret/acquire/more", "/v1/nothing/secret", "/v1/kvx"] {
             assert_eq!(route(&Method::GET, path), ("other", Some(Code::RouteNotFound)), "{path}");
         }
+    }
+
+    #[test]
+    fn claims_and_receives_are_the_acquiring_routes() {
+        let rows = routes::route_groups().into_iter().flat_map(|group| group.rows);
+        let mut paths: Vec<_> = rows.filter(|row| row.acquires).map(|row| row.path).collect();
+        paths.sort_unstable();
+        assert_eq!(
+            paths,
+            [
+                "/v1/barriers/{name}/enter",
+                "/v1/elections/{name}/campaign",
+                "/v1/locks",
+                "/v1/locks/{name}/acquire",
+                "/v1/queues/{name}/receive",
+                "/v1/semaphores/{name}/acquire",
+                "/v1/topics/{topic}/subscriptions/{name}/receive",
+            ]
+        );
+        assert!(paths.iter().all(|path| resolve(&Method::POST, path).1.is_ok_and(|route| route.acquires)));
     }
 
     #[test]

@@ -130,7 +130,7 @@ fn subscription_rows() -> Vec<Endpoint> {
             .responses::<Subscription>(200).responses::<Subscription>(201).problems(&[SubscriptionNotFound]),
         delete("/v1/topics/{topic}/subscriptions/{name}", subscriptions::unsubscribe).summary("Delete a subscription.")
             .params(&[SUBJECT, SUBSCRIPTION]).mutating().responses::<Deleted>(200).problems(&[SubscriptionNotFound]),
-        post("/v1/topics/{topic}/subscriptions/{name}/receive", receive::receive).summary("Receive messages to acknowledge by receipt.")
+        post("/v1/topics/{topic}/subscriptions/{name}/receive", receive::receive).acquiring().summary("Receive messages to acknowledge by receipt.")
             .description("With a session, unsettled messages are redelivered as soon as the session ends. `format=raw` returns \
                 one raw message with its receipt in `Coracle-Receipt`, or 204 if there is none.")
             .params(&[SUBJECT, SUBSCRIPTION]).params(RECEIVE).with_lifetime().mutating().formats(&["json", "raw"])
