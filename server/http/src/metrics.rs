@@ -1,29 +1,32 @@
 //! Collects and renders a node's Prometheus metrics. Names start with `coracle_` and use base units. Every metric must
 //! be listed in the manual.
 
+mod collector;
 mod contents;
-mod encoder;
 mod node;
 mod process;
+mod prometheus_text;
+mod samples;
 
 use std::hash::{Hash, Hasher};
 use std::time::Duration;
 
 use coracle_app::App;
 use coracle_app::auth::ReadFilter;
-use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::ObjectCounts;
 use http::{Method, StatusCode};
 use prometheus_client::encoding::EncodeLabelSet;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 
-use encoder::MetricsEncoder;
-pub use encoder::to_prometheus_text;
+use collector::NodeCollector;
+pub use prometheus_text::to_prometheus_text;
+
+const PREFIX: &str = "coracle";
 
 #[derive(Debug, Clone, PartialEq, Eq, EncodeLabelSet)]
 struct ResponseLabels {
@@ -57,7 +60,7 @@ type Gauges = Family<[(&'static str, &'static str); 1], Gauge>;
 /// The metrics that the HTTP layer records. All others are read from the node on each scrape.
 pub struct HttpMetrics {
     registry: Registry,
-    census: ObjectCounts,
+    object_counts: ObjectCounts,
     requests: Family<ResponseLabels, Counter>,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     pub waits: Histogram,
@@ -75,7 +78,7 @@ pub struct HttpMetrics {
 
 impl Default for HttpMetrics {
     fn default() -> Self {
-        let mut registry = Registry::with_prefix("coracle");
+        let mut registry = Registry::with_prefix(PREFIX);
         let requests = Family::default();
         registry.register("http_requests", "Responses sent on the client port", requests.clone());
         let buckets: fn() -> Histogram = || Histogram::new(exponential_buckets(0.000_25, 2.0, 16));
@@ -117,7 +120,7 @@ impl Default for HttpMetrics {
         registry.register("credentials_refused", help, credentials_refused.clone());
         Self {
             registry,
-            census: ObjectCounts::default(),
+            object_counts: ObjectCounts::default(),
             requests,
             durations,
             waits,
@@ -171,29 +174,15 @@ impl HttpMetrics {
     }
 
     /// Renders the recorded metrics and the node's current state in the `OpenMetrics` format.
-    pub async fn render(&self, state: &App, sight: &ReadFilter) -> String {
-        let locks = self.census.locks(state).await;
-        let queues = self.census.queues(state, health::figures(state).now).await;
-        let subscriptions = self.census.subscriptions(state, health::figures(state).now).await;
-        let disk = health::disk(state).await;
-        // Read these after the last await, so that they describe the same moment.
-        let (status, figures) = (cluster::status(state), health::figures(state));
-        let mut page = MetricsEncoder(String::with_capacity(32 * 1024));
-        node::consensus(&mut page, &status, &figures);
-        node::members(&mut page, &figures);
-        node::storage(&mut page, &status, &figures);
-        contents::state(&mut page, &status, &figures, &health::state_size(state));
-        contents::census(&mut page, locks.as_ref(), queues.as_ref(), subscriptions.as_ref(), sight);
-        process::machine(&mut page, &status, &figures, disk);
-        process::load(&mut page, state);
-        process::rejections(&mut page, state);
-        process::unauthenticated_ports(&mut page, state);
-        process::access(&mut page, state);
-        process::backups(&mut page, state);
-        // Ends with the `# EOF` of the exposition format.
-        if let Err(error) = encode(&mut page.0, &self.registry) {
+    pub async fn render(&self, app: &App, read_filter: &ReadFilter) -> String {
+        let mut node = Registry::with_prefix(PREFIX);
+        node.register_collector(Box::new(NodeCollector::new(app, &self.object_counts, read_filter).await));
+        let mut text = String::with_capacity(32 * 1024);
+        // `encode` ends with the `# EOF` of the exposition format.
+        if let Err(error) = encode_registry(&mut text, &node).and_then(|()| encode(&mut text, &self.registry))
+        {
             tracing::error!(%error, "failed to encode metrics");
         }
-        page.0
+        text
     }
 }

@@ -3,6 +3,8 @@
 //! The only client-chosen names in labels are those of queues and subscriptions that the caller may read, and their
 //! number is bounded.
 
+use std::fmt;
+
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::health::StateSize;
 use coracle_app::metrics::object_counts::{
@@ -11,115 +13,122 @@ use coracle_app::metrics::object_counts::{
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_recipes::{auth, topic};
 
-use super::encoder::{MetricsEncoder, labels};
+use super::samples::Samples;
 
-pub fn state(page: &mut MetricsEncoder, status: &NodeStatus, figures: &NodeMetrics, contents: &StateSize) {
-    page.gauge("revision", "Store revision", status.revision.0);
-    page.gauge("compact_revision", "Oldest revision that can be read", status.compact_revision.0);
-    page.gauge("state_bytes", "Live bytes counted against the quota", status.live_bytes);
+pub fn state(
+    page: &mut Samples<'_>,
+    status: &NodeStatus,
+    figures: &NodeMetrics,
+    contents: &StateSize,
+) -> fmt::Result {
+    page.gauge("revision", "Store revision", status.revision.0)?;
+    page.gauge("compact_revision", "Oldest revision that can be read", status.compact_revision.0)?;
+    page.gauge("state_bytes", "Live bytes counted against the quota", status.live_bytes)?;
     let families = contents.families.iter();
-    let families = families
-        .map(|(family, bytes)| (labels(&[("family", coracle_recipes::resource_type_name(*family))]), bytes));
-    page.gauges("state_family_bytes", "Live bytes by resource type", families);
-    page.gauge("quota_bytes", "Storage quota", status.settings.quota_bytes);
-    page.gauge("history_changes", "Changes retained in the history", contents.history.changes);
-    page.gauge("history_bytes", "Size of the retained history", contents.history.bytes);
-    page.gauge("keys", "Keys in the key-value store", contents.keys);
-    page.gauge("sessions", "Live sessions", contents.sessions);
-    page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired);
+    let families =
+        families.map(|(family, bytes)| ([("family", coracle_recipes::resource_type_name(*family))], *bytes));
+    page.gauges("state_family_bytes", "Live bytes by resource type", families)?;
+    page.gauge("quota_bytes", "Storage quota", status.settings.quota_bytes)?;
+    page.gauge("history_changes", "Changes retained in the history", contents.history.changes)?;
+    page.gauge("history_bytes", "Size of the retained history", contents.history.bytes)?;
+    page.gauge("keys", "Keys in the key-value store", contents.keys)?;
+    page.gauge("sessions", "Live sessions", contents.sessions)?;
+    page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired)
 }
 
-pub fn census(
-    page: &mut MetricsEncoder,
+pub fn object_counts(
+    page: &mut Samples<'_>,
     locks: Option<&FinishedCount<LockTotals>>,
     queues: Option<&FinishedCount<QueueTotals>>,
     subscriptions: Option<&FinishedCount<SubscriptionTotals>>,
     read_filter: &ReadFilter,
-) {
+) -> fmt::Result {
     let began = [
         ("locks", locks.map(|count| count.began)),
         ("queues", queues.map(|count| count.began)),
         ("subscriptions", subscriptions.map(|count| count.began)),
     ];
     let ages = began.into_iter();
-    let ages =
-        ages.filter_map(|(family, at)| Some((labels(&[("family", family)]), at?.elapsed().as_secs_f64())));
+    let ages = ages.filter_map(|(family, at)| Some(([("family", family)], at?.elapsed().as_secs_f64())));
     page.gauges(
         "census_age_seconds",
         "Time since the reported count of locks, queues or subscriptions started",
         ages,
-    );
+    )?;
     if let Some(FinishedCount { sum, .. }) = locks {
-        page.gauge("locks", "Locks that are held, waited for or configured", sum.all);
-        page.gauge("lock_waiters", "Waiters across all locks", sum.waiters);
+        page.gauge("locks", "Locks that are held, waited for or configured", sum.all)?;
+        page.gauge("lock_waiters", "Waiters across all locks", sum.waiters)?;
     }
     if let Some(FinishedCount { sum, .. }) = queues {
-        all_queues(page, sum);
-        named_queues(page, sum, read_filter);
+        all_queues(page, sum)?;
+        named_queues(page, sum, read_filter)?;
     }
     if let Some(FinishedCount { sum, .. }) = subscriptions {
-        all_subscriptions(page, sum);
-        named_subscriptions(page, sum, read_filter);
+        all_subscriptions(page, sum)?;
+        named_subscriptions(page, sum, read_filter)?;
     }
+    Ok(())
 }
 
-fn all_subscriptions(page: &mut MetricsEncoder, sum: &SubscriptionTotals) {
-    page.gauge("subscriptions", "Subscriptions of all topics", sum.all);
-    page.gauge("subscription_lag_messages", "Messages that wait for delivery in all subscriptions", sum.lag);
+fn all_subscriptions(page: &mut Samples<'_>, sum: &SubscriptionTotals) -> fmt::Result {
+    page.gauge("subscriptions", "Subscriptions of all topics", sum.all)?;
+    page.gauge("subscription_lag_messages", "Messages that wait for delivery in all subscriptions", sum.lag)?;
     let help = "Age of the oldest message that a subscription has not delivered yet";
-    page.gauge("subscription_oldest_seconds", help, sum.oldest.as_secs_f64());
+    page.gauge("subscription_oldest_seconds", help, sum.oldest.as_secs_f64())?;
     page.gauge(
         "subscription_dead_messages",
         "Messages that the existing subscriptions gave up delivering",
         sum.dead,
-    );
+    )?;
     let help = "Times that retention removed unconsumed messages of the existing subscriptions";
-    page.gauge("subscription_gaps", help, sum.gaps);
+    page.gauge("subscription_gaps", help, sum.gaps)?;
     let help = "Subscriptions that have lost messages to retention since their last receive";
-    page.gauge("subscriptions_behind_retention", help, sum.behind_retention);
+    page.gauge("subscriptions_behind_retention", help, sum.behind_retention)
 }
 
-fn named_subscriptions(page: &mut MetricsEncoder, sum: &SubscriptionTotals, read_filter: &ReadFilter) {
+fn named_subscriptions(
+    page: &mut Samples<'_>,
+    sum: &SubscriptionTotals,
+    read_filter: &ReadFilter,
+) -> fmt::Result {
     let named = || {
         let visible = sum.named().filter(|(subject, ..)| {
             read_filter.allows_names(|| Some(auth::object(topic::RESOURCE_TYPE, subject)))
         });
-        visible.map(|(subject, name, age, lag)| {
-            (labels(&[("topic", subject), ("subscription", name)]), age, lag)
-        })
+        visible.map(|(subject, name, age, lag)| ([("topic", subject), ("subscription", name)], age, lag))
     };
     let help = "Messages that wait for delivery in a subscription";
-    page.gauges("named_subscription_lag_messages", help, named().map(|(labels, _, lag)| (labels, lag)));
+    page.gauges("named_subscription_lag_messages", help, named().map(|(labels, _, lag)| (labels, lag)))?;
     let help = "Age of the oldest message that a subscription has not delivered yet";
     let ages = named().map(|(labels, age, _)| (labels, age.as_secs_f64()));
-    page.gauges("named_subscription_oldest_seconds", help, ages);
+    page.gauges("named_subscription_oldest_seconds", help, ages)
 }
 
-fn all_queues(page: &mut MetricsEncoder, queues: &QueueTotals) {
-    page.gauge("queues", "Queues", queues.all);
+fn all_queues(page: &mut Samples<'_>, queues: &QueueTotals) -> fmt::Result {
+    page.gauge("queues", "Queues", queues.all)?;
     let states = Backlog::default().states().map(|(state, _)| state);
     let messages = states.into_iter().zip(queues.messages).chain([("dead", queues.dead)]);
-    let messages = messages.map(|(state, count)| (labels(&[("state", state)]), count));
-    page.gauges("queue_messages", "Messages in all queues", messages);
+    let messages = messages.map(|(state, count)| ([("state", state)], count));
+    page.gauges("queue_messages", "Messages in all queues", messages)?;
     let help = "Age of the oldest message across all queues, except dead letters";
-    page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64());
+    page.gauge("queue_oldest_seconds", help, queues.oldest.as_secs_f64())?;
     let help = "Age of the oldest message of the queues that have ready messages, except dead letters";
-    page.gauge("queue_backlog_oldest_seconds", help, queues.oldest_of_backlog.as_secs_f64());
+    page.gauge("queue_backlog_oldest_seconds", help, queues.oldest_of_backlog.as_secs_f64())?;
     let help = "Messages that the existing queues removed with neither an acknowledgement nor a dead letter";
-    page.gauge("queue_dropped_messages", help, queues.dropped);
+    page.gauge("queue_dropped_messages", help, queues.dropped)
 }
 
-fn named_queues(page: &mut MetricsEncoder, queues: &QueueTotals, read_filter: &ReadFilter) {
+fn named_queues(page: &mut Samples<'_>, queues: &QueueTotals, read_filter: &ReadFilter) -> fmt::Result {
     let named = || queues.named().filter(|(queue, ..)| read_filter.allows_queue(queue));
-    let ages = named().map(|(queue, age, _)| (labels(&[("queue", queue)]), age.as_secs_f64()));
-    page.gauges("named_queue_oldest_seconds", "Age of the oldest message of a queue", ages);
+    let ages = named().map(|(queue, age, _)| ([("queue", queue)], age.as_secs_f64()));
+    page.gauges("named_queue_oldest_seconds", "Age of the oldest message of a queue", ages)?;
     let messages = named().flat_map(|(queue, _, backlog)| {
-        backlog.states().map(|(state, count)| (labels(&[("queue", queue), ("state", state)]), count))
+        backlog.states().map(|(state, count)| ([("queue", queue), ("state", state)], count))
     });
-    page.gauges("named_queue_messages", "Messages in a queue", messages);
+    page.gauges("named_queue_messages", "Messages in a queue", messages)?;
     page.gauge(
         "unnamed_queues",
         "Non-empty queues that have no per-queue series",
         queues.unnamed + (queues.named().count() - named().count()) as u64,
-    );
+    )
 }

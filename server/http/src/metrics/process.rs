@@ -1,5 +1,6 @@
 //! Metrics about the process: its host's resources, its load, rejected requests, backups and access control.
 
+use std::fmt;
 use std::sync::atomic::Ordering;
 
 use coracle_app::App;
@@ -9,79 +10,82 @@ use coracle_host::{logging, memory};
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_raft::storage::files::DiskSpace;
 
-use super::encoder::{MetricsEncoder, labels};
+use super::samples::Samples;
 
 pub fn machine(
-    page: &mut MetricsEncoder,
+    page: &mut Samples<'_>,
     status: &NodeStatus,
     figures: &NodeMetrics,
     disk: Option<DiskSpace>,
-) {
-    let version = labels(&[("version", env!("CARGO_PKG_VERSION"))]);
-    page.gauges("build_info", "Always 1, with the version of the program", [(version, 1)]);
-    page.gauge("uptime_seconds", "Time since this node was started", figures.uptime.as_secs_f64());
+) -> fmt::Result {
+    let version = [("version", env!("CARGO_PKG_VERSION"))];
+    page.gauges("build_info", "Always 1, with the version of the program", [(version, 1)])?;
+    page.gauge("uptime_seconds", "Time since this node was started", figures.uptime.as_secs_f64())?;
     page.optional_gauge(
         "disk_free_bytes",
         "Free space on the data directory's file system",
         disk.map(|disk| disk.free),
-    );
+    )?;
     page.optional_gauge(
         "disk_size_bytes",
         "Size of the data directory's file system",
         disk.map(|disk| disk.size),
-    );
-    page.optional_gauge("memory_resident_bytes", "Resident memory of this node", memory::resident());
+    )?;
+    page.optional_gauge("memory_resident_bytes", "Resident memory of this node", memory::resident())?;
     let limit = memory::available();
     page.gauge(
         "memory_limit_bytes",
         "Memory available to this node, 0 if unknown",
         limit.unwrap_or_default(),
-    );
+    )?;
     let fits = memory::fits(status.settings.quota_bytes, limit);
-    page.flag("quota_fits_memory", "Whether this node has enough memory for the storage quota", fits);
+    page.flag("quota_fits_memory", "Whether this node has enough memory for the storage quota", fits)?;
     page.counter(
         "log_lines_dropped",
         "Log lines dropped because standard error was not read in time",
         logging::dropped(),
-    );
+    )
 }
 
-pub fn load(page: &mut MetricsEncoder, app: &App) {
-    page.gauge("connections_max", "Limit on concurrent client connections", app.config.max_connections);
-    page.gauge("requests_in_flight", "Requests in progress", app.requests.current());
-    page.gauge("parked_requests", "Requests waiting for something to change", app.waiters.current());
-    page.gauge("watch_streams", "Open streams", app.streams.current());
-    page.counter("spans_sent", "Spans accepted by the collector", app.spans.sent());
+pub fn load(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    page.gauge(
+        "connections_max",
+        "Limit on concurrent client connections",
+        app.config.max_connections as u64,
+    )?;
+    page.gauge("requests_in_flight", "Requests in progress", app.requests.current())?;
+    page.gauge("parked_requests", "Requests waiting for something to change", app.waiters.current())?;
+    page.gauge("watch_streams", "Open streams", app.streams.current())?;
+    page.counter("spans_sent", "Spans accepted by the collector", app.spans.sent())?;
     page.counter(
         "spans_dropped",
         "Spans dropped because the buffer was full or the collector did not accept them",
         app.spans.dropped(),
-    );
+    )?;
     let (unsent, dropped) = app.body_budget.stats();
-    page.gauge("unsent_bytes", "Bytes of large requests and responses in transit", unsent);
-    page.counter("unsent_dropped", "Large responses dropped because the client stopped reading", dropped);
+    page.gauge("unsent_bytes", "Bytes of large requests and responses in transit", unsent)?;
+    page.counter("unsent_dropped", "Large responses dropped because the client stopped reading", dropped)
 }
 
-pub fn rejections(page: &mut MetricsEncoder, app: &App) {
-    page.flag("quota_full", "Whether the storage quota rejects writes", health::is_quota_full(app));
-    let counts = app.rejected().map(|(code, count)| (labels(&[("reason", code.as_str())]), count));
+pub fn rejections(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    page.flag("quota_full", "Whether the storage quota rejects writes", health::is_quota_full(app))?;
+    let counts = app.rejected().map(|(code, count)| ([("reason", code.as_str())], count));
     page.counters(
         "rejected_requests",
         "Requests of any protocol that were rejected for lack of capacity",
         counts,
-    );
+    )?;
     let help = "etcd watches canceled because their next revision was no longer in the history";
-    page.counter("etcd_watches_compacted", help, app.etcd.compacted_watches.load(Ordering::Relaxed));
+    page.counter("etcd_watches_compacted", help, app.etcd.compacted_watches.load(Ordering::Relaxed))
 }
 
-pub fn unauthenticated_ports(page: &mut MetricsEncoder, app: &App) {
-    let doors =
-        exposure::ports(app).into_iter().map(|it| (labels(&[("door", it.name)]), u8::from(it.is_exposed)));
-    page.gauges("open", "Whether a port listens beyond loopback without authentication", doors);
+pub fn unauthenticated_ports(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    let ports = exposure::ports(app).into_iter().map(|it| ([("door", it.name)], u32::from(it.is_exposed)));
+    page.gauges("open", "Whether a port listens beyond loopback without authentication", ports)
 }
 
 /// Writes the metrics of scheduled backups, if this node makes them.
-pub fn backups(page: &mut MetricsEncoder, app: &App) {
+pub fn backups(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     if app.config.snapshot_dir.is_some() {
         let [saved, failures] =
             [&app.backups.last_success, &app.backups.failures].map(|it| it.load(Ordering::Relaxed));
@@ -89,25 +93,26 @@ pub fn backups(page: &mut MetricsEncoder, app: &App) {
             "backup_last_success_timestamp_seconds",
             "When the newest backup was saved, 0 if none",
             saved,
-        );
-        page.counter("backup_failures", "Failed backup attempts on this node", failures);
+        )?;
+        page.counter("backup_failures", "Failed backup attempts on this node", failures)?;
     }
+    Ok(())
 }
 
-pub fn access(page: &mut MetricsEncoder, app: &App) {
-    let [strangers, denied, limited] = app.auth.denied.each_ref().map(|it| it.load(Ordering::Relaxed));
-    page.counter("access_unauthenticated", "Requests rejected as unauthenticated", strangers);
-    page.counter("access_denied", "Requests rejected for a missing permission", denied);
-    page.counter("access_limited", "Requests rejected by a role's limit or after wrong passwords", limited);
+pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
+    let [unauthenticated, denied, limited] = app.auth.denied.each_ref().map(|it| it.load(Ordering::Relaxed));
+    page.counter("access_unauthenticated", "Requests rejected as unauthenticated", unauthenticated)?;
+    page.counter("access_denied", "Requests rejected for a missing permission", denied)?;
+    page.counter("access_limited", "Requests rejected by a role's limit or after wrong passwords", limited)?;
     let dry_run = app.auth.dry_run.total.load(Ordering::Relaxed);
     page.counter(
         "access_would_reject",
         "Requests that would have been rejected with authentication enabled",
         dry_run,
-    );
+    )?;
     let tokens = coracle_app::auth::token_expiry::TokenExpiries::of(app);
     let earliest = tokens.earliest.map(|end| end.0 / 1000);
-    page.optional_gauge("token_expiry_timestamp_seconds", "When the next access token expires", earliest);
-    page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len());
-    page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped());
+    page.optional_gauge("token_expiry_timestamp_seconds", "When the next access token expires", earliest)?;
+    page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len())?;
+    page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped())
 }

@@ -1,0 +1,62 @@
+//! Collects the metrics that are read from the node on each scrape.
+
+use std::fmt;
+
+use coracle_app::App;
+use coracle_app::auth::ReadFilter;
+use coracle_app::cluster::{self, health};
+use coracle_app::metrics::object_counts::{
+    FinishedCount, LockTotals, ObjectCounts, QueueTotals, SubscriptionTotals,
+};
+use coracle_raft::storage::files::DiskSpace;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+
+use super::samples::Samples;
+use super::{contents, node, process};
+
+/// The collector of one scrape. A [`Collector`] can neither wait nor take arguments, so this holds the values that
+/// must be awaited and the caller's read filter.
+pub struct NodeCollector {
+    app: App,
+    read_filter: ReadFilter,
+    locks: Option<FinishedCount<LockTotals>>,
+    queues: Option<FinishedCount<QueueTotals>>,
+    subscriptions: Option<FinishedCount<SubscriptionTotals>>,
+    disk: Option<DiskSpace>,
+}
+
+impl NodeCollector {
+    pub async fn new(app: &App, counts: &ObjectCounts, read_filter: &ReadFilter) -> Self {
+        let locks = counts.locks(app).await;
+        let queues = counts.queues(app, health::figures(app).now).await;
+        let subscriptions = counts.subscriptions(app, health::figures(app).now).await;
+        let disk = health::disk(app).await;
+        Self { app: app.clone(), read_filter: read_filter.clone(), locks, queues, subscriptions, disk }
+    }
+}
+
+impl Collector for NodeCollector {
+    fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        let Self { app, read_filter, locks, queues, subscriptions, disk } = self;
+        let (status, figures) = (cluster::status(app), health::figures(app));
+        let page = &mut Samples(encoder);
+        node::consensus(page, &status, &figures)?;
+        node::members(page, &figures)?;
+        node::storage(page, &status, &figures)?;
+        contents::state(page, &status, &figures, &health::state_size(app))?;
+        contents::object_counts(page, locks.as_ref(), queues.as_ref(), subscriptions.as_ref(), read_filter)?;
+        process::machine(page, &status, &figures, *disk)?;
+        process::load(page, app)?;
+        process::rejections(page, app)?;
+        process::unauthenticated_ports(page, app)?;
+        process::access(page, app)?;
+        process::backups(page, app)
+    }
+}
+
+impl fmt::Debug for NodeCollector {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("NodeCollector").finish_non_exhaustive()
+    }
+}
