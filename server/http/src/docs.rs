@@ -2,12 +2,15 @@
 
 pub mod home;
 pub mod html;
+mod moved;
 pub mod search;
 
 use std::fmt::Write as _;
+use std::sync::OnceLock;
 
 use coracle_api::{Code, Problem};
 use http::{StatusCode, header};
+use pulldown_cmark::{Event, HeadingLevel, Parser, Tag, TagEnd};
 
 use crate::message::Response;
 use crate::request::call::HttpCall;
@@ -17,64 +20,14 @@ use crate::response::respond;
 /// Every page by its name, such as `recipes/locks`.
 const PAGES: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/pages.rs"));
 
-/// The navigation sidebar, in display order. All other pages are reachable by links from these.
-const CONTENTS: &[(&str, &[&str])] = &[
-    (
-        "Guide",
-        &[
-            "quickstart",
-            "migration/from-zookeeper-consul-redis",
-            "migration/etcd-compatibility",
-            "migration/etcd-v2",
-            "operations/install",
-            "operations/clustering",
-            "operations/authentication",
-            "operations/access-tokens",
-            "operations/tls",
-            "operations/peer-authentication",
-            "operations/sizing",
-            "operations/upgrade",
-            "operations/backup-restore",
-            "migration/import-from-etcd",
-            "operations/monitoring",
-            "operations/tracing",
-        ],
-    ),
-    (
-        "Recipes",
-        &[
-            "recipes/keys",
-            "recipes/services",
-            "recipes/locks",
-            "recipes/semaphores",
-            "recipes/elections",
-            "recipes/queues",
-            "recipes/barrier-queues",
-            "recipes/topics",
-            "recipes/barriers",
-            "recipes/groups",
-            "recipes/counters",
-            "recipes/transactions",
-        ],
-    ),
-    (
-        "Reference",
-        &[
-            "reference/http-api",
-            "reference/errors/README",
-            "concepts/consistency-and-guarantees",
-            "concepts/limitations",
-            "reference/performance",
-            "reference/glossary",
-        ],
-    ),
-];
+/// The page whose sections and links are the table of contents.
+const INDEX: &str = "README";
 
-/// `GET /docs/{page}`
+/// `GET /docs/{page}`. A page that has moved is also served at its old URL.
 pub async fn page(call: HttpCall) -> HandlerResult {
     let name = call.uri.path().strip_prefix("/docs/").unwrap_or_default().trim_end_matches(".md").to_owned();
     call.query.finish()?;
-    let Some((name, text)) = find(&name) else {
+    let Some((name, text)) = find(&name).or_else(|| moved::find(&name)) else {
         return Err(Problem::new(
             Code::RouteNotFound,
             format!("documentation page not found; see /docs for the contents page={name:?}"),
@@ -123,8 +76,8 @@ fn problem_text(code: Code, page: &str) -> String {
     let head =
         format!("{code}\n\n{}.\n\nstatus: {}\nretry: {retry}\neffect: {effect}", code.title(), code.status());
     // Skip the lines that repeat the header above, and code fences.
-    let said = [format!("`{code}`"), "- retry:".to_owned(), "- effect:".to_owned(), "```".to_owned()];
-    let body = page.lines().skip(1).filter(|line| !said.iter().any(|said| line.starts_with(said)));
+    let repeated = [format!("`{code}`"), "- retry:".to_owned(), "- effect:".to_owned(), "```".to_owned()];
+    let body = page.lines().skip(1).filter(|line| !repeated.iter().any(|start| line.starts_with(start)));
     let prose = body.collect::<Vec<_>>().join("\n").replace("**", "").replace('`', "");
     format!("{head}\n\n{}\n", prose.trim())
 }
@@ -147,47 +100,52 @@ fn title(text: &str) -> &str {
     text.lines().next().unwrap_or_default().trim_start_matches('#').trim()
 }
 
-/// Renders the sidebar: a search form and the table of contents.
-pub fn contents() -> String {
-    let mut nav = String::from(
-        "<form action=\"/docs\"><input type=\"search\" name=\"q\" placeholder=\"Search\" aria-label=\"Search\"></form>",
-    );
-    for (heading, pages) in CONTENTS {
-        let _ = write!(nav, "<b>{heading}</b>");
-        for (name, text) in pages.iter().filter_map(|name| find(name)) {
-            let _ = write!(nav, "<a href=\"{}\">{}</a>", url_path(name), html::escaped(title(text)));
+/// Returns the sidebar: a search form and the table of contents.
+pub fn contents() -> &'static str {
+    static HTML: OnceLock<String> = OnceLock::new();
+    HTML.get_or_init(|| {
+        format!(
+            "<form action=\"/docs\"><input type=\"search\" name=\"q\" placeholder=\"Search\" aria-label=\"Search\">\
+             </form>{}<b>API</b><a href=\"/docs\">API reference</a>",
+            navigation(find(INDEX).unwrap_or_default().1)
+        )
+    })
+}
+
+/// Renders the `##` headings of the manual's index, each followed by the links of its section.
+fn navigation(index: &str) -> String {
+    let (mut nav, mut label, mut target) = (String::new(), String::new(), None);
+    for event in Parser::new(index) {
+        match event {
+            Event::Start(Tag::Heading { .. }) => label.clear(),
+            Event::Start(Tag::Link { dest_url, .. }) => {
+                label.clear();
+                // Links before the first section belong to the introduction.
+                target = html::resolve_link(INDEX, &dest_url).filter(|_| !nav.is_empty());
+            }
+            Event::Text(text) | Event::Code(text) => label.push_str(&html::escaped(&text)),
+            Event::End(TagEnd::Heading(HeadingLevel::H2)) => {
+                let _ = write!(nav, "<b>{label}</b>");
+            }
+            Event::End(TagEnd::Link) => {
+                if let Some(url) = target.take() {
+                    let _ = write!(nav, "<a href=\"{}\">{label}</a>", html::escaped(&url));
+                }
+            }
+            _ => {}
         }
     }
-    nav.push_str("<a href=\"/docs\">API reference</a>");
     nav
 }
 
 /// Wraps `main` in a complete HTML page with the sidebar.
 fn with_sidebar(title: &str, main: &str) -> String {
-    html::document(title, &contents(), main)
+    html::document(title, contents(), main)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn all_links_resolve() {
-        for (name, text) in PAGES {
-            let page = with_sidebar(title(text), &html::page(name, text));
-            for link in page.split("href=\"/").skip(1).filter_map(|rest| rest.split('"').next()) {
-                let (path, anchor) = link.split_once('#').unwrap_or((link, ""));
-                let path = path.replace("problems/", "docs/reference/errors/");
-                let Some(target) = path.strip_prefix("docs/") else {
-                    assert!(["docs", "openapi.json"].contains(&&*path), "{name}: /{link}");
-                    continue;
-                };
-                let (to, text) = find(target).unwrap_or_else(|| panic!("{name}: /{link}"));
-                let has_it = anchor.is_empty() || html::page(to, text).contains(&format!("id=\"{anchor}\""));
-                assert!(has_it, "{name}: /{link}");
-            }
-        }
-    }
 
     #[test]
     fn every_problem_says_what_to_do() {
@@ -199,9 +157,13 @@ mod tests {
     }
 
     #[test]
-    fn all_sidebar_pages_exist() {
-        for name in CONTENTS.iter().flat_map(|(_, pages)| *pages) {
-            assert!(find(name).is_some(), "{name}");
-        }
+    fn navigation_has_the_sections_and_links_of_the_index() {
+        let index = "# Manual\n\nSee [this](quickstart.md).\n\n## A & B\n\n- [`Locks`](recipes/locks.md): text\n\
+            - [Source](../README.md)\n\n## C\n\n- [Recipes](recipes/README.md)\n";
+        assert_eq!(
+            navigation(index),
+            "<b>A &amp; B</b><a href=\"/docs/recipes/locks\">Locks</a><b>C</b><a href=\"/docs/recipes\">Recipes</a>"
+        );
+        assert!(contents().contains("<a href=\"/docs/quickstart\">"));
     }
 }

@@ -33,16 +33,19 @@ type MemberRow = [String; 3];
 /// `GET /`
 pub async fn show(call: HttpCall) -> HandlerResult {
     call.query.finish()?;
-    let proof = RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
+    let credentials =
+        RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
     let is_known = || {
-        call.state.authenticate_cached(&call.client.visitor, &proof).is_some_and(|auth| !auth.is_anonymous())
+        call.state
+            .authenticate_cached(&call.client.visitor, &credentials)
+            .is_some_and(|auth| !auth.is_anonymous())
     };
     let (state, rows) = if !call.state.requires_authentication() || is_known() {
         cluster(&call)
     } else {
         (AUTH_REQUIRED.to_owned(), Vec::new())
     };
-    let open: Vec<String> = exposure::exposed_ports(&call.state).map(|door| door.to_string()).collect();
+    let open: Vec<String> = exposure::exposed_ports(&call.state).map(|port| port.to_string()).collect();
     Ok(if super::is_browser(&call) {
         super::html_response(&call, &super::with_sidebar("Coracle", &html(&state, &open, &rows)))
     } else {
@@ -78,8 +81,8 @@ fn printable(text: &str) -> String {
 
 fn text(state: &str, open: &[String], members: &[MemberRow]) -> String {
     let mut out = format!("{TITLE}\n{TAGLINE}\n{state}\n");
-    for door in open {
-        let _ = writeln!(out, "\nWARNING: {door}");
+    for port in open {
+        let _ = writeln!(out, "\nWARNING: {port}");
     }
     if !members.is_empty() {
         out.push_str("\nMembers:\n");
@@ -96,8 +99,8 @@ fn text(state: &str, open: &[String], members: &[MemberRow]) -> String {
 
 fn html(state: &str, open: &[String], members: &[MemberRow]) -> String {
     let mut out = format!("<h1>{TITLE}</h1><p>{TAGLINE}</p><p>{}</p>", escaped(state));
-    for door in open {
-        let _ = write!(out, "<p><strong>Warning:</strong> {}</p>", escaped(door));
+    for port in open {
+        let _ = write!(out, "<p><strong>Warning:</strong> {}</p>", escaped(port));
     }
     out.push_str(if members.is_empty() { "<table>" } else { "<h2>Members</h2><table>" });
     // A member's URL is not rendered as a link, because a joining node can advertise any string.

@@ -84,12 +84,21 @@ fn rewrite_event<'a>(page: &str, event: Event<'a>, is_dead: &mut bool) -> Option
 }
 
 /// Resolves a link on `page` to a URL, or returns `None` if its target is not served.
-fn resolve_link(page: &str, link: &str) -> Option<String> {
-    if link.starts_with('#') || link.starts_with("http://") || link.starts_with("https://") {
+pub fn resolve_link(page: &str, link: &str) -> Option<String> {
+    if link.starts_with('#') || is_external(link) {
         return Some(link.to_owned());
     }
-    let (file, anchor) =
-        link.split_once('#').map_or((link, String::new()), |(file, at)| (file, format!("#{at}")));
+    let (name, _) = find(&linked_page(page, link)?)?;
+    Some(url_path(name) + link.find('#').map_or("", |at| &link[at..]))
+}
+
+fn is_external(link: &str) -> bool {
+    link.starts_with("http://") || link.starts_with("https://")
+}
+
+/// Returns the name that a relative link on `page` refers to, or `None` if it is not a Markdown file within the manual.
+fn linked_page(page: &str, link: &str) -> Option<String> {
+    let file = link.split_once('#').map_or(link, |(file, _)| file);
     let mut path: Vec<&str> = page.split('/').collect();
     path.pop();
     for part in file.strip_suffix(".md")?.split('/') {
@@ -99,6 +108,46 @@ fn resolve_link(page: &str, link: &str) -> Option<String> {
             part => path.push(part),
         }
     }
-    let (name, _) = find(&path.join("/"))?;
-    Some(url_path(name) + &anchor)
+    Some(path.join("/"))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashMap;
+
+    use super::*;
+    use crate::docs::PAGES;
+
+    /// Checks the Markdown, because rendering turns a link to a missing page into plain text.
+    #[test]
+    fn all_links_resolve() {
+        let rendered: HashMap<_, _> = PAGES.iter().map(|(name, text)| (*name, page(name, text))).collect();
+        let mut broken = Vec::new();
+        for (name, text) in PAGES {
+            for event in Parser::new_ext(text, Options::ENABLE_TABLES) {
+                let Event::Start(Tag::Link { dest_url: link, .. }) = event else { continue };
+                let target =
+                    if link.starts_with('#') { Some((*name).to_owned()) } else { linked_page(name, &link) };
+                let Some(target) = target.filter(|_| !is_external(&link)) else { continue };
+                let id =
+                    link.split_once('#').map(|(_, anchor)| format!("id=\"{anchor}\"")).unwrap_or_default();
+                if !rendered.get(&*target).is_some_and(|html| html.contains(&id)) {
+                    broken.push(format!("{name}: {link}"));
+                }
+            }
+        }
+        assert!(broken.is_empty(), "{broken:#?}");
+    }
+
+    #[test]
+    fn links_become_served_urls() {
+        for (link, url) in [
+            ("keys.md#a", Some("/docs/recipes/keys#a")),
+            ("README.md", Some("/docs/recipes")),
+            ("../reference/errors/lock_held.md", Some("/problems/lock_held")),
+            ("../../README.md", None),
+        ] {
+            assert_eq!(resolve_link("recipes/locks", link).as_deref(), url, "{link}");
+        }
+    }
 }

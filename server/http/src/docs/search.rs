@@ -65,11 +65,11 @@ fn search(words: &str) -> Vec<Section> {
 
 /// Splits a page at its headings. A line that starts with `#` inside a code block is not a heading.
 fn sections(page: &'static str, text: &'static str) -> Vec<Section> {
-    let (mut heads, mut at, mut in_program) = (vec![0], 0, false);
+    let (mut heads, mut at, mut in_code) = (vec![0], 0, false);
     for line in text.split_inclusive('\n') {
         if line.starts_with("```") {
-            in_program = !in_program;
-        } else if line.starts_with('#') && !in_program && at > 0 {
+            in_code = !in_code;
+        } else if line.starts_with('#') && !in_code && at > 0 {
             heads.push(at);
         }
         at += line.len();

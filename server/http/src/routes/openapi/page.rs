@@ -62,7 +62,7 @@ impl ReferencePage {
             let _ = write!(main, "<h3 id=\"{name}\"><a href=\"#{name}\">{name}</a></h3>");
             render_schema(schema, &mut main);
         }
-        html::document("Coracle", &(docs::contents() + &nav), &main)
+        html::document("Coracle", &(docs::contents().to_owned() + &nav), &main)
     }
 
     fn operation(&self, (method, path): &Operation, nav: &mut String, out: &mut String) {
