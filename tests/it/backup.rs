@@ -47,7 +47,7 @@ async fn fails(folder: &Path, url: &str, line: &str, code: i32, says: &str) {
     assert!(output.status.code() == Some(code) && said.contains(says), "{line}: {}: {said}", output.status);
 }
 
-/// No node is asked, so none is named.
+/// Runs `snapshot verify`. It contacts no node, so it gets no URL.
 async fn verified(folder: &Path, file: &str) -> Value {
     json(folder, "", &format!("snapshot verify {file}")).await
 }
@@ -96,7 +96,7 @@ async fn follower_backup_has_every_resource_type_at_one_revision() {
     assert_eq!(found["bytes"], fs::metadata(folder.join("all.snap")).unwrap().len());
     assert_eq!(mode(&folder.join("all.snap")), 0o600);
 
-    // The same by a pipe, by HTTP alone, and by the line that `--curl` shows.
+    // Get the same backup through a pipe, over plain HTTP, and with the command that `--curl` prints.
     fs::write(folder.join("piped"), printed(folder, &url, "snapshot save -").await).unwrap();
     let mut verify = command(folder, "", "snapshot verify -");
     let piped = verify.stdin(fs::File::open(folder.join("piped")).unwrap()).output().await.unwrap();
@@ -125,7 +125,7 @@ async fn backup_under_load_has_all_acknowledged_writes_and_no_partial_ones() {
             let put =
                 |end| serde_json::json!({"op": "put", "key": format!("{end}/{n}"), "value": "v".repeat(500)});
             let body = serde_json::json!({"then": [put("a"), put("z")]}).to_string();
-            // A loaded machine may change its leader.
+            // On a busy machine, a write may fail because the leader changes.
             let reply = http.post("/v1/txn", body).timeout(wait::TIMEOUT).send().await;
             if let Some(reply) = reply.ok().filter(|reply| reply.status == 200) {
                 acknowledged.store(reply.revision(), Ordering::Relaxed);

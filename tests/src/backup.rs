@@ -35,7 +35,7 @@ pub struct BackupBenchmark {
     pub size: usize,
 }
 
-/// What was measured.
+/// The results of the backup measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct BackupResults {
     pub file_bytes: u64,
@@ -46,7 +46,7 @@ pub struct BackupResults {
     pub restored: Duration,
     pub before: ClientLatencies,
     pub during: ClientLatencies,
-    /// By how much the node's resident memory had grown at the end of the save.
+    /// The growth of the node's resident memory by the end of the save.
     pub grown: u64,
 }
 
@@ -89,7 +89,7 @@ impl BackupBenchmark {
     /// If a write fails.
     pub async fn load(self, http: &HttpClient) -> Result<()> {
         let together = (TXN_LIMITS.0 / self.size.max(1)).clamp(1, TXN_LIMITS.1);
-        // Drawing or escaping each value would take minutes in a debug build.
+        // Generating or escaping each value would take minutes in a debug build.
         let letters = &Alphanumeric.sample_string(&mut rand::rng(), LETTERS.min(self.bytes) + self.size);
         let writes = (0..self.keys()).step_by(together).map(|start| async move {
             let put = |key| {
@@ -105,7 +105,7 @@ impl BackupBenchmark {
         futures::stream::iter(writes).buffer_unordered(LOADERS).try_collect().await
     }
 
-    /// Loads one node, saves a backup of it, and restores that as another one.
+    /// Loads one node, saves a backup of it, and restores the backup to a second node.
     ///
     /// # Errors
     /// If anything fails, or the file does not have all keys.
@@ -150,7 +150,7 @@ async fn wait_for_checkpoint(http: &HttpClient) -> Result<()> {
     Ok(())
 }
 
-/// How long `coracle snapshot … FILE` takes, and what it prints.
+/// Runs `coracle snapshot … FILE`, and returns its duration and output.
 async fn time_snapshot_command(words: &[&str], file: &Path) -> Result<(Duration, Value)> {
     let start = Instant::now();
     let output =

@@ -10,10 +10,10 @@ use rcgen::{
     date_time_ymd,
 };
 
-/// Makes TLS work in this process.
+/// Installs the TLS crypto provider for this process.
 ///
 /// # Panics
-/// If something else did before.
+/// If a provider was already installed elsewhere.
 #[allow(deprecated, reason = "ring has no post-quantum key exchange, which ADR 0007 accepts")]
 pub fn install_crypto() {
     static ONCE: Once = Once::new();
@@ -22,7 +22,7 @@ pub fn install_crypto() {
     });
 }
 
-/// A certificate authority and the folder its files go to.
+/// A CA and the directory for its files.
 pub struct TestCa {
     issuer: CertifiedIssuer<'static, KeyPair>,
     folder: PathBuf,
@@ -50,7 +50,7 @@ impl TestCertificate {
 
 impl TestCa {
     /// # Panics
-    /// If it cannot be made.
+    /// If the CA cannot be created.
     #[must_use]
     pub fn new(folder: &Path, name: &str) -> Self {
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
@@ -64,7 +64,7 @@ impl TestCa {
         Self { issuer, folder: folder.to_owned(), name: name.to_owned() }
     }
 
-    /// The file with its certificate.
+    /// Returns the path of the CA's certificate.
     #[must_use]
     pub fn file(&self) -> PathBuf {
         self.folder.join(format!("{}.pem", self.name))
@@ -91,7 +91,7 @@ impl TestCa {
         self.issue_with(name, |params| params.not_after = date_time_ymd(year, 1, 1))
     }
 
-    /// Writes its revocation list, always to the same file.
+    /// Writes the CA's revocation list, always to the same file.
     #[must_use]
     pub fn revoke(&self, revoked: &[&TestCertificate]) -> PathBuf {
         self.revoke_until(2100, revoked)
@@ -100,7 +100,7 @@ impl TestCa {
     /// Like [`Self::revoke`], with the list's next update due in `year`.
     ///
     /// # Panics
-    /// If it cannot be made.
+    /// If the list cannot be created.
     #[must_use]
     pub fn revoke_until(&self, year: i32, revoked: &[&TestCertificate]) -> PathBuf {
         let entry = |one: &&TestCertificate| RevokedCertParams {

@@ -95,7 +95,7 @@ impl Cluster {
         .await
     }
 
-    /// Index of a running node that does not lead.
+    /// Returns the index of a running follower.
     ///
     /// # Panics
     /// If there is none.

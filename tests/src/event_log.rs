@@ -9,7 +9,7 @@ use crate::http::HttpClient;
 /// One change of one key or claim.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Event {
-    /// `kv`, `locks`, `sessions`
+    /// The resource type, such as `kv`, `locks` or `sessions`.
     pub family: String,
     pub op: String,
     /// The key, or the name of the object.
@@ -20,13 +20,13 @@ pub struct Event {
     pub create: bool,
     pub cause: Option<String>,
     pub session: Option<String>,
-    /// The part of the object: a message, a member.
+    /// The item within the object, such as a message or a member.
     pub item: Option<String>,
     pub token: Option<u64>,
     pub mode: Option<String>,
 }
 
-/// All that one revision changed.
+/// All changes of one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub revision: u64,
@@ -40,10 +40,10 @@ pub struct EventLog {
 }
 
 impl Change {
-    /// From a frame `change`.
+    /// Parses a `change` frame.
     ///
     /// # Panics
-    /// If the frame is none.
+    /// If the frame is not a `change` frame.
     #[must_use]
     pub fn parse(frame: &Value) -> Self {
         let events = frame["events"].as_array().unwrap_or_else(|| panic!("no events in {frame}"));
@@ -93,7 +93,7 @@ impl EventLog {
         }
     }
 
-    /// Newest revision in it.
+    /// Returns the newest revision in the log.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.changes.last().map_or(0, |change| change.revision)

@@ -57,10 +57,10 @@ pub async fn measure(kills: u32) -> Result<FailoverResults> {
     Ok(figures)
 }
 
-/// How long it takes until a write through one of the other nodes is acknowledged.
+/// Returns the time until a write through one of the other nodes is acknowledged.
 ///
 /// # Panics
-/// If none is.
+/// If no write is acknowledged.
 pub async fn time_until_write_succeeds(nodes: &[HttpClient], except: usize) -> Duration {
     let start = Instant::now();
     let mut node = except;

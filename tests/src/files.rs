@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 /// Copies a directory recursively.
 ///
 /// # Panics
-/// If it cannot.
+/// If the copy fails.
 pub fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).expect("a folder");
     for entry in fs::read_dir(from).expect("a folder") {
@@ -23,7 +23,7 @@ pub fn copy(from: &Path, to: &Path) {
 /// Replaces the directory `place` with a copy of `copied`.
 ///
 /// # Panics
-/// If it cannot.
+/// If the directory cannot be replaced.
 pub fn restore(copied: &Path, place: &Path) {
     let _ = fs::remove_dir_all(place);
     copy(copied, place);
@@ -51,7 +51,7 @@ pub fn with_suffix(folder: &Path, suffix: &str) -> Vec<PathBuf> {
 /// Returns the offset after the file's last non-zero byte.
 ///
 /// # Panics
-/// If it cannot be read.
+/// If the file cannot be read.
 #[must_use]
 pub fn used_length(path: &Path) -> usize {
     let bytes = fs::read(path).expect("a file");
@@ -61,7 +61,7 @@ pub fn used_length(path: &Path) -> usize {
 /// Changes one byte.
 ///
 /// # Panics
-/// If it cannot.
+/// If the file cannot be read or written.
 pub fn flip_byte(path: &Path, offset: usize) {
     let mut bytes = fs::read(path).expect("a file");
     bytes[offset] ^= 0x40;
@@ -71,7 +71,7 @@ pub fn flip_byte(path: &Path, offset: usize) {
 /// Writes these bytes at an offset.
 ///
 /// # Panics
-/// If it cannot.
+/// If the file cannot be written.
 pub fn overwrite(path: &Path, offset: usize, with: &[u8]) {
     let mut bytes = fs::read(path).expect("a file");
     let end = offset + with.len();

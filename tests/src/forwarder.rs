@@ -57,7 +57,7 @@ impl Forwarder {
     /// # Panics
     /// If the kernel does not support socket filters.
     pub fn drop_traffic(&self, choice: impl Fn(&[u8]) -> bool + Send + Sync + 'static) {
-        /// `BPF_RET | BPF_K`: keep so many bytes of each packet.
+        /// `BPF_RET | BPF_K`, which returns the number of bytes of each packet to keep.
         const KEEP: u16 = 6;
         self.state.send_modify(|state| {
             for connection in state.connections.iter().filter_map(Weak::upgrade) {

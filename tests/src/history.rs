@@ -56,7 +56,7 @@ pub enum ActionResult {
     Released,
 }
 
-/// What the client knows afterwards.
+/// The outcome of an action, as far as the client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Ok {
@@ -82,7 +82,7 @@ pub struct Op {
     pub client: usize,
     pub call: Duration,
     pub ret: Duration,
-    /// How often it was sent, each time with the same Idempotency-Key.
+    /// The number of attempts, all with the same `Idempotency-Key`.
     pub attempts: u32,
     pub action: Action,
     pub outcome: Outcome,

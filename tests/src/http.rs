@@ -20,7 +20,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// `base` is such as `http://127.0.0.1:7070`.
+    /// Creates a client for a base URL such as `http://127.0.0.1:7070`.
     #[must_use]
     pub fn new(base: &str) -> Self {
         Self::with(base, |builder| builder)
@@ -29,7 +29,7 @@ impl HttpClient {
     /// Creates a client with custom settings, such as certificates.
     ///
     /// # Panics
-    /// If the client cannot be made.
+    /// If the client cannot be built.
     #[must_use]
     pub fn with(
         base: &str,
@@ -115,10 +115,10 @@ impl HttpClient {
         })
     }
 
-    /// `GET` of a stream that must open with 200.
+    /// Opens a stream with `GET`, and asserts that the status is 200.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the request fails or has another status.
     pub async fn watch(&self, path: &str) -> FrameReader {
         let frames = self.stream(Method::GET, path).await.expect("a stream");
         assert_eq!(frames.status, 200, "{path}: {:?}", frames.line);
@@ -180,7 +180,7 @@ impl TestRequest {
     /// Sends the request and asserts that the response has this status.
     ///
     /// # Panics
-    /// If it has another, or there is none.
+    /// If there is no response, or it has another status.
     pub async fn expect(self, status: u16) -> TestResponse {
         let reply = self.send().await.unwrap_or_else(|error| panic!("{error:#}"));
         assert_eq!(reply.status, status, "{} answered {:?}", reply.line, reply);
@@ -190,7 +190,7 @@ impl TestRequest {
     /// Sends the request and asserts that the response is an error with this status and code.
     ///
     /// # Panics
-    /// If it is not.
+    /// If there is no response, or it has another status or code.
     pub async fn expect_error(self, status: u16, code: &str) -> TestResponse {
         let reply = self.expect(status).await;
         reply.check_problem();
@@ -220,7 +220,7 @@ impl TestResponse {
         serde_json::from_slice(&self.body).unwrap_or_default()
     }
 
-    /// The code of a problem; empty if there is none.
+    /// Returns the error code, or an empty string if there is none.
     #[must_use]
     pub fn code(&self) -> String {
         self.json()["code"].as_str().unwrap_or_default().to_owned()
@@ -231,7 +231,7 @@ impl TestResponse {
         self.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default()
     }
 
-    /// `Coracle-Revision`; 0 if there is none.
+    /// Returns the `Coracle-Revision` header, or 0 if it is missing.
     #[must_use]
     pub fn revision(&self) -> u64 {
         self.header("coracle-revision").parse().unwrap_or(0)
@@ -258,7 +258,7 @@ impl TestResponse {
     /// Asserts that this error response has all standard fields, and that they are consistent.
     ///
     /// # Panics
-    /// If not.
+    /// If a field is missing or inconsistent.
     pub fn check_problem(&self) {
         assert_eq!(self.header("content-type"), "application/problem+json", "{self:?}");
         let problem = self.json();
@@ -295,7 +295,7 @@ impl FrameReader {
     /// Returns the next line, or `None` if the stream has ended or failed.
     ///
     /// # Panics
-    /// If none comes within the time.
+    /// If no line arrives in time.
     pub async fn line_within(&mut self, timeout: Duration) -> Option<String> {
         let next = async {
             let mut searched = 0;
@@ -316,7 +316,7 @@ impl FrameReader {
             .unwrap_or_else(|_| panic!("no line within {timeout:?} from {}", self.line))
     }
 
-    /// The next frame; `None` at the end.
+    /// Returns the next frame, or `None` if the stream has ended.
     ///
     /// # Panics
     /// If no frame arrives in time, or it is not JSON.
@@ -326,15 +326,15 @@ impl FrameReader {
     }
 
     /// # Panics
-    /// If none comes in 10 s.
+    /// If no frame arrives within 10 s.
     pub async fn next(&mut self) -> Option<Value> {
         self.next_within(Duration::from_secs(10)).await
     }
 
-    /// Skips frames until one of this type comes.
+    /// Skips frames until one of this type arrives.
     ///
     /// # Panics
-    /// If the stream ends before.
+    /// If the stream ends first.
     pub async fn until(&mut self, kind: &str, timeout: Duration) -> Value {
         let end = std::time::Instant::now() + timeout;
         loop {

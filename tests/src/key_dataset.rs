@@ -14,7 +14,7 @@ const KEYS_PER_TXN: usize = 128;
 /// Number of concurrent transactions.
 const CLIENTS: usize = 16;
 
-/// How many keys of what size.
+/// The number and size of the keys to load.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyDataset {
     pub keys: usize,
@@ -22,11 +22,11 @@ pub struct KeyDataset {
     pub bytes: usize,
 }
 
-/// What was measured.
+/// The results of the restart measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct RestartResults {
     pub load: Duration,
-    /// From the start of the process after `kill -9` to the first good `/readyz`.
+    /// Time from the process start after `kill -9` to the first successful `/readyz`.
     pub ready: Duration,
     pub resident_before: u64,
     pub resident_after: u64,

@@ -27,11 +27,11 @@ pub struct MassExpiry {
     pub within: Duration,
 }
 
-/// What was measured.
+/// The results of the expiry measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpiryResults {
     pub opened: Duration,
-    /// From the moment they run out to the last expiry.
+    /// Time from the sessions' deadline to the last expiry.
     pub gone: Duration,
     /// Number of log entries that expired sessions.
     pub entries: usize,
@@ -98,7 +98,7 @@ impl MassExpiry {
         })
     }
 
-    /// A key with a ttl is a session of its own.
+    /// Opens the sessions by writing keys with a ttl, each of which gets a private session.
     async fn open(self, nodes: &[HttpClient], end: Instant) -> Result<()> {
         let puts = (0..self.sessions).map(|session| {
             let node = &nodes[session % nodes.len()];
@@ -139,7 +139,7 @@ enum RequestLatency {
     Release(Duration),
 }
 
-/// Keep a short session, and time each renewal.
+/// Keeps a short session alive, and times each renewal.
 async fn keep(node: HttpClient, stop: Arc<AtomicBool>) -> Result<Vec<RequestLatency>> {
     let session = node.post("/v1/sessions", r#"{"ttl":"3s"}"#).send().await?.string("id");
     let mut took = Vec::new();
@@ -153,7 +153,7 @@ async fn keep(node: HttpClient, stop: Arc<AtomicBool>) -> Result<Vec<RequestLate
     Ok(took)
 }
 
-/// Take a lock and release it, and time each release.
+/// Acquires and releases a lock repeatedly, and times each release.
 async fn lock(node: HttpClient, number: usize, stop: Arc<AtomicBool>) -> Result<Vec<RequestLatency>> {
     let session = node.post("/v1/sessions", r#"{"ttl":"1m"}"#).send().await?.string("id");
     let mut took = Vec::new();
@@ -170,7 +170,7 @@ async fn lock(node: HttpClient, number: usize, stop: Arc<AtomicBool>) -> Result<
     Ok(took)
 }
 
-/// The times of all renewals, and of all releases.
+/// Returns the latencies of all renewals and of all releases.
 async fn gather(others: Vec<JoinHandle<Result<Vec<RequestLatency>>>>) -> Result<[Vec<Duration>; 2]> {
     let mut times = [Vec::new(), Vec::new()];
     for other in others {

@@ -20,7 +20,7 @@ pub const START_TIMEOUT: Duration = Duration::from_secs(30);
 /// A running or stopped node. Dropping it kills its process.
 pub struct Node {
     pub name: String,
-    /// An address of this machine.
+    /// The local IP address that the node listens on.
     host: String,
     pub listen: u16,
     pub peer: u16,
@@ -37,7 +37,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node with ports of its own and files under `folder`; not started.
+    /// Creates a node with its own ports and with files under `folder`, without starting it.
     #[must_use]
     pub fn new(name: &str, folder: &Path) -> Self {
         let (listen, peer) = (ports::reserve(), ports::reserve());
@@ -97,13 +97,13 @@ impl Node {
         self.http.base().to_owned()
     }
 
-    /// `HOST:PORT` for clients.
+    /// Returns the client address as `HOST:PORT`.
     #[must_use]
     pub fn address(&self) -> String {
         format!("{}:{}", self.host, self.listen)
     }
 
-    /// `HOST:PORT` for peers.
+    /// Returns the peer address as `HOST:PORT`.
     #[must_use]
     pub fn peer_address(&self) -> String {
         format!("{}:{}", self.host, self.peer)
@@ -147,11 +147,11 @@ impl Node {
     /// Starts the process.
     ///
     /// # Panics
-    /// If it runs already, or cannot be started.
+    /// If the process is already running, or cannot be started.
     pub fn start(&mut self) {
         assert!(self.process.is_none(), "{} runs already", self.name);
         let output = open_log(&self.log);
-        // Not read: a test may have put a pipe there.
+        // Do not read the log file, because a test may have replaced it with a pipe.
         self.log_offset =
             std::fs::metadata(&self.log).map_or(0, |log| usize::try_from(log.len()).unwrap_or(0));
         let program = self.program.clone().unwrap_or_else(program::path);
@@ -190,7 +190,7 @@ impl Node {
         }
     }
 
-    /// Starts it and waits until it is ready.
+    /// Starts the node and waits until it is ready.
     pub async fn restart(&mut self) {
         self.start();
         self.ready().await;
@@ -199,7 +199,7 @@ impl Node {
     /// Waits for the process to end by itself.
     ///
     /// # Panics
-    /// If it does not in time, or does not run.
+    /// If the process is not running, or does not exit in time.
     pub async fn wait_for_exit(&mut self, timeout: Duration) -> ExitStatus {
         let end = Instant::now() + timeout;
         let process = self.process.as_mut().expect("the process was started");
@@ -250,7 +250,7 @@ impl Node {
         self.process.as_ref().expect("the process was started").id()
     }
 
-    /// kill -9, and waits until it is gone.
+    /// Kills the process with `SIGKILL`, and waits until it is gone.
     pub fn kill9(&mut self) {
         if let Some(mut process) = self.process.take() {
             let _ = process.kill();
@@ -270,7 +270,7 @@ impl Node {
     /// Sends `SIGTERM`, and expects a successful exit within 20 seconds.
     ///
     /// # Panics
-    /// If it does not.
+    /// If the process fails or does not exit in time.
     pub async fn terminate(&mut self) {
         self.signal(Signal::TERM);
         let status = self.wait_for_exit(Duration::from_secs(20)).await;
@@ -278,26 +278,26 @@ impl Node {
     }
 
     /// # Panics
-    /// If the process does not run.
+    /// If the process is not running.
     pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("a process id");
         kill_process(pid, signal).expect("a process of ours");
     }
 
-    /// What the node knows of its cluster.
+    /// Returns the node's view of its cluster.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the node does not respond.
     pub async fn status(&self) -> Result<Value> {
         let reply = self.http.get("/v1/cluster").timeout(Duration::from_secs(3)).send().await?;
         ensure!(reply.status == 200, "{reply:?}");
         Ok(reply.json())
     }
 
-    /// The revision of the node and the hash of its state at it.
+    /// Returns the node's revision and its state hash at that revision.
     ///
     /// # Errors
-    /// If it does not answer.
+    /// If the node does not respond.
     pub async fn state(&self) -> Result<(u64, String)> {
         let reply: TestResponse =
             self.http.get("/v1/maintenance/hash").timeout(Duration::from_secs(3)).send().await?;
@@ -320,7 +320,7 @@ impl Node {
     /// Resident memory in bytes.
     ///
     /// # Panics
-    /// If the process does not run.
+    /// If the process is not running.
     #[must_use]
     pub fn resident_bytes(&self) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("it runs");
@@ -331,7 +331,7 @@ impl Node {
     /// Returns the CPU time that the process has used, with a resolution of 10 ms.
     ///
     /// # Panics
-    /// If the process does not run.
+    /// If the process is not running.
     #[must_use]
     pub fn cpu_time(&self) -> Duration {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid())).expect("it runs");

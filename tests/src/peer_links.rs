@@ -30,7 +30,7 @@ impl PeerLinks {
         Self(cables)
     }
 
-    /// Where its peers reach a node.
+    /// Returns the address at which a node's peers reach it.
     #[must_use]
     pub fn address(&self, node: usize) -> &str {
         &self.0[node].address

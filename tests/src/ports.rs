@@ -15,7 +15,7 @@ const RANGE_VARIABLE: &str = "CORACLE_TEST_PORTS";
 /// Files of the ports this process owns.
 static OWNED: Mutex<Vec<File>> = Mutex::new(Vec::new());
 
-/// The first of the ports to choose from, and how many there are.
+/// Returns the first port and the length of the range to choose from.
 fn range() -> (u16, u16) {
     let Ok(others) = std::env::var(RANGE_VARIABLE) else { return (FIRST, COUNT) };
     let numbers =
@@ -28,7 +28,7 @@ fn range() -> (u16, u16) {
 /// Reserves a port on 127.0.0.1 until this process exits.
 ///
 /// # Panics
-/// If there is none.
+/// If no port is free.
 #[must_use]
 pub fn reserve() -> u16 {
     reserve_consecutive(1)
@@ -37,7 +37,7 @@ pub fn reserve() -> u16 {
 /// Reserves `length` consecutive ports, and returns the first.
 ///
 /// # Panics
-/// If there are none.
+/// If there is no such run of free ports.
 #[must_use]
 pub fn reserve_consecutive(length: u16) -> u16 {
     let folder = std::env::temp_dir().join("coracle-test-ports");

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 /// `CORACLE_BIN`, or the `coracle` that `cargo build -p coracle` left beside the running test, of the same profile.
 ///
 /// # Panics
-/// If there is none: nothing can be tested then.
+/// If the binary does not exist.
 #[must_use]
 pub fn path() -> PathBuf {
     if let Some(path) = std::env::var_os("CORACLE_BIN") {

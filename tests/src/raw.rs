@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// What came back: the bytes, and whether the other side closed.
+/// The received bytes, and whether the other side closed the connection.
 #[derive(Debug)]
 pub struct Exchange {
     pub bytes: Vec<u8>,
@@ -13,7 +13,7 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Status of each response in the bytes, in order, as far as they can be told by their first lines.
+    /// Returns the status of each response, in order, by scanning for status lines.
     #[must_use]
     pub fn statuses(&self) -> Vec<u16> {
         let text = String::from_utf8_lossy(&self.bytes);
@@ -33,7 +33,7 @@ impl Exchange {
 /// If the connection fails.
 pub async fn exchange(address: &str, bytes: &[u8], quiet: Duration) -> Exchange {
     let mut stream = TcpStream::connect(address).await.unwrap_or_else(|e| panic!("connect {address}: {e}"));
-    // The other side may close before it has read all: that is an answer too.
+    // Ignore write errors, because the other side may close before it has read everything.
     let _ = stream.write_all(bytes).await;
     read(&mut stream, quiet).await
 }

@@ -14,7 +14,7 @@ pub struct Item {
     pub session: Option<String>,
 }
 
-/// Every key with its states, by the revision from which they held; `None` while it did not exist.
+/// The states of every key, by the revision at which each began. `None` means that the key did not exist.
 #[derive(Debug, Default)]
 pub struct Replay {
     keys: BTreeMap<String, Vec<(u64, Option<Item>)>>,

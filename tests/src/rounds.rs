@@ -10,10 +10,10 @@ pub struct Rounds {
 }
 
 impl Rounds {
-    /// `few` rounds, or more with `CORACLE_SOAK=SECONDS`.
+    /// Runs `few` rounds, or more if `CORACLE_SOAK=SECONDS` is set.
     ///
     /// # Panics
-    /// If that is no number.
+    /// If `CORACLE_SOAK` is not a number.
     #[must_use]
     pub fn of(few: u32) -> Self {
         let soak = std::env::var("CORACLE_SOAK").ok();

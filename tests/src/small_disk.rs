@@ -8,7 +8,7 @@ use std::process::Command;
 
 use crate::skip;
 
-/// Mounted until it is dropped.
+/// A small file system, which is unmounted on drop.
 pub struct SmallDisk(PathBuf);
 
 impl SmallDisk {
@@ -22,7 +22,7 @@ impl SmallDisk {
     /// Mounts a copy-on-write Btrfs file system, backed by an `image` file of `mib` MiB.
     ///
     /// # Panics
-    /// If there is no place for the file.
+    /// If the image file cannot be created.
     #[must_use]
     pub fn btrfs(at: &Path, image: &Path, mib: u64) -> Option<Self> {
         fs::File::create(image).and_then(|file| file.set_len(mib << 20)).expect("an image");
@@ -51,7 +51,7 @@ impl SmallDisk {
     /// Resizes a tmpfs to `mib` MiB.
     ///
     /// # Panics
-    /// If it cannot be.
+    /// If the resize fails.
     pub fn resize(&self, mib: usize) {
         let size = format!("remount,size={mib}m");
         let resized = Command::new("mount").args(["-o", &size]).arg(&self.0).status();

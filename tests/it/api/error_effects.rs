@@ -28,7 +28,7 @@ async fn stopping_node_leaves_no_claim_after_reporting_no_effect() {
     let claims = [
         (format!("owner=session&session={claimant}"), ""),
         ("owner=ttl&ttl=5m".to_owned(), ""),
-        // Whoever repeats it finds its place.
+        // A client that retries this request finds its queue position.
         ("owner=key&ttl=5m".to_owned(), "again"),
         ("owner=kept&ttl=5m&keep=true".to_owned(), ""),
     ];

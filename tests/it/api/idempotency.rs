@@ -33,7 +33,7 @@ async fn a_retry_through_another_node_after_a_kill_has_one_effect() {
     assert_eq!(again.body, append.body);
     assert_eq!(again.header("location"), append.header("location"));
     cluster.nodes[leader].restart().await;
-    // Through the restarted node, and by the parameter.
+    // Retry through the restarted node, with the key as a query parameter.
     let again = cluster.nodes[leader].http().put("/v1/kv/a?idempotency_key=k1", "1").expect(201).await;
     assert_eq!(again.body, first.body);
     assert_eq!(other.get("/v1/kv?count_only=true").expect(200).await.number("count"), 2);
@@ -73,7 +73,7 @@ async fn every_mutation_is_remembered_over_a_restart_of_all() {
         let call = http.call(method.parse().expect("a method"), path).body(body.clone());
         let reply = call.header("idempotency-key", &format!("m{n}")).send().await.expect("an answer");
         if path.starts_with("/v1/locks/l/acquire") {
-            // That grant is over: to say it again would be untrue.
+            // That grant has ended, so replaying its response would be wrong.
             assert_eq!(reply.code(), "session_expired", "{reply:?}");
             continue;
         }
@@ -84,7 +84,7 @@ async fn every_mutation_is_remembered_over_a_restart_of_all() {
     assert_eq!(cluster.converged().await, state, "a retry changed the state");
 }
 
-/// How long something is still good for is said anew each time.
+/// Removes the remaining validity from a response, because it is recomputed for each retry.
 fn without_validity(json: &serde_json::Value) -> serde_json::Value {
     let mut json = json.clone();
     if let Some(members) = json.as_object_mut() {
@@ -114,7 +114,7 @@ async fn another_request_under_the_same_key_is_refused() {
     http.put("/v1/kv/a?idempotency_key=", "1").expect_error(400, "invalid_argument").await;
 }
 
-/// Many at once with one key: one effect, one answer, or "still running".
+/// Concurrent requests with one key have one effect. Each gets the same response or a "still running" error.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_request_many_times_at_once_has_one_effect() {
     let cluster = Cluster::start(3).await;

@@ -19,7 +19,7 @@ async fn pages_show_one_revision_while_writes_go_on() {
         let (mut seen, mut cursor, mut revisions, mut pages) =
             (Vec::new(), String::new(), BTreeSet::new(), 0);
         loop {
-            // Each page from another node, and a change before each.
+            // Read each page from a different node, with a write between pages.
             let node = cluster.nodes[pages % 3].http();
             let page = node.get(&format!("/v1/kv?{query}&limit=7{cursor}")).expect(200).await.json();
             let items = page["items"].as_array().expect("items");
@@ -46,7 +46,7 @@ async fn pages_show_one_revision_while_writes_go_on() {
     }
     let page = http.get("/v1/kv?prefix=page/&limit=7").expect(200).await;
     let cursor = page.string("next_cursor");
-    // A cursor of another list, and one that nobody gave.
+    // A cursor from another list, and one that the server never issued.
     for path in [
         format!("/v1/kv?prefix=other/&cursor={cursor}"),
         format!("/v1/kv?prefix=page/&cursor={cursor}x"),
@@ -57,7 +57,7 @@ async fn pages_show_one_revision_while_writes_go_on() {
     }
     http.put("/v1/kv/page/x", "y").expect(201).await;
     http.post("/v1/maintenance/compact?keep=0", "").expect(200).await;
-    // This node may be one that has not applied it yet, and still has the page as it was.
+    // This node may not have applied the compaction yet, and then still serves the page.
     wait::until("the page is forgotten", Duration::from_secs(20), || async {
         let reply = http.get(&format!("/v1/kv?prefix=page/&limit=7&cursor={cursor}")).send().await?;
         anyhow::ensure!(reply.status == 410 && reply.code() == "cursor_expired", "{reply:?}");

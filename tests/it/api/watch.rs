@@ -41,7 +41,7 @@ pub async fn follow(
             let line =
                 tokio::time::timeout(Duration::from_secs(5), frames.line_within(Duration::from_mins(1)))
                     .await;
-            // The end of a stream, the silence of a paused node, half a line: go on elsewhere.
+            // Fail over if the stream ends, the node is paused, or a line is truncated.
             let Ok(Some(line)) = line else { break };
             let Ok(frame) = serde_json::from_str::<Value>(&line) else { break };
             match frame["type"].as_str() {
@@ -123,7 +123,7 @@ async fn long_poll_returns_the_change_or_304() {
         let quiet = node.http().get(&format!("/v1/kv/p?wait=200ms&after={revision}")).expect(304).await;
         assert!(quiet.revision() >= revision);
     }
-    // What has happened already is answered at once.
+    // A poll for a change that has already happened returns immediately.
     let reply =
         cluster.nodes[2].http().get(&format!("/v1/kv/p?wait=1m&after={}", revision - 1)).expect(200).await;
     assert_eq!(reply.text(), "one");

@@ -26,7 +26,7 @@ fn file(node: &Node) -> PathBuf {
     node.data().with_extension("token")
 }
 
-/// The status of a write with the token in a file, or without any.
+/// Returns the status of a write that uses the token in `file`, or no token.
 async fn write(node: &Node, file: Option<&Path>) -> u16 {
     let token = file.map(|file| fs::read_to_string(file).expect("a token")).unwrap_or_default();
     let call = node.http().put("/v1/kv/c", "1");
@@ -54,7 +54,7 @@ async fn first_initial_member_generates_the_token_before_any_client_is_admitted(
     wait_for_log(&cluster.nodes[1], "waiting for the initial member n1").await;
     assert_eq!(write(&cluster.nodes[1], None).await, 503);
     cluster.nodes[1].http().get("/readyz").expect(503).await;
-    // It goes on waiting, whatever it is started with.
+    // It keeps waiting, even when restarted with other arguments.
     cluster.nodes[1].kill9();
     cluster.nodes[1].clear_arguments();
     cluster.nodes[..2].iter_mut().for_each(Node::start);
@@ -123,7 +123,7 @@ async fn bootstrap_survives_kill_9_after_each_file() {
         node.add_args(&[format!("--admin-token-file={}", token.display())]);
         node.add_args(&[format!("--default-peer-secret-file={}", secret.display())]);
         node.start();
-        // On a busy machine a step may be over unseen.
+        // On a busy machine, a step may finish before this loop sees it.
         while !step.exists() && !node.data().join("IDENTITY").exists() && node.is_running() {
             std::thread::yield_now();
         }
@@ -154,7 +154,7 @@ async fn invalid_auth_settings_prevent_bootstrap() {
         assert!(output.contains(why) && !node.data().join("IDENTITY").exists(), "{output}");
         node.remove_flag(&flag);
     }
-    // Nothing of those attempts counts.
+    // The interrupted attempts have left no effect.
     cluster.nodes.iter_mut().for_each(Node::start);
     cluster.ready().await;
     assert_eq!(write(&cluster.nodes[0], None).await, 200);
@@ -229,7 +229,7 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     .await;
 
     node.kill9();
-    // As root for the user of a service.
+    // Simulate root running the command on a directory that a service user owns.
     let is_given_away = std::os::unix::fs::chown(node.data().join("IDENTITY"), Some(4242), None).is_ok();
     assert!(String::from_utf8_lossy(&rescue(node.data(), &third, "0s").stderr).contains("not valid yet"));
     let request = node.data().join("ADMIN");

@@ -177,7 +177,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
 #[tokio::test]
 async fn each_command_works_with_minimal_permissions() {
     let scene = closed().await;
-    // It runs until its file has this text, and must then end as it is asked to.
+    // `upto` runs a command until its output contains the text. The command must then exit on SIGTERM.
     let words = r#"upto() { t=$1; shift; : >o; coracle "$@" >o 2>&1 & p=$!
         until grep -q "$t" o; do kill -0 $p || { cat o >&2; exit 1; }; sleep 0.05; done; kill $p; wait $p || [ $? = 143 ]; };"#;
     for (number, (rules, line)) in [

@@ -39,7 +39,7 @@ async fn closed() -> Scene {
     scene
 }
 
-/// A role and a token of this name, which is also that of the token's file.
+/// Creates a role and a token named `name`, and saves the token in a file of that name.
 fn allow(scene: &Scene, name: &str, rules: &[&str]) {
     let rules = rules.iter().map(|rule| format!("--allow '{rule}'")).collect::<Vec<_>>().join(" ");
     run(scene, &format!("admin role set {name} {rules}; admin token new {name} --role {name} --save {name}"));

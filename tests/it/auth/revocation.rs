@@ -70,7 +70,7 @@ async fn holders_and_watches_outlive_a_login_and_a_token() {
         scene.has(name, "held").await;
         scene.has(&format!("{name}.watch"), "before").await;
     }
-    // The same password, set anew, ends the logins.
+    // Setting the password ends the user's logins, even if the password is unchanged.
     run(&scene, "admin user password ann --new-password-file pw");
     run(
         &scene,

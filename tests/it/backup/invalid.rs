@@ -12,7 +12,7 @@ use tokio::net::TcpListener;
 
 use super::{command, fails, json, names, printed, verified};
 
-/// A node, and a backup of it of several chunks.
+/// Starts a node and returns it with a backup that spans several chunks.
 async fn node_and_backup() -> (Cluster, Vec<u8>) {
     let cluster = Cluster::start(1).await;
     BackupBenchmark { bytes: 200_000, size: 1000 }.load(cluster.nodes[0].http()).await.unwrap();
@@ -20,7 +20,7 @@ async fn node_and_backup() -> (Cluster, Vec<u8>) {
     (cluster, bytes)
 }
 
-/// The URL of a server that answers every request with this head and these bytes, and then closes or says no more.
+/// Starts a server that responds to every request with `head` and `body`, then closes or stalls. Returns its URL.
 async fn serving(head: &str, body: &[u8], closes: bool) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -16,7 +16,7 @@ use super::{fails, names, printed, verified};
 /// More data than the buffers between the backup thread and the client can hold.
 const BULK: BackupBenchmark = BackupBenchmark { bytes: 3 << 20, size: 100_000 };
 
-/// A download that has begun, and of which no more is read.
+/// Starts a download and then stops reading it.
 async fn stalled(node: &Node) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.set_recv_buffer_size(4096).unwrap();
@@ -75,7 +75,7 @@ async fn stalled_download_is_aborted() {
     node.add_args(&["--idle-timeout", "2s"]);
     node.restart().await;
     let reader = stalled(node).await;
-    // Either the thread notices, or the connection is closed under it.
+    // Either the backup thread detects the stalled client, or the connection is closed first.
     wait_for_abort(node, 1, "the client ").await;
     is_cut(reader).await;
 }
@@ -96,7 +96,7 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
     let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
     BULK.load(node.http()).await.unwrap();
     let reader = stalled(node).await;
-    // In the log, and in no checkpoint: more than the room that is kept back.
+    // Write more than the reserved disk space. This data is in the log but not yet in a checkpoint.
     BackupBenchmark { bytes: 4 << 20, ..BULK }.load(node.http()).await.unwrap();
     disk.fill();
     node.http().delete("/v1/kv/bulk/00000000").timeout(wait::TIMEOUT).expect(200).await;

@@ -14,7 +14,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{command, fails, json, mode, names, verified};
 
-/// Of the backups in a folder, the oldest first.
+/// Returns the revisions of the backups in a directory, oldest first.
 fn revisions(folder: &Path) -> Vec<u64> {
     let revision = |name: &String| name.strip_suffix(".snap")?.rsplit_once("-r")?.1.parse().ok();
     names(folder).iter().filter_map(revision).collect()
@@ -122,7 +122,7 @@ async fn server_rotates_backups_and_reports_their_status() {
     assert_eq!(verified(&shelf, &there[1]).await["families"]["kv"]["records"], 1);
     assert_eq!(mode(&shelf.join(&there[1])), 0o600);
 
-    // A start finds the last one, and waits for its turn.
+    // After a restart, the node finds the last backup and waits until the next one is due.
     node.clear_arguments();
     node.add_args(&["--snapshot-dir", shelf.to_str().unwrap(), "--snapshot-keep", "1"]);
     node.restart().await;

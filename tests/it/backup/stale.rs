@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 
 use super::{command, fails, json, live_with_every_family, printed, verified};
 
-/// With something that each shows of the life with every family.
+/// Read commands, each with text that it prints for the data of `every-family.sh`.
 const LOOKS: &[(&str, &str)] = &[
     ("kv get app/color", "red"),
     ("kv ls app/", "app/json"),
@@ -95,7 +95,7 @@ async fn last_node_serves_stale_reads_exports_and_backups() {
         fails(folder, url, &format!("--stale {change}"), 2, "only to reads").await;
     }
 
-    // Also when it has been started again, as after a power cut that has cost two disks.
+    // This must also work after a restart, as after a power cut that destroyed two disks.
     for life in ["first", "second"] {
         printed(folder, url, "snapshot save a.snap --stale --timeout 1m").await;
         let found = verified(folder, "a.snap").await;

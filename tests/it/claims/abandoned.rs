@@ -58,7 +58,7 @@ async fn retry_keeps_its_position_when_the_first_request_disconnects() {
             2
         );
     }
-    // For the rest of the time only.
+    // The retries wait only for the remaining time.
     let repeated: Vec<_> = calls.iter().map(|call| stay(two, &format!("{call}&wait=50s"))).collect();
     waiting(two, 4).await;
     drop(firsts);
@@ -82,7 +82,7 @@ async fn a_hold_ends_with_the_last_of_its_named_claims() {
         let first = call(take, "a").expect(200).await;
         assert_eq!(first.header("coracle-claim"), "a");
         assert_eq!(call(take, "b").expect(200).await.number("token"), first.number("token"));
-        // Given up before its request came.
+        // The release arrives before the acquire request.
         call(give, "late").expect_error(410, "claim_ended").await;
         call(take, "late").expect_error(410, "claim_ended").await;
         call(give, "a").expect(200).await;
@@ -125,7 +125,7 @@ async fn passed_barrier_entry_is_reported_and_cannot_cancel_the_next() {
     call("enter?id=a&claim=new&keep=true").expect(202).await;
     call("leave?id=a&claim=old").expect_error(410, "claim_ended").await;
     call("enter?id=b").expect(200).await;
-    // A process that was killed, and its successor, which gives up.
+    // One process was killed, and its restarted successor gives up.
     call("enter?id=a&claim=killed&keep=true").expect(202).await;
     call("enter?id=a&claim=restarted&keep=true").expect(202).await;
     call("leave?id=a&claim=restarted").expect(200).await;

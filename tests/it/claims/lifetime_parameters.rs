@@ -9,24 +9,24 @@ use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 use serde_json::Value;
 
-/// Something that can be claimed for as long as a session lives.
+/// A resource type that can be claimed for the lifetime of a session.
 struct Family {
     name: &'static str,
-    /// What must be there before it can be claimed.
+    /// Setup requests that run once, before the first claim.
     before: &'static [(&'static str, &'static str, &'static str)],
-    /// What must be there each time.
+    /// Setup requests that run before each claim.
     each: &'static [(&'static str, &'static str, &'static str)],
     method: Method,
-    /// Where it is claimed, with what else the claim needs.
+    /// The path of the claim request. `query` and `body` hold its other parameters.
     path: &'static str,
     query: &'static str,
     body: &'static str,
-    /// Where to look, and whether the claim is there by what is seen.
+    /// The path to read. `there` decides from the response whether the claim exists.
     look: &'static str,
     there: fn(u16, &Value) -> bool,
-    /// What a stream tells first: it is granted, or others have to come.
+    /// The type of a stream's first frame, which reports either a grant or a wait for other participants.
     first: &'static str,
-    /// One of the three is required.
+    /// Whether one of `session`, `ttl` and `hold` is required.
     required: bool,
 }
 
@@ -137,7 +137,7 @@ fn families() -> Vec<Family> {
         },
         Family {
             name: "queues",
-            // In flight as long as the session says, or until it is given back.
+            // The message is in flight until the session ends or the message is requeued.
             before: &[("POST", "/v1/queues/trio/messages", "x")],
             path: "/v1/queues/trio/receive",
             look: "/v1/queues/trio",
@@ -222,7 +222,7 @@ async fn check_in_turn(families: &[Family]) {
             one.call(family.method.clone(), &path).body(family.body)
         };
 
-        // A session: the claim ends with it, at once.
+        // With `session`, the claim ends as soon as the session does.
         let session = two.post("/v1/sessions?ttl=1m", "").expect(201).await.string("id");
         make(one, family, family.each).await;
         let claimed = claim(&format!("session={session}")).send().await.expect("an answer");
@@ -232,20 +232,20 @@ async fn check_in_turn(families: &[Family]) {
         until_there(one, family, false, patience).await;
         claim(&format!("session={session}")).expect_error(410, "session_expired").await;
 
-        // A ttl: a session of its own, told in the answer, that can be renewed and runs out.
+        // With `ttl`, the response names a private session, which can be renewed and eventually expires.
         make(one, family, family.each).await;
         let claimed = claim("ttl=4s").send().await.expect("an answer");
         assert!(claimed.status < 300, "{}: {claimed:?}", family.name);
         let own = claimed.json();
         assert!(own["valid_for"].is_string(), "{}: {own}", family.name);
-        // The winner of an election is told as its leader.
+        // An election reports the winning session as `leader`.
         let own = own["session"].as_str().or(own["leader"].as_str()).expect("a session").to_owned();
         until_there(two, family, true, patience).await;
         two.post(&format!("/v1/sessions/{own}/renew"), "").expect(200).await;
         until_there(two, family, false, patience).await;
         two.get(&format!("/v1/sessions/{own}")).expect_error(410, "session_expired").await;
 
-        // A connection: the claim lives while it lives, and for its ttl as grace, or not at all.
+        // With `hold`, the claim lasts as long as the connection, plus the ttl unless `on_disconnect=expire` is set.
         for (at_once, ttl) in [("&on_disconnect=expire", "10m"), ("", "3s")] {
             make(one, family, family.each).await;
             let path = format!("{}?hold=true&ttl={ttl}{at_once}", family.path);
@@ -266,7 +266,7 @@ async fn check_in_turn(families: &[Family]) {
             }
             until_there(two, family, true, patience).await;
             if at_once.is_empty() {
-                // Renewed by the node, again and again.
+                // The node renews the claim repeatedly.
                 let again = if family.first == "acquired" { "held" } else { family.first };
                 for _ in 0..4 {
                     held.until(again, patience).await;
@@ -276,7 +276,7 @@ async fn check_in_turn(families: &[Family]) {
             until_there(two, family, false, patience).await;
         }
 
-        // Ended from outside, the stream says so and ends.
+        // If the session is ended by another request, the stream reports that and closes.
         make(one, family, family.each).await;
         let before = sessions(two).await;
         let path = format!("{}?hold=true&ttl=1m", family.path);
@@ -293,7 +293,7 @@ async fn check_in_turn(families: &[Family]) {
         assert_eq!(held.next().await, None, "{}", family.name);
         until_there(two, family, false, patience).await;
 
-        // Only one of them, and where a claim must live with something, one of them.
+        // `session` excludes `ttl` and `hold`. Claims that need a lifetime require one of the three.
         let dead = "7000000000000001";
         claim(&format!("session={dead}&ttl=5s")).expect_error(400, "invalid_argument").await;
         claim(&format!("session={dead}&hold=true")).expect_error(400, "invalid_argument").await;
@@ -308,7 +308,7 @@ async fn check_in_turn(families: &[Family]) {
     }
 }
 
-/// All there are.
+/// Returns the IDs of all sessions.
 async fn sessions(http: &HttpClient) -> BTreeSet<String> {
     let list = http.get("/v1/sessions?limit=1000").expect(200).await.json();
     let items = list["items"].as_array().expect("items");

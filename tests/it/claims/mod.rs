@@ -14,7 +14,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
 
-/// A session that outlives the test.
+/// Opens a session that outlives the test.
 async fn open(http: &HttpClient) -> String {
     http.post("/v1/sessions?ttl=10m", "").expect(201).await.string("id")
 }
@@ -37,13 +37,13 @@ async fn give_up_under_way(leader: &Node, node: &Node, path: &str) {
     leader.resume();
 }
 
-/// A request whose caller stays.
+/// Sends a request whose client stays connected.
 fn stay(node: &Node, path: &str) -> JoinHandle<TestResponse> {
     let call = node.http().post(path, "").timeout(TIMEOUT);
     tokio::spawn(async move { call.send().await.expect("an answer") })
 }
 
-/// Wait until so many requests wait at a node.
+/// Waits until `count` requests are waiting on a node.
 async fn waiting(node: &Node, count: usize) {
     wait::until("so many requests wait", TIMEOUT, || async {
         let metrics = node.http().get("/metrics").send().await?.text();

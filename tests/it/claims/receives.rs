@@ -6,7 +6,7 @@ use reqwest::Method;
 
 use super::{begin, give_up_under_way, open, stay, taken_back, waiting};
 
-/// Where messages are sent, and received.
+/// The send path and the receive path of a queue and of a subscription.
 const SOURCES: [(&str, &str); 2] =
     [("/v1/queues/q/messages", "/v1/queues/q"), ("/v1/topics/t/messages", "/v1/topics/t/subscriptions/s")];
 
@@ -92,7 +92,7 @@ async fn single_consumer_does_not_wait_behind_an_orphaned_session() {
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let (http, node) = (cluster.nodes[leader].http(), &cluster.nodes[follower]);
     http.put("/v1/queues/q", r#"{"single_active":true}"#).expect(201).await;
-    // One whose wait ran out, one that went away, and one that is too slow to collect.
+    // Three receivers: one times out, one disconnects, and one is too slow to collect its message.
     http.post("/v1/queues/q/receive?ttl=10m&wait=10ms", "").expect(200).await;
     let gone = begin(node, "/v1/queues/q/receive?ttl=10m&wait=5m").await;
     waiting(node, 1).await;

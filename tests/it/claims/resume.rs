@@ -19,14 +19,14 @@ const PATIENCE: Duration = Duration::from_secs(40);
 /// revision.
 struct Waiting {
     name: &'static str,
-    /// What must be there, or in the way.
+    /// Setup requests, which create the object or block it.
     before: &'static [&'static str],
     call: &'static str,
-    /// What callers live with, a form each.
+    /// The ways to identify a retry. Each is a separate test case.
     by: &'static [By],
-    /// What happens while the caller has no node.
+    /// Requests that are sent while the caller is disconnected.
     between: &'static [&'static str],
-    /// What ends the wait: of all callers if it is one, else of one after the other.
+    /// Requests that end the wait. A single request releases all callers; several release one caller each.
     free: &'static [&'static str],
     callers: Callers,
 }
@@ -34,24 +34,24 @@ struct Waiting {
 /// How a retry is identified as the same request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum By {
-    /// Its session.
+    /// By its session.
     Session,
-    /// Its Idempotency-Key, as a session may have many of its kind.
+    /// By its `Idempotency-Key`, because a session may have many such requests.
     SessionAndKey,
-    /// Its Idempotency-Key, which finds its private session.
+    /// By its `Idempotency-Key`, which leads to its private session.
     Ttl,
-    /// Its Idempotency-Key.
+    /// By its `Idempotency-Key`.
     Key,
-    /// It changes nothing, or names what it is about.
+    /// No identification is needed, because the request changes nothing or names its target.
     Nothing,
 }
 
-/// Who waits, and what their answers tell.
+/// How many callers wait, and how to read their responses.
 #[derive(Clone, Copy)]
 enum Callers {
-    /// Two, each with a place: that of the one whose node is killed comes first.
+    /// Two callers in a wait queue. The one whose node is killed is first.
     InLine(fn(&Value) -> Option<u64>),
-    /// Two who share what comes: each thing goes to one of them.
+    /// Two competing callers. Each item goes to one of them.
     Sharing(fn(&Value) -> Option<u64>),
     One,
 }
@@ -265,16 +265,16 @@ const KINDS: &[Waiting] = &[
     },
 ];
 
-/// One kind in one form, on its way.
+/// A running test case: one kind of request with one way to identify a retry.
 struct Case {
     kind: &'static Waiting,
     by: By,
     name: String,
-    /// What its lines say.
+    /// The values of the placeholders in its templates.
     words: Vec<(&'static str, String)>,
 }
 
-/// A call under way.
+/// A request in progress.
 type Waiter = JoinHandle<anyhow::Result<TestResponse>>;
 
 impl Case {
@@ -295,7 +295,7 @@ impl Case {
         assert!(reply.status < 300, "{}: {reply:?}", self.name);
     }
 
-    /// The call of one of the callers; as that of the other it differs in who it is.
+    /// Builds one caller's request. The two callers' requests differ only in their identity.
     fn call(&self, http: &HttpClient, caller: usize, session: &str) -> TestRequest {
         let by = match self.by {
             By::Session | By::SessionAndKey => format!("session={session}"),
@@ -319,7 +319,7 @@ impl Case {
     }
 }
 
-/// Requests that wait at a node.
+/// Returns the number of requests that are waiting on a node.
 async fn parked(http: &HttpClient) -> anyhow::Result<u64> {
     let metrics = http.get("/metrics").send().await?.text();
     let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests"));
@@ -337,7 +337,7 @@ async fn until_parked(http: &HttpClient, count: u64, calls: &[Waiter], what: &st
     assert!(calls.iter().all(|call| !call.is_finished()), "{what}: answered");
 }
 
-/// The call at another node, again until there is a leader to say something.
+/// Repeats the request on another node, retrying until there is a leader to respond.
 async fn again(case: Arc<Case>, http: HttpClient, session: String) -> anyhow::Result<TestResponse> {
     let end = Instant::now() + PATIENCE;
     loop {
@@ -385,7 +385,7 @@ async fn killed(cluster: &mut Cluster, victim: usize, round: &str) {
             cases.push((Arc::new(case), sessions));
         }
     }
-    // One after the other, so that it is known who came first.
+    // Send the requests sequentially, so that their arrival order is known.
     let mut lost: Vec<Waiter> = Vec::new();
     for (n, (case, sessions)) in (1..).zip(&cases) {
         lost.push(tokio::spawn(case.call(a, 0, &sessions[0]).send()));
@@ -423,7 +423,7 @@ async fn killed(cluster: &mut Cluster, victim: usize, round: &str) {
 }
 
 impl Case {
-    /// End the wait, and see who is answered what.
+    /// Ends the wait and checks each caller's response.
     async fn let_pass(&self, http: &HttpClient, resumed: Waiter, rival: impl FnOnce() -> Waiter) {
         let (first, rest) =
             self.kind.free.split_first().map_or((None, &[][..]), |(one, rest)| (Some(one), rest));

@@ -12,7 +12,7 @@ fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
     (output.status.code(), format!("{out}{err}"))
 }
 
-/// As typed, without further options: their defaults are tested as well.
+/// The commands run without extra options, so their defaults are tested too.
 #[tokio::test(flavor = "multi_thread")]
 async fn created_objects_are_listed() {
     let cluster = Cluster::start(1).await;

@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A ttl by which nothing expires, and no renewal is due, within a test.
+/// A ttl so long that nothing expires or is renewed during a test.
 const LONG: Duration = Duration::from_hours(1);
 
 async fn start() -> (Cluster, Coracle, Session) {
@@ -23,13 +23,13 @@ async fn start() -> (Cluster, Coracle, Session) {
     (cluster, client, session)
 }
 
-/// A claim of each family on the name `x`.
+/// Returns a lock, a semaphore and an election claim, all on the name `x`.
 fn claims(client: &Coracle) -> [Acquire; 3] {
     [client.lock("x"), client.semaphore("x").limit(1), client.election("x").campaign("me")]
         .map(|claim| claim.ttl(LONG))
 }
 
-/// Wait until the session has so many holds, and so many places in lines.
+/// Waits until the session has the given numbers of holds and of wait queue positions.
 async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
     wait::until("the holds and places of the session", PATIENCE, || async {
         let shown = client.sessions().show(session.id()).await.unwrap();
@@ -38,7 +38,7 @@ async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
     .await;
 }
 
-/// Drop a call that is still waiting when `moment` has come.
+/// Drops `call`, which must still be waiting, when `moment` completes.
 async fn give_up(call: impl Future, moment: impl Future) {
     tokio::select! {
         _ = call => panic!("it has to wait"),
@@ -135,7 +135,7 @@ async fn broken_lock_is_reported_on_release_and_to_listeners() {
         assert!(matches!(held.release().await, Err(Error::ClaimLost { .. })));
 
         let held = lock.acquire().await.unwrap();
-        // By then a long poll waits, as a rule. The break must be heard either way.
+        // By then a long poll is usually waiting. The client must notice the break either way.
         give_up(held.lost(), tokio::time::sleep(Duration::from_millis(1200))).await;
         client.locks().break_holds("x", "test").await.unwrap();
         assert_eq!(timeout(PATIENCE, held.lost()).await, Ok(LossReason::Revoked));

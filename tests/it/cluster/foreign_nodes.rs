@@ -29,7 +29,7 @@ async fn cloned_node_is_reported_and_stops() {
     cluster.nodes[copied].restart().await;
 
     copy.start();
-    // The election for which it has its chance.
+    // Force an election, in which the clone could vote.
     cluster.nodes[leader].kill9();
     assert!(!copy.wait_for_exit(START_TIMEOUT).await.success());
     let at = cluster.nodes[copied].peer_address();
@@ -76,7 +76,7 @@ async fn foreign_node_does_not_stop_members_with_data() {
 async fn bootstrap_typo_stops_only_the_misconfigured_node() {
     let mut cluster = Cluster::prepare(3);
     cluster.nodes[2].add_args(&["--cluster-token", "slip"]);
-    // In the order in which the right ones meet the wrong one first.
+    // Start in the order that makes the correctly configured members meet the misconfigured one first.
     cluster.nodes[2].start();
     cluster.nodes[0].start();
     wait::until("they have met", START_TIMEOUT, || async {

@@ -8,7 +8,7 @@ use coracle_tests::files;
 use coracle_tests::node::Node;
 use coracle_tests::wait;
 
-/// Writes through a node that runs, so that there is something to lose.
+/// Writes through a running node, so that there is data to lose.
 async fn write(cluster: &Cluster, through: usize, prefix: &str) {
     for n in 0..20 {
         let path = format!("/v1/kv/{prefix}/{n}");
@@ -35,7 +35,7 @@ async fn a_wiped_directory_under_the_old_name_is_refused() {
     write(&cluster, leader, "after").await;
 }
 
-/// Also if the peers heard only a moment before how far it was.
+/// The rollback is detected even if the peers learned of the node's progress only moments earlier.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rolled_back_directory_is_refused() {
     let mut cluster = Cluster::start(3).await;
@@ -124,11 +124,11 @@ async fn joining_node_never_bootstraps() {
         (cluster.nodes[0].status().await.expect("an answer"), node.status().await.expect("an answer"));
     assert_eq!(old["cluster_id"], new["cluster_id"]);
     assert_ne!(old["member_id"], new["member_id"]);
-    // With the flag still there it stays who it is.
+    // Restarted with the flag still set, it keeps its member ID.
     node.kill9();
     node.restart().await;
     assert_eq!(node.status().await.expect("an answer")["member_id"], new["member_id"]);
-    // With something else in its directory it refuses, and nobody was admitted.
+    // With unrelated files in its directory, a node refuses to start and no member is added.
     let mut other = Node::new("n3", cluster.folder()).with_args(&["--join", &url]);
     fs::create_dir_all(other.data().join("photos")).expect("a folder");
     let output = other.expect_start_failure().await;
@@ -144,7 +144,7 @@ async fn initial_members_with_different_settings_never_form_a_majority() {
         cluster.nodes[index].add_args(&["--cluster-token", token]);
         cluster.nodes[index].start();
     }
-    // One may see the other's refusal and stop; whichever lives is not ready.
+    // One may stop after the other rejects it. Neither may become ready.
     let end = std::time::Instant::now() + Duration::from_secs(5);
     while std::time::Instant::now() < end {
         for node in &mut cluster.nodes {

@@ -10,7 +10,7 @@ use coracle_tests::node::Node;
 use coracle_tests::{ports, program, wait};
 use serde_json::Value;
 
-/// Waits until the node has written this into its log.
+/// Waits until the node's log contains `words`.
 async fn wait_for_log(node: &mut Node, words: &str) {
     wait::until(&format!("{} says {words:?}", node.name), Duration::from_secs(20), || async {
         anyhow::ensure!(node.log().contains(words), "{}", node.log());
@@ -33,7 +33,7 @@ async fn joining_node_waits_for_the_cluster_and_logs_why() {
     node.start();
     wait_for_log(&mut node, "connection refused at").await;
     assert!(node.log().contains(&nobody), "{}", node.log());
-    // Whoever waits can be told to stop.
+    // A node that is waiting to join can be stopped.
     node.terminate().await;
     node.start();
     cluster.nodes[0].restart().await;
@@ -63,7 +63,7 @@ async fn wrong_join_url_is_explained() {
     assert!(node.expect_start_failure().await.contains("points to the joining node itself"));
     assert_eq!(members(&cluster).await.len(), 1);
 
-    // Somebody has tried it alone before.
+    // Simulate a node that was first run standalone.
     node.clear_arguments();
     node.restart().await;
     node.terminate().await;
@@ -73,7 +73,7 @@ async fn wrong_join_url_is_explained() {
     node.restart().await;
 }
 
-/// Ends when it is dropped.
+/// A child process that is killed on drop.
 struct Process(std::process::Child);
 
 impl Drop for Process {
@@ -144,7 +144,7 @@ async fn a_dead_member_is_replaced_by_one_command() {
     assert!(output.contains("it is still running"), "{output}");
 
     cluster.nodes[gone].kill9();
-    // It is called as the dead one, and waits for its place.
+    // The new node has the dead member's name, and waits until that member is replaced.
     let folder = cluster.folder().join("new");
     let mut new = Node::new(&name, &folder).with_args(&["--join", &url]);
     new.start();
@@ -179,7 +179,7 @@ async fn previously_admitted_member_can_start() {
     assert_eq!(members(&cluster).await.len(), 2);
 }
 
-/// Guards hold for members as for everything else, and a retry has the first effect.
+/// Guards apply to membership changes too, and a retry has no second effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_changes_are_guarded_and_idempotent() {
     let cluster = Cluster::start(1).await;

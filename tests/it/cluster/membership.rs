@@ -21,7 +21,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
         WorkloadConfig { lockers: 2, clients: 4, ..WorkloadConfig::default() },
     );
     load.wait_for_writes(700).await;
-    // What is only in the snapshot: it is older than any log kept.
+    // The earliest writes are older than the retained log, so the new member gets them only from the snapshot.
     let leader = cluster.leader().await;
     let url = cluster.nodes[leader].url();
     let mut new =
@@ -35,7 +35,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
     let metrics = cluster.nodes[3].http().get("/metrics").expect(200).await.text();
     println!("{}", metrics.lines().filter(|line| line.contains("snapshot")).collect::<Vec<_>>().join("\n"));
 
-    // One of the founders dies for good and is taken out.
+    // One initial member dies permanently and is removed.
     let follower = cluster.follower().await;
     let gone = if follower == 3 { (leader + 1) % 3 } else { follower };
     cluster.nodes[gone].kill9();
@@ -46,7 +46,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
     http.delete(&format!("/v1/members/{id}")).timeout(Duration::from_secs(40)).expect(200).await;
     load.wait_for_writes(100).await;
 
-    // It does not know that it was taken out, comes back, and is told. A supervisor shall not start it again.
+    // The removed node restarts and learns of its removal. It exits with 0, so that a supervisor does not restart it.
     let (status, output) = cluster.nodes[gone].run_to_exit().await;
     assert!(status.success() && output.contains("removed"), "{status} {output}");
     load.wait_for_writes(100).await;
@@ -57,7 +57,7 @@ async fn a_new_node_joins_by_snapshot_and_replaces_a_dead_one() {
     check::assert_valid(&history, &log);
     check::assert_enough_work(&history, 5);
 
-    // The new one counts: with one of the other two gone there is still a majority.
+    // The new member votes: with one of the other two down, there is still a majority.
     let leader = cluster.leader().await;
     if leader == 3 {
         let other = (0..3).find(|index| *index != gone).expect("two are left");
@@ -115,7 +115,7 @@ async fn unsafe_membership_changes_are_rejected() {
     http.post("/v1/members/99/promote", "").expect_error(404, "member_not_found").await;
     http.post("/v1/members/99/transfer", "").expect_error(404, "member_not_found").await;
 
-    // With one of three dead, taking out a living one would lose the majority; taking out the dead one is fine.
+    // With one of three members dead, removing a live one would lose the majority. Removing the dead one is allowed.
     let dead = cluster.follower().await;
     cluster.nodes[dead].kill9();
     let alive = (0..3).find(|index| *index != dead && *index != leader).expect("three");
@@ -208,7 +208,7 @@ async fn member(http: &HttpClient, name: &str) -> Value {
     items.into_iter().find(|item| item["name"] == name).unwrap_or_else(|| panic!("no {name} in {members}"))
 }
 
-/// As soon as it has caught up.
+/// Promotes a learner as soon as it has caught up.
 async fn promote(http: &HttpClient, member: &Value) {
     let path = format!("/v1/members/{}/promote", member["id"].as_str().expect("an id"));
     wait::until("the learner has caught up", Duration::from_secs(40), || async {

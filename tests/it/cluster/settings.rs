@@ -88,7 +88,7 @@ async fn flags_of_all_voters_take_effect_and_defaults_can_be_restored() {
     has(&cluster.nodes[0], "quota_bytes", 2 * GIB).await;
     cluster.nodes[0].http().put("/v1/kv/a", large()).expect(201).await;
 
-    // Without a flag all stays, until the command says otherwise.
+    // Removing a flag keeps the current value, until the command changes it.
     restart_all(&mut cluster, &[]).await;
     assert_eq!(settings(&cluster.nodes[2]).await["quota_bytes"], 2 * GIB);
     let mut command = Command::new(program::path());
@@ -143,7 +143,7 @@ async fn a_new_cluster_takes_what_its_members_agree_on() {
     for (node, count) in cluster.nodes.iter_mut().zip(["7", "7", "8"]) {
         node.add_args(&["--history-age", "1h", "--history-count", count]);
     }
-    // The third is not there yet.
+    // The third member has not started yet.
     for node in &mut cluster.nodes[..2] {
         node.start();
     }

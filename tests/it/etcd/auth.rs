@@ -15,13 +15,13 @@ use serde_json::{Value, json};
 
 use super::b64;
 
-/// In all secrets, and in all that only administrators may read.
+/// A marker in every secret, and in all data that only administrators may read.
 const PLANTED: &str = "PLANTED";
 const DENIED: &str = "etcdserver: permission denied";
 const NO_NAME: &str = "etcdserver: user name is empty";
 const BAD_TOKEN: &str = "etcdserver: invalid auth token";
 
-/// One node, with tokens that have the names of their roles.
+/// A single node, with tokens that are named after their roles.
 struct Node {
     cluster: Cluster,
     admin: HttpClient,
@@ -56,7 +56,7 @@ impl Node {
         self.cluster.nodes[0].http()
     }
 
-    /// With the bare token, as etcd's clients send it.
+    /// Returns a client that sends the bare token, as etcd's clients do.
     fn by(&self, name: &str) -> HttpClient {
         client(self.nobody().base(), &token(name))
     }
@@ -73,7 +73,7 @@ impl Node {
         self.by(name)
     }
 
-    /// Waits for a line of the audit log with all of these.
+    /// Waits for an audit log line that contains all of `words`.
     async fn audits(&self, words: &[&str]) {
         wait::until("a line of the audit log", TIMEOUT, || async {
             let log = self.cluster.nodes[0].log();
@@ -91,12 +91,12 @@ impl Node {
     }
 }
 
-/// As it is, or in base64 wherever that begins.
+/// Whether the text contains the marker, either verbatim or in base64 at any alignment.
 fn is_planted(text: &str) -> bool {
     text.contains(PLANTED) || [b64("PLANTE"), b64("LANTED"), b64("ANTED!")].iter().any(|it| text.contains(it))
 }
 
-/// The keys under a name and a slash.
+/// Returns the range of keys with the prefix `name/`.
 fn under(name: &str) -> Value {
     json!({"key": b64(&format!("{name}/")), "range_end": b64(&format!("{name}0"))})
 }

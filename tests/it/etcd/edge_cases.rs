@@ -22,7 +22,7 @@ async fn printed(http: &HttpClient, words: &[&str]) -> String {
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The names in a list, asked for one by one. A write between two pages makes the later ones be of the past.
+/// Lists names with one item per page. A write between pages makes the later pages read a past revision.
 async fn paged(http: &HttpClient, list: &str) -> Vec<String> {
     let (mut names, mut cursor) = (Vec::new(), String::new());
     while names.len() < 20 {
@@ -121,7 +121,7 @@ async fn long_keys_are_listed_read_exported_and_deleted() {
     assert_eq!(http.delete("/v1/kv?prefix=k/").expect(200).await.number("deleted"), 5);
 }
 
-/// No name comes behind all that begin with these bytes.
+/// The key consists of 0xFF bytes, so no name sorts after its folder.
 #[tokio::test(flavor = "multi_thread")]
 async fn last_possible_folder_is_listed_once() {
     let cluster = Cluster::start(1).await;

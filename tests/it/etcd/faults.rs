@@ -76,7 +76,7 @@ async fn stalled_node_does_not_release_the_lock_of_a_retried_request() {
         v3(&other, "lease/grant", json!({"ID": id, "TTL": 600})).await;
     }
     lock(&other, 1).await.unwrap();
-    // The second one is not repeated: when its key is gone, the node has seen that both have left.
+    // The second request is not retried. Once its key is gone, the node has noticed both disconnects.
     let mut given_up = Vec::new();
     for lease in [2, 3] {
         given_up.push(lock(&there, lease));
@@ -91,7 +91,7 @@ async fn stalled_node_does_not_release_the_lock_of_a_retried_request() {
     assert_eq!(lock(&other, 2).await.unwrap()["key"], b64("l/2"));
     cluster.nodes[stalled].resume();
     has_keys(&other, "l/3", "l/4", 0).await;
-    // It ends when it has taken back all that it wants to.
+    // The node exits only after it has finished withdrawing abandoned requests.
     cluster.nodes[stalled].terminate().await;
     has_keys(&other, "l/2", "l/3", 1).await;
 }
@@ -110,7 +110,7 @@ async fn last_node_serves_a_snapshot_and_its_leases() {
     assert_eq!(v3(&http, "lease/leases", json!({})).await["leases"], json!([{"ID": "7"}]));
 }
 
-/// A follower answers a write before it has applied it.
+/// A follower acknowledges a write before it has applied it.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_reads_its_own_writes() {
     let mut cluster = Cluster::start(3).await;
@@ -152,7 +152,7 @@ async fn member_list_does_not_wait_for_an_absent_initial_member() {
     assert_eq!(urls, [&json!([cluster.nodes[1].url()]), &Value::Null]);
 }
 
-/// The leader's clock learns of leases ten times a second.
+/// The leader's expiry timer picks up new leases only ten times a second.
 #[tokio::test(flavor = "multi_thread")]
 async fn regranted_lease_has_its_own_ttl() {
     let cluster = Cluster::start(1).await;

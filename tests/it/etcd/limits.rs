@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 
 use super::{b64, framed, grpc, number, put, refused, v3};
 
-/// Send a request of HTTP/1.1, of whose body so much more is announced.
+/// Sends an HTTP/1.1 request whose `Content-Length` is `more` bytes larger than `body`.
 async fn begin(address: &str, line: &str, body: &str, more: usize) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let length = body.len() + more;
@@ -45,7 +45,7 @@ async fn large_requests_of_all_apis_share_one_limit() {
     assert_eq!(output, "too many large requests are in progress; retry later");
     http.put("/v1/kv/k", large).expect_error(503, "overloaded").await;
 
-    // A long stream of short messages is not large.
+    // A long stream of short messages does not count as a large request.
     let renewals = format!("{:1000}", r#"{"ID":7}"#).repeat(150);
     let answers = http.post("/v3/lease/keepalive", renewals).timeout(TIMEOUT).expect(200).await.text();
     assert_eq!(answers.matches("result").count(), 150);
@@ -60,7 +60,7 @@ async fn large_requests_of_all_apis_share_one_limit() {
     until_unsent(http, |bytes| bytes == 0).await;
 }
 
-/// Types of frames of HTTP/2, and flags.
+/// HTTP/2 frame types and flags.
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
@@ -94,7 +94,7 @@ async fn early_rejection_keeps_the_connection_open() {
         .write_all(&[&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"[..], &frame(SETTINGS, 0, 0, b"")].concat())
         .await
         .unwrap();
-    // POST, http, a path, an authority, a content type.
+    // HPACK headers: method POST, scheme http, a path, an authority and a content type.
     let head = b"\x83\x86\x04\x08/No/Such\x01\x09localhost\x0f\x10\x10application/grpc";
     for round in 0..3 {
         let ids = (300 * round..300 * (round + 1)).map(|call| 2 * call + 1);
@@ -110,7 +110,7 @@ async fn early_rejection_keeps_the_connection_open() {
     }
 }
 
-/// The kernel's table tells which timer runs at the node's end of a connection: 2 is that of keepalive.
+/// The kernel's socket table shows the active timer on the node's end of a connection. Timer 2 is TCP keep-alive.
 #[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
 async fn http_1_waiter_is_probed() {
@@ -175,7 +175,7 @@ async fn all_members_report_nospace_while_the_rejected_write_would_not_fit() {
         }
         http.get("/health?exclude=NOSPACE&serializable=true").expect(200).await;
     }
-    // Whoever is to delete something must reach a node.
+    // The node stays ready, because clients must be able to reach it to delete data.
     http.get("/readyz").expect(200).await;
     v3(http, "kv/deleterange", json!({"key": b64("a")})).await;
     until_alarms(http, &Value::Null).await;

@@ -18,7 +18,7 @@ use tokio::process::Command;
 
 use self::interceptor::{Mishap, Tap};
 
-/// Bytes of a request.
+/// The maximum request size in bytes.
 const MOST: usize = 1536 * 1024;
 const OF_ETCD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../server/etcd-file/tests/etcd.db");
 
@@ -58,7 +58,7 @@ fn bytes(value: &Value) -> Vec<u8> {
     BASE64_STANDARD.decode(value.as_str().unwrap_or_default()).unwrap()
 }
 
-/// The keys at a revision, or now for 0, and the leases of now.
+/// Returns the keys at revision `at` (0 for the latest), and the current leases.
 async fn contents(http: &HttpClient, at: i64) -> SnapshotContents {
     let range = ask(http, "/v3/kv/range", json!({"key": "AA==", "range_end": "AA==", "revision": at})).await;
     let entry = |kv: &Value| KeyEntry {
@@ -99,7 +99,7 @@ fn entry(key: &str, value: &[u8], lease: i64) -> KeyEntry {
     KeyEntry { key: key.into(), value: value.into(), create_revision: 2, mod_revision: 2, version: 1, lease }
 }
 
-/// More keys than a transaction has, with and without a lease, and more bytes.
+/// Returns more keys and more bytes than fit in one transaction, with and without leases.
 fn many() -> SnapshotContents {
     let small = (0..700).map(|n| entry(&format!("k/{n:03}"), n.to_string().as_bytes(), (n % 4 - 1).max(0)));
     let large = (0..3).map(|n| entry(&format!("large/{n}"), &vec![n; 600_000], 0));
@@ -209,7 +209,7 @@ async fn import_errors_are_explained() {
     refuses(url, &file, &[], 1, "truncated").await;
     refuses(url, &format!("{file}.not"), &[], 1, "No such file").await;
     refuses(url, &format!("{url}/elsewhere"), &[], 3, "etcd: there is no v3 JSON API").await;
-    // Everybody on the machine would see these.
+    // Passwords on the command line are rejected, because every user of the machine could see them.
     refuses(url, url, &["--etcd-user", "root:secret"], 2, "takes only a name").await;
     refuses(url, url, &["--etcd-user", "root", "--etcd-password", "secret"], 2, "--etcd-password-file").await;
 }
@@ -226,7 +226,7 @@ async fn restored_source_is_imported_and_dry_run_rejects_a_future_revision() {
     for options in [&["--dry-run"][..], &[]] {
         refuses(url, &saved(cluster.folder(), at(1 << 60)), options, 1, "raise the revision").await;
     }
-    // Of an epoch that began in 2020.
+    // A revision from an epoch that began in 2020.
     let (empty, restored) = (contents(http, 0).await, at(1_600_000_000_000_007));
     let file = saved(cluster.folder(), restored.clone());
     imports(url, &file, &["--dry-run"], json!({"written": 1})).await;

@@ -37,21 +37,21 @@ fn framed(message: &[u8]) -> Vec<u8> {
     [&[0][..], &u32::try_from(message.len()).unwrap().to_be_bytes(), message].concat()
 }
 
-/// One call of gRPC: the status if the head has one, and the first message.
+/// Makes one gRPC call. Returns the `grpc-status` header, if any, and the first message.
 async fn grpc(http: &HttpClient, method: &str, message: &[u8]) -> (String, Vec<u8>) {
     let call = http.post(&format!("/etcdserverpb.{method}"), framed(message));
     let reply = call.header("content-type", "application/grpc").expect(200).await;
     (reply.header("grpc-status").to_owned(), reply.body.get(5..).unwrap_or_default().to_vec())
 }
 
-/// Answers the revision.
+/// Puts a key and returns the revision.
 async fn put(http: &HttpClient, key: &str, value: &str, lease: i64) -> u64 {
     number(
         &v3(http, "kv/put", json!({"key": b64(key), "value": b64(value), "lease": lease})).await["header"]["revision"],
     )
 }
 
-/// A zero is left out.
+/// Parses a number that etcd's JSON encodes as a string, and omits if it is zero.
 fn number(text: &Value) -> u64 {
     text.as_str().map_or(0, |text| text.parse().unwrap())
 }
@@ -66,7 +66,7 @@ async fn has_keys(http: &HttpClient, start: &str, end: &str, count: u64) {
     .await;
 }
 
-/// A stream with these requests, behind its first answer.
+/// Opens a watch stream with these requests, and consumes its first response.
 async fn watch(http: &HttpClient, requests: &[Value]) -> FrameReader {
     let body: String = requests.iter().map(Value::to_string).collect();
     let mut frames = http.stream_with_body(Method::POST, "/v3/watch", body).await.unwrap();

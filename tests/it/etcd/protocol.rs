@@ -16,7 +16,7 @@ async fn both_ports_speak_grpc_under_any_name_and_reject_web_pages_that_use_one(
     });
     let own = HttpClient::with(&cluster.nodes[0].url(), reqwest::ClientBuilder::http2_prior_knowledge);
     assert_eq!(grpc(&named, "KV/Put", b"\x0a\x01k\x12\x04blue").await.0, "");
-    // A key with revisions 2 and 2, version 1 and its value; then the count.
+    // The key, create and mod revision 2, version 1 and the value, followed by the count.
     let item = b"\x12\x0f\x0a\x01k\x10\x02\x18\x02\x20\x01\x2a\x04blue\x20\x01";
     assert!(grpc(&own, "KV/Range", b"\x0a\x01k").await.1.ends_with(item));
     for (method, message, status) in
@@ -24,7 +24,7 @@ async fn both_ports_speak_grpc_under_any_name_and_reject_web_pages_that_use_one(
     {
         assert_eq!(grpc(&own, method, message).await.0, status, "{method}");
     }
-    // A page whose name has come to mean this machine can send that, by HTTP/1.1.
+    // A web page can send this over HTTP/1.1 after DNS rebinding has pointed its host name at this machine.
     let page = cluster.nodes[0].http().post("/etcdserverpb.KV/Put", "").header("host", "another.example");
     page.header("origin", "http://another.example")
         .header("content-type", "application/grpc")

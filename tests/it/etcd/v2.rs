@@ -9,7 +9,7 @@ use serde_json::Value;
 
 const ROUNDS: u64 = 30;
 
-/// Count to a number by compare-and-swap, as a client does that asks again after a 500.
+/// Counts up to `goal` with compare-and-swap, retrying after a 500 as a client would.
 async fn count_to(http: &HttpClient, goal: u64) {
     wait::until("the count is reached", wait::TIMEOUT, || async {
         loop {
@@ -57,7 +57,7 @@ async fn swaps_events_and_expiry_survive_a_leader_crash() {
     }
     cluster.converged().await;
 
-    // Without a majority a node says what it has, and nothing that needs the others.
+    // Without a majority, a node serves local reads and fails requests that need a quorum.
     cluster.nodes[leader].kill9();
     cluster.nodes[(leader + 2) % 3].kill9();
     let read = one.get("/v2/keys/app/count").expect(200).await.json();

@@ -39,7 +39,7 @@ async fn read(node: HttpClient, told: Told) -> Result<(), String> {
     }
 }
 
-/// End a session at one node, then renew it at another.
+/// Ends a session on one node, then tries to renew it on another.
 async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
     wait::until("a session is ended without the paused leader", Duration::from_secs(20), || async {
         let reply = other.delete(&format!("/v1/sessions/{session}")).send().await?;
@@ -54,7 +54,7 @@ async fn end_and_renew(other: HttpClient, old: HttpClient, session: String) -> R
     }
 }
 
-/// Take a lock from a session at one node, then renew the session at another, which must not say that it is held.
+/// Breaks a session's lock on one node, then renews the session on another, which must not report the lock as held.
 async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) -> Result<(), String> {
     wait::until("a lock is broken without the paused leader", Duration::from_secs(20), || async {
         let reply = other.delete(&format!("/v1/locks/{session}")).send().await?;
@@ -98,7 +98,7 @@ async fn replaced_leader_returns_no_outdated_data() {
                 tokio::spawn(break_and_renew(other, old, session))
             });
         }
-        // As long as an election takes, and a little: the time itself is the fault.
+        // Pause for slightly longer than an election takes. The delay itself is the injected fault.
         for _ in 0..seed::next_in(75..125) {
             answers.push(tokio::spawn(read(old.clone(), told.clone())));
             tokio::time::sleep(Duration::from_millis(20)).await;

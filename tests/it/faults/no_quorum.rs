@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use coracle_tests::cluster::Cluster;
 use coracle_tests::wait;
 
-/// The default of `--request-timeout`, and some time for a busy machine.
+/// The default `--request-timeout`, plus slack for a busy machine.
 const DEADLINE: Duration = Duration::from_secs(8);
 
 #[tokio::test(flavor = "multi_thread")]
@@ -60,7 +60,7 @@ async fn cut_off(leader: bool) {
             reply
         }
     };
-    // All at once, so that the deadlines do not add up. The first round may still find a leader that hopes.
+    // Send concurrently, so that the deadlines do not add up. In the first round, the node may still act as leader.
     futures::future::join_all(calls.iter().map(|(method, path)| ask(method, path))).await;
     let path = &calls[0].1;
     wait::until("it knows that it is alone", Duration::from_secs(20), || async {
@@ -71,7 +71,7 @@ async fn cut_off(leader: bool) {
     for reply in futures::future::join_all(calls.iter().map(|(method, path)| ask(method, path))).await {
         assert_eq!(reply.code(), "no_leader", "{reply:?}");
     }
-    // What needs no majority still works.
+    // Requests that need no majority still work.
     http.get("/v1/kv/a?consistency=stale").expect(200).await;
     http.get("/v1/cluster").expect(200).await;
     http.get("/livez").expect(200).await;

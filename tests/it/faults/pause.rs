@@ -20,7 +20,7 @@ async fn paused_leader_under_load_violates_no_guarantee() {
         load.wait_for_writes(100).await;
         let leader = cluster.leader().await;
         cluster.nodes[leader].pause();
-        // The time itself is the fault.
+        // The delay itself is the injected fault.
         tokio::time::sleep(AWAY).await;
         cluster.nodes[leader].resume();
         load.wait_for_writes(100).await;
@@ -31,7 +31,7 @@ async fn paused_leader_under_load_violates_no_guarantee() {
     check::assert_enough_work(&history, 5);
 }
 
-/// Reads that a paused leader finds in its sockets when it wakes up.
+/// Sends reads that wait in the paused leader's sockets until it resumes.
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_leader_serves_no_stale_read() {
     let mut cluster = Cluster::start(3).await;
@@ -56,7 +56,7 @@ async fn paused_leader_serves_no_stale_read() {
                 tokio::spawn(async move { old.get("/v1/kv/register").send().await })
             })
             .collect();
-        // On their way; how far they have got does not matter.
+        // Let the reads start. It does not matter how far they get.
         tokio::task::yield_now().await;
         cluster.nodes[leader].resume();
         for read in reads {

@@ -17,7 +17,7 @@ impl Drop for Running {
     }
 }
 
-/// A log that cannot begin its next segment stops the node for good; its clients come back, and it happens again.
+/// A node stops if it cannot open the next log segment. After a restart, the same clients would stop it again.
 #[tokio::test]
 async fn clients_cannot_exhaust_the_logs_file_descriptors() {
     let mut cluster = Cluster::prepare(1);
@@ -40,7 +40,7 @@ async fn clients_cannot_exhaust_the_logs_file_descriptors() {
     let last = clients.last_mut().expect("300");
     let refused = raw::read(last, Duration::from_secs(5)).await;
     assert!(refused.closed, "{}", refused.text());
-    // Several segments; by the connection that was there before.
+    // Write several segments, over the connection that was opened earlier.
     for n in 0..60 {
         http.put(&format!("/v1/kv/{}", n % 5), vec![b'x'; 100_000]).send().await.expect("an answer");
     }

@@ -28,7 +28,7 @@ async fn node_survives_garbage_on_both_ports() {
     let before = cluster.converged().await;
     let resident: Vec<u64> = cluster.nodes.iter().map(coracle_tests::node::Node::resident_bytes).collect();
     let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".as_slice();
-    // A frame of settings whose length is a lie, a window of nothing, headers that are no HPACK.
+    // HTTP/2 frames: SETTINGS with a wrong length, a zero window update, and headers that are not valid HPACK.
     let h2 = [
         preface,
         b"\xff\xff\xff\x04\x00\x00\x00\x00\x00",
@@ -47,7 +47,7 @@ async fn node_survives_garbage_on_both_ports() {
         let mut inputs = vec![junk(&mut random, 3000), tls.to_vec(), h2.clone(), hpack.clone()];
         inputs.push([preface, &junk(&mut random, 500)].concat());
         inputs.push([b"GET ".as_slice(), &junk(&mut random, 500), b" HTTP/1.1\r\n\r\n"].concat());
-        // The first bytes of a peer, then something else.
+        // The start of a peer handshake, followed by garbage.
         inputs.push([b"coraclep".as_slice(), &junk(&mut random, 300)].concat());
         inputs.push([b"coraclep".as_slice(), &u32::MAX.to_le_bytes(), &junk(&mut random, 50)].concat());
         inputs.push([b"coraclep".as_slice(), &u32::MAX.to_be_bytes(), &[0; 4096]].concat());
@@ -56,7 +56,7 @@ async fn node_survives_garbage_on_both_ports() {
             raw::exchange(&address, input, QUIET).await;
         }
     }
-    // Connections that say nothing, and are then gone.
+    // Connections that send nothing and then close.
     let mut silent = Vec::new();
     for _ in 0..100 {
         silent.push(TcpStream::connect(cluster.nodes[0].address()).await.expect("connected"));
@@ -72,7 +72,7 @@ async fn node_survives_garbage_on_both_ports() {
     }
 }
 
-/// A flood of resets on one HTTP/2 connection is ended, not served.
+/// The node closes an HTTP/2 connection that floods it with stream resets.
 #[tokio::test(flavor = "multi_thread")]
 async fn reset_flood_closes_the_connection() {
     let cluster = Cluster::start(1).await;

@@ -87,7 +87,7 @@ async fn many_waiters_share_one_wait_queue() {
         .await;
         assert!(granted.number("token") > newest, "place {place}: {granted:?}");
         newest = granted.number("token");
-        // Half of them go by the end of their session.
+        // Half of them release the lock by ending their session.
         if place % 2 == 0 {
             http.post(&format!("/v1/locks/line/release?session={session}"), "").expect(200).await;
         } else {
@@ -108,7 +108,7 @@ async fn many_held_streams_survive_a_leader_failure() {
     let token = stream.until("acquired", TIMEOUT).await["token"].as_u64().expect("a token");
     cluster.nodes[leader].kill9();
     let killed = Instant::now();
-    // Past the end of what was valid before: it must have been renewed by the new leader.
+    // Read past the previous validity, so the new leader must have renewed the session.
     while killed.elapsed() < Duration::from_secs(10) {
         let frame = stream.next_within(Duration::from_secs(10)).await.expect("it goes on");
         assert_eq!(frame["type"], "held", "{frame}");

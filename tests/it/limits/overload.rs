@@ -38,9 +38,9 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     }
     let release = format!("/v1/locks/door/release?session={session}");
     let release = sent(http.post(&release, "").timeout(PATIENCE).send());
-    // Beyond the places, and not refused.
+    // The release is admitted although all slots are in use.
     in_flight(&http, PLACES + 1).await;
-    // So is a renewal, which is given up as soon as the node finds itself cut off.
+    // A renewal is admitted too, and fails as soon as the node finds that it is cut off.
     http.post(&format!("/v1/sessions/{session}/renew"), "")
         .timeout(PATIENCE)
         .expect_error(503, "no_leader")
@@ -55,7 +55,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     }
     for put in puts {
         let reply = put.await.expect("no panic");
-        // If the others have chosen another leader, it may be unknown whether it came to be.
+        // If the others have elected another leader, the outcome may be unknown.
         assert!(reply.status == 201 || reply.status >= 500, "{reply:?}");
     }
     let reply = release.await.expect("no panic");
@@ -74,7 +74,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     cluster.converged().await;
 }
 
-/// A put that gets a place. The look at the metrics has one too for a moment, which may be the last.
+/// Retries a put until it is admitted. A metrics request may briefly occupy the last slot.
 async fn take_place(http: HttpClient, n: usize) -> anyhow::Result<TestResponse> {
     loop {
         let reply = http.put(&format!("/v1/kv/taken/{n}"), "x").timeout(PATIENCE).send().await?;

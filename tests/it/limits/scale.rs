@@ -19,6 +19,7 @@ async fn sessions_that_expire_together_hold_nobody_up() {
     let mass = MassExpiry { sessions: 3_000, within: Duration::from_secs(30) };
     let figures = mass.measure().await.unwrap_or_else(|error| panic!("{error:#}"));
     println!("{figures}");
-    // How long each took is for the reader, and for `scale`: this machine may be busy. Nobody waited for all to be gone.
+    // Latencies are only printed, because this machine may be busy. This checks that requests did not wait for all
+    // expiries.
     assert!(figures.asked >= 20, "{figures}");
 }

@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_mins(1);
 const MIB: u64 = 1 << 20;
 const LARGE: usize = 1 << 20;
 
-/// A number from `/metrics`.
+/// Returns the value of a metric.
 async fn figure(http: &HttpClient, name: &str) -> anyhow::Result<u64> {
     let metrics = http.get("/metrics").send().await?.text();
     let line = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -37,7 +37,7 @@ async fn unread_log_does_not_block_the_node() {
     fs::remove_file(&log).expect("its name is not needed any more");
     node.ready().await;
     let http = node.http().clone();
-    // A value that was taken before can be written again for ever.
+    // Wait for the quota first, because a value accepted before it could be overwritten indefinitely.
     wait::until("the quota is in force", PATIENCE, || async {
         let quota = http.get("/v1/limits").send().await?.number("quota_bytes");
         ensure!(quota == 1024, "{quota}");
@@ -47,7 +47,7 @@ async fn unread_log_does_not_block_the_node() {
     fill(&http, 0).await;
     http.get("/livez").expect(200).await;
 
-    // Whoever reads again is told what is missing.
+    // When reading resumes, the log reports the dropped lines.
     let missing = tokio::task::spawn_blocking(move || {
         let (mut text, mut part) = (String::new(), vec![0; 64 * 1024]);
         while !text.contains("log lines were dropped") {
@@ -63,7 +63,7 @@ async fn unread_log_does_not_block_the_node() {
     node.terminate().await;
 }
 
-/// Has requests refused, each with a line in the log, until more than `before` lines were dropped.
+/// Sends requests that are rejected and logged, until more than `before` log lines have been dropped.
 async fn fill(http: &HttpClient, before: u64) {
     wait::until("more lines than anybody reads", PATIENCE, || async {
         let puts = (0..200).map(|_| http.put("/v1/kv/a", vec![b'x'; 2000]).send());

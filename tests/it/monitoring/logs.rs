@@ -10,7 +10,7 @@ use serde_json::Value;
 
 use super::Samples;
 
-/// Each line as an object; panics at one that is none, or lacks what all have.
+/// Parses each line as a JSON object. Panics if a line is not JSON or lacks a standard field.
 fn objects(log: &str) -> Vec<Value> {
     let object = |line: &str| {
         let json: Value = serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
@@ -18,7 +18,7 @@ fn objects(log: &str) -> Vec<Value> {
         assert!(has.iter().all(|member| member.is_string()), "{line}");
         json
     };
-    // The last one may be on its way.
+    // The last line may be incomplete.
     log.split_inclusive('\n').filter(|line| line.ends_with('\n')).map(object).collect()
 }
 
@@ -26,7 +26,7 @@ fn has(line: &Value, words: &[&str]) -> bool {
     words.iter().all(|word| line["fields"]["message"].as_str().is_some_and(|text| text.contains(word)))
 }
 
-/// The first line since its start whose message has all these.
+/// Waits for the first line since the node's start whose message contains all of `words`.
 async fn wait_for_log(node: &Node, words: &[&str]) -> Value {
     wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
         objects(&node.log_since_start()).into_iter().find(|line| has(line, words)).ok_or("not yet")
@@ -40,7 +40,7 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     let first = &mut cluster.nodes[0];
     let folder = first.data().parent().expect("a folder").to_owned();
     let mut second = Node::new("n2", &folder).with_args(&["--log-format", "json", "--join", &first.url()]);
-    // Who is there at the first roll call, a second after the start, has not joined.
+    // A member that is present at the first membership check, one second after the start, is not logged as joined.
     Samples::until(first.http(), "the roll was called", |it| it.value("uptime_seconds") > 3.0).await;
     second.restart().await;
     wait_for_log(first, &["member n2", &second.peer_address(), "has joined"]).await;

@@ -43,7 +43,7 @@ async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
     lags(&cluster.clients(), &lag, |entries| entries < 1.0).await;
 }
 
-/// Until the leader alone tells a lag, and it is such a one.
+/// Waits until only the leader reports a lag, and the lag satisfies `is_so`.
 async fn lags(nodes: &[HttpClient], lag: &str, is_so: impl Fn(f64) -> bool) {
     wait::until(lag, TIMEOUT, || async {
         let mut told = Vec::new();
@@ -101,7 +101,7 @@ async fn the_oldest_queues_are_named_and_the_others_counted() {
     let http = cluster.nodes[0].http();
     send(http, "gone.dead", "").await;
     send(http, "z%22%7D%5C%20%C3%A9", "").await;
-    // Nothing is written meanwhile: it ages all the same.
+    // The age increases even though nothing is written.
     Samples::until(http, "a message ages", |it| it.value("queue_oldest_seconds") > 1.0).await;
     for (queue, query) in [("b", ""), ("b", ""), ("b", ""), ("c", "?delay=1h")] {
         send(http, queue, query).await;
@@ -154,7 +154,7 @@ async fn large_lock_count_is_spread_over_two_scrapes() {
         first.starting_with("census_age_seconds"),
         [r#"{family="queues"}"#, r#"{family="subscriptions"}"#]
     );
-    // The third begins anew, and shows what the second has finished.
+    // The third scrape starts a new count, and reports the one that the second scrape finished.
     let (second, third) = (Samples::of(http).await, Samples::of(http).await);
     for samples in [&second, &third] {
         samples.expect(&[("locks", 10_240), ("lock_waiters", 3)]);
@@ -173,7 +173,7 @@ async fn events_are_counted_for_each_stream_that_gets_them() {
         frames.until("synced", TIMEOUT).await;
         streams.push(frames);
     }
-    // The frame of a large one is made once for both.
+    // The frame for a large value is built once and shared by both streams.
     for (key, bytes) in [("b", 1), ("a/small", 1), ("a/large", 500_000)] {
         http.put(&format!("/v1/kv/{key}"), vec![b'x'; bytes]).expect(201).await;
     }

@@ -13,7 +13,7 @@ use coracle_tests::node::Node;
 use coracle_tests::ports;
 use coracle_tests::wait::{self, TIMEOUT};
 
-/// Give a node a port for metrics from its next start on; `HOST:PORT` of that.
+/// Gives a node a metrics port from its next start, and returns its `HOST:PORT`.
 fn open_port(node: &mut Node) -> String {
     let address = format!("127.0.0.1:{}", ports::reserve());
     node.add_args(&["--metrics-listen", &address]);
@@ -24,7 +24,7 @@ fn at(address: &str) -> HttpClient {
     HttpClient::new(&format!("http://{address}"))
 }
 
-/// Values by name and labels, without `coracle_`.
+/// Metric values by name and labels, without the `coracle_` prefix.
 #[derive(Debug)]
 struct Samples(BTreeMap<String, f64>);
 
@@ -38,7 +38,7 @@ impl Samples {
         Self(text.lines().filter_map(sample).collect())
     }
 
-    /// The first of which this is true.
+    /// Scrapes until the samples satisfy `is_so`, and returns them.
     async fn until(http: &HttpClient, what: &str, is_so: impl Fn(&Self) -> bool) -> Self {
         wait::until(what, TIMEOUT, || async {
             let samples = Self::of(http).await;
@@ -47,7 +47,7 @@ impl Samples {
         .await
     }
 
-    /// Not a number if it is not there.
+    /// Returns the metric's value, or NaN if it is missing.
     fn value(&self, name: &str) -> f64 {
         self.0.get(name).copied().unwrap_or(f64::NAN)
     }

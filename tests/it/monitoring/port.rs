@@ -13,7 +13,7 @@ use tokio::net::TcpStream;
 
 use super::{Samples, at, open_port};
 
-/// The text of the first answer with this status.
+/// Polls until a response has this status, and returns its body.
 async fn until(http: &HttpClient, path: &str, status: u16) -> String {
     wait::until(&format!("{path} says {status}"), TIMEOUT, || async {
         let reply = http.get(path).send().await?;

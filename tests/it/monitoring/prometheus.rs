@@ -44,7 +44,7 @@ fn promtool(arguments: &[&str], input: Stdio) {
     assert!(output.status.success(), "promtool {arguments:?}: {}", String::from_utf8_lossy(&said));
 }
 
-/// The metrics that a text names, histograms without the endings of their samples.
+/// Returns the metric names in a text, without histogram suffixes such as `_bucket`.
 fn named(text: &str) -> BTreeSet<&str> {
     let words = text.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
     let names = words.filter(|word| word.strip_prefix("coracle_").is_some_and(|rest| !rest.is_empty()));
@@ -56,7 +56,7 @@ fn alerts() -> Vec<&'static str> {
     ALERTS.lines().filter_map(|line| line.trim().strip_prefix("- alert: ")).collect()
 }
 
-/// Nodes that have something to show of everything, and the addresses of their ports for metrics.
+/// Starts nodes that have data for every metric, and returns them with their metrics addresses.
 async fn in_use(count: usize) -> (Cluster, Vec<String>) {
     let mut cluster = Cluster::prepare(count);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
@@ -137,7 +137,7 @@ fn promtool_accepts_the_config_and_alert_tests() {
     }
 }
 
-/// Prometheus with our configuration, but for its targets and its pace.
+/// Starts Prometheus with the shipped configuration, changing only the targets and the intervals.
 fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, HttpClient) {
     let (before, _) = CONFIGURATION.split_once("targets: ").expect("targets");
     let configuration = format!("{}targets: {targets:?}\n", before.replace("15s", "2s"));
@@ -150,7 +150,7 @@ fn start(folder: &Path, targets: &[String]) -> (tokio::process::Child, HttpClien
     (command.spawn().expect("prometheus"), at(&address))
 }
 
-/// The series that answer a query: at least one, and each with a number.
+/// Returns the series for a query. There must be at least one, and each must have a numeric value.
 async fn answer(prometheus: &HttpClient, query: &str) -> Result<Vec<Value>> {
     let mut url = reqwest::Url::parse(prometheus.base())?;
     url.query_pairs_mut().append_pair("query", query);

@@ -14,7 +14,7 @@ async fn all_nodes_raise_the_alarm_and_only_the_diverged_one_is_unready() {
     cluster.ready().await;
     cluster.nodes[2].add_args(&["--refuse-entry", &refused.join(",")]);
     cluster.nodes[2].restart().await;
-    // Hashes are remembered at each 1024th revision.
+    // State hashes are recorded at every 1024th revision.
     let http = cluster.nodes[0].http();
     let put = |n| async move {
         wait::until("a put", TIMEOUT, || async {

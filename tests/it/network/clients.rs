@@ -20,7 +20,7 @@ async fn client_fails_over_from_a_proxy_whose_node_is_down() {
     assert_eq!(client.endpoint(), cluster.nodes[0].url());
 }
 
-/// An HTTP/2 connection of older nodes, and of many proxies, has no more than 256 streams.
+/// Older nodes and many proxies limit an HTTP/2 connection to 256 streams.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewals_bypass_a_saturated_connection() {
     let mut cluster = Cluster::prepare(1);
@@ -35,7 +35,7 @@ async fn renewals_bypass_a_saturated_connection() {
     client.sessions().renew(session.parse().unwrap()).await.unwrap();
 }
 
-/// The wait is cut when less than its length is left of the call's time.
+/// A retry shortens its wait to fit the time that remains for the call.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wait_that_is_repeated_late_does_not_give_up_on_a_healthy_node() {
     let mut cluster = Cluster::start(3).await;

@@ -36,14 +36,14 @@ async fn lost_machine(is_secure: bool) {
         streams.push(frames);
     }
     cable.drop_traffic(|_| true);
-    // The node's own clock says when the ttl and 3 s are over.
+    // Use a key's expiry to wait for the ttl plus 3 s on the node's own clock.
     http.put("/v1/kv/clock?ttl=7s", "").expect(201).await;
     becomes(http, "/v1/kv/clock", 404).await;
     assert_eq!(http.get("/v1/sessions").expect(200).await.json()["items"], serde_json::json!([]));
     http.post("/v1/locks/l/acquire?ttl=1m", "").expect(200).await;
 }
 
-/// The outage is longer than a wait survives, and the ttl so long that no renewal is due.
+/// The outage is long enough to end a wait. The ttl is so long that no renewal is due.
 #[tokio::test(flavor = "multi_thread")]
 async fn outage_ends_waits_but_not_held_streams() {
     let cluster = Cluster::start(1).await;
@@ -57,7 +57,7 @@ async fn outage_ends_waits_but_not_held_streams() {
     }
     waiters(http, 2).await;
     cable.drop_traffic(|_| true);
-    // By now a probe is unanswered, and the connection is not given up yet.
+    // By now a keep-alive probe is unanswered, but the connection is not closed yet.
     http.put("/v1/kv/clock?ttl=3s", "").expect(201).await;
     becomes(http, "/v1/kv/clock", 404).await;
     http.post("/v1/queues/q/messages", "x").expect(201).await;
@@ -96,7 +96,7 @@ async fn pipelined_bytes_do_not_hide_a_disconnect() {
         drop(holder);
         becomes(http, "/v1/locks/l", 404).await;
     }
-    // Who stays is answered both.
+    // A client that stays connected gets both responses.
     let mut patient = post(&cluster, "/v1/queues/q/receive?wait=300ms", PIPELINED).await;
     assert_eq!(coracle_tests::raw::read(&mut patient, TIMEOUT).await.statuses(), [200, 200]);
 }
@@ -106,7 +106,7 @@ async fn client_that_disconnected_during_a_pause_is_granted_nothing() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     node.pause();
-    // A signal takes a moment.
+    // Wait until the signal has taken effect.
     while node.http().get("/livez").timeout(Duration::from_millis(300)).send().await.is_ok() {}
     let callers = [("/v1/locks/plain", ""), ("/v1/locks/stray", "\r\n"), ("/v1/locks/piped", PIPELINED)];
     for (lock, behind) in callers {

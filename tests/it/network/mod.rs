@@ -10,14 +10,14 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::http::HttpClient;
 use coracle_tests::wait::{self, TIMEOUT};
 
-/// How callers talk to nodes.
+/// The protocol between clients and nodes.
 enum Protocol {
     Http1,
     Http2OverTls(Box<TestCa>),
 }
 
 impl Protocol {
-    /// Start the nodes of a cluster that is prepared.
+    /// Starts the nodes of a prepared cluster.
     async fn start(cluster: &mut Cluster, is_secure: bool) -> Self {
         let authority = is_secure.then(|| Box::new(TestCa::new(&cluster.folder().join("ca"), "ours")));
         let protocol = authority.map_or(Self::Http1, Self::Http2OverTls);
@@ -54,7 +54,7 @@ impl Protocol {
     }
 }
 
-/// Wait until so many requests wait at a node.
+/// Waits until `count` requests are waiting on a node.
 async fn waiters(http: &HttpClient, count: usize) {
     wait::until(&format!("{count} requests wait"), TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
@@ -66,7 +66,7 @@ async fn waiters(http: &HttpClient, count: usize) {
     .await;
 }
 
-/// Wait until a read is answered with a status.
+/// Waits until a GET of `path` returns `status`.
 async fn becomes(http: &HttpClient, path: &str, status: u16) {
     wait::until(&format!("{path} is {status}"), TIMEOUT, || async {
         let reply = http.get(path).send().await?;

@@ -63,7 +63,7 @@ async fn partitioned_leader_redirects_all_clients() {
     for frames in &mut streams {
         assert_eq!(frames.until("bye", TIMEOUT).await["reason"], "no_leader");
     }
-    // In time to go on elsewhere.
+    // The client is notified in time to continue on another node.
     becomes(other, "/readyz", 200).await;
     other.post(&format!("/v1/locks/l/renew?session={session}"), "").expect(200).await;
     stale.until("progress", TIMEOUT).await;
@@ -86,7 +86,7 @@ async fn behind_one_url(is_secure: bool) {
         protocol.client(&balancer.address).lock("l").ttl(Duration::from_secs(9)).acquire().await.unwrap();
     let mut watch = protocol.client(&balancer.address).events(Some("kv")).from_now();
     assert!(matches!(watch.next().await, Some(Ok(Update::Synced { .. }))));
-    // These two keep their connections for as long as the node does.
+    // These two clients reuse their connections until the node closes them.
     let (reader, watcher) = (protocol.http(&balancer.address), protocol.http(&balancer.address));
     reader.get("/livez").expect(200).await;
     let mut frames = watcher.watch("/v1/events").await;
@@ -94,7 +94,7 @@ async fn behind_one_url(is_secure: bool) {
     nodes[leader].http().put("/v1/kv/clock?ttl=10s", "").expect(201).await;
     frames.until("bye", TIMEOUT).await;
     assert_eq!(frames.next_within(TIMEOUT).await, None);
-    // As a balancer does when a node is not ready.
+    // Switch targets, as a load balancer does when a node is not ready.
     balancer.set_target(nodes[leader].address());
     becomes(&watcher, "/readyz", 200).await;
     becomes(&reader, "/v1/kv/clock", 404).await;

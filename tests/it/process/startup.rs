@@ -22,7 +22,7 @@ async fn a_second_process_on_the_same_directory_is_refused() {
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
     assert!(said.contains("lock") || said.contains("in use"), "{said}");
-    // The first did not notice.
+    // The first node is unaffected.
     cluster.nodes[0].http().put("/v1/kv/a", "2").expect(200).await;
     cluster.nodes[0].kill9();
     cluster.nodes[0].restart().await;

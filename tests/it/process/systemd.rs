@@ -33,7 +33,7 @@ impl Systemd {
         node.start();
     }
 
-    /// The next message with these words.
+    /// Waits for the next message that contains `words`.
     fn hears(&mut self, words: &str) -> String {
         self.socket.set_read_timeout(Some(TIMEOUT)).unwrap();
         let end = std::time::Instant::now() + TIMEOUT;
@@ -51,7 +51,7 @@ impl Systemd {
         }
     }
 
-    /// Several times in a row the node asks for more time, and has not said that it is ready.
+    /// Checks that the node repeatedly asks for more time, and has not reported that it is ready.
     fn hears_it_wait(&mut self, status: &str) {
         for _ in 0..3 {
             self.hears(&format!("{MORE_TIME}STATUS={status}"));
@@ -85,7 +85,7 @@ async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majori
     assert!(systemd.hears(READY).contains("STATUS=no leader"), "{:?}", systemd.heard);
     let (code, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
     assert_eq!(code, Some(5), "{output}");
-    // The cause was cut off after 200 characters, or the command gave up just before the node told it.
+    // Regression: the cause was truncated at 200 characters, or the command gave up just before the node reported it.
     until("the whole cause", TIMEOUT, || async {
         let (_, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
         let is_whole =

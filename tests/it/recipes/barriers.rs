@@ -15,10 +15,10 @@ use tokio::task::JoinHandle;
 const PARTIES: usize = 3;
 /// More clients than one generation admits, and not a multiple of that number, so one is always left over.
 const WORKERS: usize = 5;
-/// For one call, through as many kills as it meets.
+/// The time limit for one call, including retries across leader kills.
 const PATIENCE: Duration = Duration::from_mins(1);
 
-/// From the call to the answer.
+/// The time from a request to its response.
 #[derive(Debug, Clone, Copy)]
 struct Interval {
     called: Instant,
@@ -30,15 +30,15 @@ struct Passed {
     who: String,
     index: u64,
     enter: Interval,
-    /// Of a double barrier.
+    /// The leave call, for a double barrier.
     leave: Option<Interval>,
 }
 
-/// What is known afterwards.
+/// The observations of one run.
 #[derive(Debug, Default)]
 struct History {
     generations: BTreeMap<u64, Vec<Passed>>,
-    /// When those came who then died and do not know whether they passed.
+    /// The arrival times of participants that died without learning whether they passed.
     unknown: Vec<Instant>,
     broken: usize,
 }
@@ -111,7 +111,7 @@ impl Barrier {
         self.history.lock().expect("no panic")
     }
 
-    /// Comes again and again; every other one with a session.
+    /// Starts a worker that enters repeatedly. Every second worker uses a session.
     fn worker(self: &Arc<Self>, number: usize) -> JoinHandle<()> {
         let barrier = Arc::clone(self);
         tokio::spawn(async move {
@@ -123,13 +123,13 @@ impl Barrier {
                     return;
                 }
                 barrier.pass(&who, session.as_deref()).await;
-                // So that somebody waits long enough to die over it.
+                // Pause, so that some participants wait long enough to die while waiting.
                 tokio::time::sleep(Duration::from_millis(n * 31 % 200)).await;
             }
         })
     }
 
-    /// Comes, and dies while it waits, or a moment later.
+    /// Starts participants that enter, and die while waiting or shortly afterwards.
     fn mortal(self: &Arc<Self>) -> JoinHandle<()> {
         let barrier = Arc::clone(self);
         tokio::spawn(async move {
@@ -143,7 +143,7 @@ impl Barrier {
                     continue;
                 }
                 let (session, called) = (opened.string("id"), Instant::now());
-                // From here on it may have come.
+                // From this point, the participant may have entered.
                 barrier.history().unknown.push(called);
                 let path = format!("{}/enter?session={session}&keep=true", barrier.path);
                 drop(node.post(&path, "").send().await);
@@ -168,7 +168,7 @@ impl Barrier {
         .await;
     }
 
-    /// Let everybody pass who still waits, and end.
+    /// Lets all remaining waiters pass, and stops the workers.
     async fn finish(self: &Arc<Self>, workers: Vec<JoinHandle<()>>, mortal: JoinHandle<()>) {
         self.stop.store(true, Ordering::Relaxed);
         mortal.await.expect("no panic");
@@ -187,7 +187,7 @@ impl Barrier {
         for worker in workers {
             worker.await.expect("a worker that is not left behind");
         }
-        // Those who came to complete a generation that completed without them.
+        // Release the extra participants that arrived after their generation had already completed.
         let shown = async || self.nodes[0].get(&self.path).expect(200).await.json()["waiting"].as_u64();
         for n in 0.. {
             if others.iter().all(JoinHandle::is_finished) {
@@ -301,7 +301,7 @@ fn checker_detects_barrier_violations() {
         let (called, answered) = (start + Duration::from_millis(from), start + Duration::from_millis(to));
         Interval { called, answered }
     };
-    // The third comes at 30; all leave from 50 on, the last at 60.
+    // The third participant enters at 30. All leave between 50 and 60.
     let passed = |who: &str, index: u64, enter, leave| Passed { who: who.to_owned(), index, enter, leave };
     let sound = || {
         let first = vec![

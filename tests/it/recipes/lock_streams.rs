@@ -6,7 +6,7 @@ use coracle_tests::cluster::Cluster;
 use coracle_tests::wait::{self, TIMEOUT};
 use reqwest::Method;
 
-/// The lock is broken through another node than the one that holds it, which may hear of it by a refused renewal first.
+/// The lock is broken through a different node, so the holder's node may first learn of it from a rejected renewal.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_holds_the_lock_as_long_as_it_lives() {
     let cluster = Cluster::start(3).await;
@@ -18,7 +18,7 @@ async fn a_stream_holds_the_lock_as_long_as_it_lives() {
     let mut second = two.stream(Method::POST, path).await.expect("a stream");
     let waiting = second.until("waiting", TIMEOUT).await;
     assert_eq!(waiting["position"], 1, "{waiting}");
-    // Longer than the ttl, renewed by the node.
+    // Hold the lock for longer than the ttl. The node renews it.
     let start = std::time::Instant::now();
     while start.elapsed() < Duration::from_secs(3) {
         first.until("held", TIMEOUT).await;
@@ -26,7 +26,7 @@ async fn a_stream_holds_the_lock_as_long_as_it_lives() {
     drop(first);
     let granted = second.until("acquired", TIMEOUT).await;
     assert!(granted["token"].as_u64() > acquired["token"].as_u64(), "{granted}");
-    // Broken by an operator, the stream says so and ends.
+    // When an operator breaks the lock, the stream reports that and ends.
     one.delete("/v1/locks/build").expect(200).await;
     let lost = second.until("lost", TIMEOUT).await;
     assert_eq!(lost["reason"], "broken", "{lost}");

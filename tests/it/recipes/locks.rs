@@ -8,7 +8,7 @@ use coracle_tests::http::{HttpClient, TestResponse};
 use coracle_tests::wait;
 use serde_json::{Value, json};
 
-/// See `sessions`.
+/// How late an expiry may be. The `sessions` tests use the same allowance.
 const SLACK: Duration = Duration::from_secs(5);
 
 async fn open(http: &HttpClient) -> String {
@@ -88,7 +88,7 @@ async fn tokens_rise_over_release_deletion_and_restart() {
                 .await
                 .number("token");
             assert!(token > newest);
-            // Asked again, the same grant.
+            // A repeated request returns the same grant.
             let again = http.post(&format!("/v1/locks/l/acquire?session={session}"), "").expect(200).await;
             assert_eq!(again.number("token"), token);
             newest = token;
@@ -122,7 +122,7 @@ async fn lock_passes_on_when_the_holder_dies() {
     assert_eq!(granted.status, 200, "{granted:?}");
     assert!(waited >= ttl, "while the other was sure to hold: {waited:?}");
     assert!(waited < ttl + SLACK, "{waited:?}");
-    // What the dead one still sends is refused by its token.
+    // A late write from the expired holder is rejected because of its stale token.
     let stale = format!("locks/l; token={}", held.number("token"));
     let refused =
         http.put("/v1/kv/guarded", "late").header("if-held", &stale).expect_error(412, "fence_stale").await;
@@ -147,14 +147,14 @@ async fn disconnected_client_leaves_the_wait_queue() {
         waiters(&http, "l", 1).await;
         waiting.abort();
         waiters(&http, "l", 0).await;
-        // The same with a private session: nobody knows it, so it goes too.
+        // Repeat with a private session. No client knows its ID, so the session is removed too.
         let call = node.post("/v1/locks/l/acquire?ttl=5m&wait=1m", "");
         let waiting = tokio::spawn(call.send());
         waiters(&http, "l", 1).await;
         waiting.abort();
         waiters(&http, "l", 0).await;
     }
-    // A wait that runs out leaves none either.
+    // A wait that times out leaves no waiter either.
     let refused = http.post("/v1/locks/l/acquire?ttl=5m&wait=300ms", "").expect_error(409, "lock_held").await;
     assert_eq!(refused.number("position"), 1);
     waiters(&http, "l", 0).await;
@@ -176,7 +176,7 @@ async fn kept_position_is_resumed_on_another_node() {
     assert_eq!((kept.number("position"), kept.string("session")), (1, early.clone()));
     let kept = one.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").expect(202).await;
     assert_eq!(kept.number("position"), 2);
-    // The node that knew of it dies, and the leader too.
+    // Kill the node that served the waiter, and then the leader.
     cluster.nodes[(leader + 1) % 3].kill9();
     let again =
         two.post(&format!("/v1/locks/l/acquire?session={early}&keep=true&wait=100ms"), "").expect(202).await;

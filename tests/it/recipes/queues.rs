@@ -13,12 +13,12 @@ const PRODUCERS: usize = 2;
 const MESSAGES: usize = 60;
 const GROUPS: usize = 5;
 
-/// What a consumer was told, in the order of the calls.
+/// The responses that consumers received, in call order.
 #[derive(Default)]
 struct Seen {
-    /// Value to the times at which a receive that brought it was answered.
+    /// For each value, the times at which it was delivered.
     delivered: BTreeMap<String, Vec<Instant>>,
-    /// Value to the time at which its acknowledgement was answered, and in which order that was within its group.
+    /// For each value, when its acknowledgement was confirmed. `order` has the acknowledgement order of each group.
     acked: BTreeMap<String, Instant>,
     order: BTreeMap<String, Vec<String>>,
     twice: Vec<String>,
@@ -47,7 +47,7 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
             let value = String::from_utf8(job.bytes().to_vec()).expect("text");
             let group = job.message().group.clone().expect("a group");
             seen.lock().unwrap().delivered.entry(value.clone()).or_default().push(now);
-            // Stale: it took too long while nobody led, and somebody else has it by now.
+            // The receipt may be stale if the delivery timed out during an election and went to another consumer.
             let Ok(settled) = queue.ack(vec![job.receipt().to_owned()]).await else { continue };
             if settled.items.first().is_some_and(|item| item.ok) {
                 let mut seen = seen.lock().unwrap();
@@ -95,13 +95,13 @@ async fn nothing_is_lost_or_done_twice_while_leaders_are_killed() {
         anyhow::Ok(())
     })
     .await;
-    // A delivery that begins now would be one after the acknowledgement.
+    // Wait for any incorrect delivery after the last acknowledgement.
     tokio::time::sleep(Duration::from_secs(5)).await;
     consumers.iter().for_each(tokio::task::JoinHandle::abort);
     let seen = std::mem::take(&mut *seen.lock().unwrap());
     assert_eq!(seen.twice, Vec::<String>::new(), "acknowledged twice");
     for (value, acked) in &seen.acked {
-        // A receive that was under way may be answered late; one that was asked for after it may not.
+        // Allow for a late response to a receive that was already in progress.
         let late = seen.delivered[value].iter().any(|delivered| *delivered > *acked + Duration::from_secs(3));
         assert!(!late, "{value} was delivered after it was acknowledged");
     }
@@ -153,7 +153,7 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
                 )),
                 Some(_) => finals.push(String::from_utf8(job.bytes().to_vec()).expect("text")),
             }
-            // Lost or late: it comes again.
+            // If the acknowledgement is lost or late, the message is redelivered.
             let _ = job.ack().await;
         }
         if told.len() > 5 + kills * 12 && kills < 3 {

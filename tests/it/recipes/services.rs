@@ -49,7 +49,7 @@ async fn keep(
     sent
 }
 
-/// Follows the service from node to node; every state of each instance, with when it was told.
+/// Watches the service with failover between nodes. Returns each instance's states and when they were reported.
 async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> Vec<(Instant, String, String)> {
     let (mut told, mut after, mut node) = (Vec::new(), None::<u64>, 0);
     while !stop.load(Ordering::Relaxed) {
@@ -84,7 +84,7 @@ async fn instances_stay_listed_only_while_renewed() {
     }
     let observer = tokio::spawn(observe(cluster.clients(), unwatched.clone()));
 
-    // A leader dies, the next is paused: nobody flaps.
+    // Kill one leader and pause the next. No instance may change its status.
     let leader = cluster.leader().await;
     cluster.nodes[leader].kill9();
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -97,7 +97,7 @@ async fn instances_stay_listed_only_while_renewed() {
     let seen = cluster.nodes[0].http().get("/v1/services/web?healthy=true").expect(200).await.json();
     assert_eq!(seen["items"].as_array().map(Vec::len), Some(INSTANCES), "{seen}");
 
-    // All stop renewing: critical when the ttl is over, gone two seconds after that.
+    // Stop all renewals. Instances become critical after the ttl, and are removed two seconds later.
     stop.store(true, Ordering::Relaxed);
     let mut last = BTreeMap::new();
     for (n, keeper) in keepers.into_iter().enumerate() {
@@ -123,7 +123,7 @@ async fn instances_stay_listed_only_while_renewed() {
             assert_eq!(of.count(), 0, "{id} was {status} more than once");
             at.duration_since(sent)
         };
-        // Never early. How late is left to the machine: that all of them go was waited for above.
+        // Check only that nothing is early. Lateness depends on the machine, and the removal was awaited above.
         let (critical, gone) = (when("critical"), when("gone"));
         assert!(critical >= TTL, "{id} critical {critical:?} after the last renewal");
         assert!(gone >= TTL + DEREGISTER, "{id} gone {gone:?} after the last renewal");
@@ -145,7 +145,7 @@ async fn lists_watches_and_picks_agree() {
             3 => drop(http.delete(&path(&id)).expect(200).await),
             _ => {}
         }
-        // Who asks another node right after is answered what was answered here.
+        // An immediate read on another node reflects this response.
         let other = &nodes[(n + 1) % 3];
         let picked = other.get("/v1/services/web/pick?n=20").send().await.expect("an answer");
         let list = other.get("/v1/services/web?healthy=true").expect(200).await.json();
@@ -157,7 +157,7 @@ async fn lists_watches_and_picks_agree() {
         };
         assert_eq!(ids(&picked.json()), ids(&list), "after {n}: {}", picked.text());
     }
-    // What the watch adds up to is the list at the same revision.
+    // Replaying the watch events must give the list at the same revision.
     let last = nodes[0].get("/v1/services/web?healthy=true").expect(200).await.json();
     let revision = last["revision"].as_u64().expect("a revision");
     let mut seen: BTreeMap<String, Value> = BTreeMap::new();
@@ -177,7 +177,7 @@ async fn lists_watches_and_picks_agree() {
         }
     }
     assert_eq!(Value::Array(seen.into_values().collect()), last["items"]);
-    // The farewell of a former generation does not touch its successor, whichever node it comes to.
+    // Deregistering a previous generation does not affect its successor, on any node.
     let first = nodes[0].put(&path("twice"), body(1)).expect(201).await.number("generation");
     let second = nodes[1].put(&path("twice"), body(2)).expect(200).await.number("generation");
     assert!(second > first);

@@ -14,7 +14,7 @@ async fn open(http: &HttpClient, ttl: &str) -> String {
         .string("id")
 }
 
-/// Waits until the key is gone and says when.
+/// Waits until the key is gone, and returns the time.
 async fn gone(http: &HttpClient, key: &str, patience: Duration) -> Instant {
     wait::until("the key is gone", patience, || async {
         let reply = http.get(&format!("/v1/kv/{key}")).send().await?;
@@ -39,7 +39,7 @@ async fn session_expires_on_time_and_atomically() {
     http.post(&format!("/v1/locks/l/acquire?session={session}"), "").expect(200).await;
     let mut renewed = opened;
     for node in [1, 2, 0] {
-        // Half of it passes, then it is renewed through another node.
+        // After half of the ttl, renew through another node.
         tokio::time::sleep(ttl / 2).await;
         renewed = Instant::now();
         let reply =
@@ -101,7 +101,7 @@ async fn session_survives_a_leader_change_and_expires_later() {
     assert_eq!(log.events("kv").filter(|(_, event)| event.op == "delete").count(), 1);
 }
 
-/// A keeper that renews at a third of the ttl through whichever node answers never loses it.
+/// A client that renews at a third of the ttl, through any available node, never loses its session.
 #[tokio::test(flavor = "multi_thread")]
 async fn renewed_session_survives_leader_crashes() {
     let mut cluster = Cluster::start(3).await;
@@ -154,7 +154,7 @@ async fn closing_releases_everything_in_one_revision() {
     let shown = http.get(&format!("/v1/sessions/{session}")).expect(200).await.json();
     assert_eq!(shown["keys"], json!(["a", "b"]), "{shown}");
     assert_eq!(shown["holds"][0]["name"], "l", "{shown}");
-    // A key that another put takes away from the session stays.
+    // A key that a later put detaches from the session survives.
     http.put("/v1/kv/b", "mine").expect(200).await;
     let closed = http.delete(&format!("/v1/sessions/{session}")).expect(200).await;
     http.get("/v1/kv/a").expect_error(404, "key_not_found").await;
@@ -181,7 +181,7 @@ async fn a_key_with_a_ttl_of_its_own_and_one_that_keeps_its_session() {
     http.put("/v1/kv/ttl?keep_session=true", "y").expect(200).await;
     assert_eq!(http.get("/v1/kv/ttl").expect(200).await.header("coracle-session"), session);
     gone(http, "ttl", TIMEOUT).await;
-    // A plain put takes it out of its session.
+    // A plain put detaches the key from its session.
     http.put("/v1/kv/free?ttl=1s", "x").expect(201).await;
     http.put("/v1/kv/free", "y").expect(200).await;
     http.put("/v1/kv/mark?ttl=1s", "x").expect(201).await;
@@ -189,12 +189,12 @@ async fn a_key_with_a_ttl_of_its_own_and_one_that_keeps_its_session() {
     http.get("/v1/kv/free").expect(200).await;
 }
 
-/// A session held by a connection: the stream keeps it, its end starts the grace, or ends it at once.
+/// A stream keeps its session alive. A disconnect either starts the grace period or ends the session immediately.
 #[tokio::test(flavor = "multi_thread")]
 async fn held_session_lasts_as_long_as_its_connection() {
     let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
-    // The one with the grace would not be gone before the patience of the other is over.
+    // The ten-minute ttl outlasts the test's deadline, so only an immediate expiry passes the second case.
     for (at_once, with) in [(false, "ttl=4s"), (true, "ttl=10m&on_disconnect=expire")] {
         let path = format!("/v1/sessions?hold=true&{with}");
         let mut held = http.stream(reqwest::Method::POST, &path).await.expect("a stream");
@@ -202,7 +202,7 @@ async fn held_session_lasts_as_long_as_its_connection() {
         let opened = held.until("opened", TIMEOUT).await;
         let session = opened["session"].as_str().expect("a session").to_owned();
         http.put(&format!("/v1/kv/held?session={session}"), "x").expect(201).await;
-        // Twice its ttl, kept by the stream alone.
+        // The stream alone keeps the session alive for twice its ttl.
         let start = Instant::now();
         while !at_once && start.elapsed() < Duration::from_secs(8) {
             held.until("held", TIMEOUT).await;
@@ -212,14 +212,14 @@ async fn held_session_lasts_as_long_as_its_connection() {
         drop(held);
         let end = gone(http, "held", TIMEOUT).await;
         if !at_once {
-            // The last renewal was a third of the ttl before the end of the connection, or not much more.
+            // The last renewal was at most about a third of the ttl before the disconnect.
             let grace = end.duration_since(dropped);
             assert!(grace >= Duration::from_secs(1), "{grace:?}");
         }
     }
 }
 
-/// A session that is renewed, and when it was last.
+/// A session and the time of its last renewal.
 struct Kept {
     session: String,
     renewed: Instant,
@@ -233,7 +233,8 @@ impl Kept {
         Self { session: open(http, "3s").await, renewed }
     }
 
-    /// It ends only if this was too late, as it may be where the machine does other work; then another one is kept.
+    /// Renews the session. It may have expired only if this renewal was late, as on a busy machine, and is then
+    /// replaced.
     async fn renew(&mut self, http: &HttpClient) {
         let sent = Instant::now();
         let reply = http.post(&format!("/v1/sessions/{}/renew", self.session), "").send().await;

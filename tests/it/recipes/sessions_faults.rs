@@ -44,7 +44,7 @@ async fn keep(
     Kept { session, sent, told: None }
 }
 
-/// When each session was seen to end, by a watch that goes from node to node.
+/// Watches with failover between nodes, and returns when each session was seen to end.
 async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> BTreeMap<String, Instant> {
     let (mut ended, mut after, mut node) = (BTreeMap::new(), 0, 0);
     while !stop.load(Ordering::Relaxed) {

@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 
 const TOPICS: [&str; 2] = ["p.a", "p.b"];
 const WRITERS: usize = 3;
-/// A message: topic and seq, revision, body.
+/// A message's topic, sequence number, revision and body.
 type Seen = (String, u64, u64, String);
 
 fn seen(message: &TopicMessage) -> Seen {
@@ -24,7 +24,7 @@ fn seen(message: &TopicMessage) -> Seen {
     (message.topic.clone(), message.seq, message.revision, body)
 }
 
-/// Publish until told to stop; what was acknowledged, in order.
+/// Publishes until stopped, and returns the acknowledged messages in order.
 fn writer(
     client: Coracle,
     number: usize,
@@ -38,7 +38,7 @@ fn writer(
                 break;
             }
             let (topic, body) = (TOPICS[i % 2], format!("{number}/{i}"));
-            // The client repeats under one key until it knows.
+            // The client retries with one idempotency key until the outcome is known.
             let done = client.topic(topic).publish(body.as_str()).await.expect("a publish that came through");
             acknowledged.push((topic.to_owned(), done.seq, done.revision, body));
             published.fetch_add(1, Ordering::Relaxed);
@@ -47,7 +47,7 @@ fn writer(
     })
 }
 
-/// Follow from the beginning up to a message of this body.
+/// Reads from the first message up to the one whose body is `last`.
 fn reader(client: &Coracle, subject: &str, last: &'static str) -> JoinHandle<Vec<Seen>> {
     let mut messages = client.topic(subject).subscribe().heartbeat(Duration::from_secs(1)).from_first();
     tokio::spawn(async move {
@@ -67,7 +67,7 @@ fn reader(client: &Coracle, subject: &str, last: &'static str) -> JoinHandle<Vec
     })
 }
 
-/// Receive and acknowledge until told to stop; what was acknowledged for certain.
+/// Receives and acknowledges until stopped, and returns the confirmed acknowledgements.
 fn consumer(client: &Coracle, stop: Arc<AtomicBool>) -> JoinHandle<Vec<(String, u64)>> {
     let subscription = client.topic("p.*").subscription("work");
     tokio::spawn(async move {
@@ -92,7 +92,7 @@ fn consumer(client: &Coracle, stop: Arc<AtomicBool>) -> JoinHandle<Vec<(String, 
 async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
     let mut cluster = Cluster::start(3).await;
     let urls: Vec<String> = cluster.nodes.iter().map(coracle_tests::node::Node::url).collect();
-    // Each client begins with another node.
+    // Each client starts with a different node.
     let client = async |first: usize| {
         let endpoints = (0..3).map(|i| urls[(first + i) % 3].clone());
         Coracle::connect(endpoints).await.expect("a node that answers")
@@ -130,7 +130,7 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
     let mut rounds = Rounds::of(3);
     while rounds.another() {
         goes_on(60).await;
-        // A topic is not read from the history: what it keeps is there whatever is compacted.
+        // Compaction does not affect a topic's retained messages, because they are not read from the history.
         cluster.nodes[0].http().post("/v1/maintenance/compact?keep=1", "").expect(200).await;
         let leader = cluster.leader().await;
         cluster.nodes[leader].kill9();
@@ -169,7 +169,7 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
             assert!(settled.insert(what.clone()), "{what:?} is acknowledged twice");
         }
     }
-    // An acknowledgement whose answer was lost came through under its key: nothing is left.
+    // An acknowledgement whose response was lost was retried with its key, so nothing remains.
     wait::until("all is settled", Duration::from_secs(20), || async {
         let it = operator.topic("p.*").subscription("work").show().await?;
         anyhow::ensure!(it.lag + it.in_flight + it.returned == 0, "{it:?}");
@@ -180,10 +180,10 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
     cluster.converged().await;
 }
 
-/// The first streams are of one topic each, the others of patterns over both.
+/// Checks all streams. The first ones each read one topic, and the rest read a pattern that matches both.
 fn all_see_the_same(streams: &[Vec<Seen>], mut acknowledged: Vec<Seen>) {
     acknowledged.sort_by_key(|(_, seq, revision, _)| (*revision, *seq));
-    // Every message that was acknowledged, and no other, in each topic from 1 on without a hole.
+    // Each topic has exactly the acknowledged messages, numbered from 1 without gaps.
     for (stream, topic) in streams.iter().zip(TOPICS) {
         let (last, messages) = stream.split_last().expect("a message");
         assert_eq!(last.3, "last");
@@ -191,7 +191,7 @@ fn all_see_the_same(streams: &[Vec<Seen>], mut acknowledged: Vec<Seen>) {
         let of_topic: Vec<_> = acknowledged.iter().filter(|message| message.0 == topic).cloned().collect();
         assert_eq!(messages, of_topic, "{topic}");
     }
-    // A pattern ends with the first of the two last messages, or with both.
+    // A pattern stream may contain one or both of the two final messages.
     for stream in &streams[TOPICS.len()..] {
         let messages: Vec<Seen> = stream.iter().filter(|message| message.3 != "last").cloned().collect();
         assert_eq!(messages, acknowledged, "one order over all topics");

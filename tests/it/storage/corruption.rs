@@ -10,7 +10,7 @@ use coracle_tests::files;
 use coracle_tests::seed;
 use coracle_tests::wait;
 
-/// One node with some keys, killed.
+/// Starts one node, writes some keys, and kills it.
 async fn killed() -> Cluster {
     let mut cluster = Cluster::start(1).await;
     for n in 0..200 {
@@ -40,7 +40,7 @@ async fn has_all(cluster: &mut Cluster) {
 async fn torn_log_tail_is_tolerated() {
     let mut cluster = killed().await;
     let segment = segment(&cluster);
-    // A batch that was being written when the power went: some of its bytes are there.
+    // Simulate a batch that was partly written when the power failed.
     for torn in [&[0x5a; 100][..], &[0xff; 4096], &[1, 0, 0, 0, 7]] {
         let end = files::used_length(&segment).next_multiple_of(8);
         files::overwrite(&segment, end, torn);
@@ -108,7 +108,7 @@ async fn damaged_checkpoint_prevents_startup() {
     cluster.nodes[0].terminate().await;
     let database = files::with_suffix(cluster.nodes[0].data(), ".redb").pop().expect("a checkpoint");
     let intact = fs::read(&database).expect("a checkpoint");
-    // Where a value stands: the database itself would not notice.
+    // Damage a stored value, which the database itself would not detect.
     let needle = b"value 123";
     let places: Vec<usize> =
         intact.windows(needle.len()).enumerate().filter(|(_, w)| w == needle).map(|(at, _)| at).collect();
@@ -120,7 +120,7 @@ async fn damaged_checkpoint_prevents_startup() {
     fs::write(&database, &damaged).expect("written");
     let output = cluster.nodes[0].expect_start_failure().await;
     assert!(output.contains(".redb") || output.contains("checkpoint"), "{output}");
-    // And its beginning, where the database keeps its own books.
+    // Also damage the start of the file, which holds the database's own metadata.
     let mut damaged = intact.clone();
     damaged[..256].fill(0);
     fs::write(&database, &damaged).expect("written");

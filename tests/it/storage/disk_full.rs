@@ -136,7 +136,7 @@ async fn of_one_of_three(leader: bool) {
     let value = vec![7; 200_000];
     for n in 0..30 {
         let path = format!("/v1/kv/f/{n:03}");
-        // If the full one leads it says no, until another does.
+        // If the node with the full disk is the leader, it rejects writes until another node takes over.
         wait::until("a write", Duration::from_secs(20), || async {
             let reply = cluster.nodes[n % 2].http().put(&path, value.clone()).send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");

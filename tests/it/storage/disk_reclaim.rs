@@ -125,7 +125,7 @@ async fn a_small_disk_needs_no_settings() {
     let http = cluster.nodes[0].http().clone();
     for round in 0..4 {
         fill_with_at_least(100, &http, &format!("f{round}")).await;
-        // First a part, so that the checkpoint under way holds what is deleted next.
+        // Delete a part first, so that the checkpoint in progress contains the data that is deleted next.
         for part in [format!("f{round}/first/"), "f".to_owned()] {
             http.delete(&format!("/v1/kv?prefix={part}")).expect(200).await;
             takes_writes(&http).await;
@@ -163,7 +163,7 @@ async fn snapshot_waits_for_disk_space() {
     let http = cluster.nodes[0].http().clone();
     let mut value = vec![0; 100_000];
     for n in 0..130_u32 {
-        // Nothing that packs well.
+        // Use incompressible values.
         let mut state = n + 1;
         for byte in &mut value {
             state = state.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
@@ -173,7 +173,7 @@ async fn snapshot_waits_for_disk_space() {
     }
     wait::until("whoever is new needs a snapshot", Duration::from_secs(40), || async {
         let metrics = http.get("/metrics").send().await?.text();
-        // Of nearly all values: a checkpoint that lags makes a snapshot that fits.
+        // Wait until the checkpoint has nearly all values. An older one would give a snapshot small enough to fit.
         anyhow::ensure!(gauge(&metrics, "raft_purged_index") > 90, "{metrics}");
         anyhow::Ok(())
     })
@@ -181,7 +181,7 @@ async fn snapshot_waits_for_disk_space() {
     let mut new = Node::new("n2", cluster.folder());
     new.add_args(&SMALL);
     new.add_args(&["--join", &cluster.nodes[0].url()]);
-    // Enough for the file that comes, and not for what is made of it.
+    // The disk fits the downloaded snapshot, but not the checkpoint that is built from it.
     let Some(disk) = SmallDisk::in_memory(new.data(), 28) else { return };
     new.start();
     wait::until("it finds no room", Duration::from_secs(40), || async {
@@ -205,7 +205,7 @@ async fn full_btrfs_disk_is_handled() {
     cluster.nodes[0].add_args(&SMALL);
     cluster.nodes[0].restart().await;
     let http = cluster.nodes[0].http().clone();
-    // Until segments are used again.
+    // Write until log segments are reused.
     for n in 0..80 {
         http.put("/v1/kv/a", vec![n; 100_000]).send().await.expect("an answer");
     }

@@ -60,7 +60,7 @@ async fn data_directories_restores_and_exports_are_private() {
         run(&folder, &format!("{line} --data {name}"));
         assert_private(&folder.join(name));
     }
-    // What is not the node's stays as it is.
+    // Files that do not belong to the node keep their permissions.
     let notes = folder.join("notes");
     fs::write(&notes, "").unwrap();
     set(&notes, 0o644);
@@ -84,7 +84,7 @@ async fn foreign_directory_keeps_its_permissions() {
     assert_eq!(mode(&data), 0o755);
     fs::remove_file(data.join("letter")).unwrap();
 
-    // Only root can give it away.
+    // Only root can change the owner.
     let (shared, why) = match chown(&data, Some(65_534), None) {
         Ok(()) => (0o777, "belongs to another user"),
         Err(_) => (0o1777, "is shared"),

@@ -64,7 +64,8 @@ async fn credentials_work(node: &Node) {
     }
 }
 
-/// Files, each as the lengths of its name and of itself (little endian, 2 and 4 bytes), its name, and itself.
+/// Unpacks a fixture. Each file is stored as its name length (2 bytes) and content length (4 bytes), both little
+/// endian, followed by the name and the content.
 pub fn unpack(packed: &[u8], folder: &Path) {
     let all = lz4_flex::decompress_size_prepended(packed).expect("a whole fixture");
     let mut rest = all.as_slice();
@@ -80,7 +81,7 @@ pub fn unpack(packed: &[u8], folder: &Path) {
     }
 }
 
-/// Where an answer lacks something that it had; new members may have come.
+/// Returns the location of a value in `was` that is missing from `is`. New fields are allowed.
 pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
     match (was, is) {
         (Value::Object(was), Value::Object(is)) => {
@@ -105,12 +106,12 @@ async fn opens_whole(release: Release, life: &str) {
             let is = query(&node, path).await;
             assert_eq!(missing(was, &is, path), None, "{life}, {start} start");
         }
-        // Unless something has come due since then: then it is another state.
+        // Compare hashes only if no timer has changed the state since the recording.
         let hash = node.http().get("/v1/maintenance/hash").expect(200).await.json();
         if hash["revision"] == told["hash"]["revision"] {
             assert_eq!(hash["hash"], told["hash"]["hash"], "{life}, {start} start");
         }
-        // And life goes on: the lock's holder gives it back, and who waited has it.
+        // The data is still usable: the holder releases the lock, and the waiter gets it.
         if start == "first" {
             let deploy = |wanted: &str| {
                 let locks = told["answers"].as_object().expect("answers");

@@ -44,7 +44,7 @@ async fn a_command_that_is_killed_or_stopped_or_has_lost_leaves_nothing() {
     gone(step).await;
 }
 
-/// `timeout` makes a process group of its own.
+/// `timeout` creates its own process group.
 #[tokio::test]
 async fn child_outside_the_process_group_is_killed_but_a_daemon_survives() {
     let scene = Scene::new().await;

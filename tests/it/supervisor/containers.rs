@@ -17,7 +17,7 @@ async fn scene() -> Option<Scene> {
     Some(scene)
 }
 
-/// The first process of the container, once it blocks or catches SIGTERM. The kernel drops what comes before.
+/// Returns the container's first process once it blocks or catches SIGTERM. The kernel drops earlier signals.
 async fn first(container: &Process) -> i32 {
     let listens = |pid: &i32| {
         let mask =

@@ -10,8 +10,8 @@ use coracle_tests::{program, wait};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-/// A script whose work is done by a process below it, until there is a file `go` or the folder is gone. The process ids
-/// are in the files `job.pid` and `step.pid`.
+/// A script whose child process runs until a file `go` exists or the directory is deleted. The process IDs are written
+/// to `job.pid` and `step.pid`.
 const JOB: &str = "echo $$ >job.pid; ./step; exit $?";
 const STEP: &str = "echo $$ >step.pid; while [ -e step -a ! -e go ]; do sleep 0.05 & wait; done";
 
@@ -34,16 +34,16 @@ impl Scene {
     }
 
     pub fn script(&self, name: &str, text: &str) {
-        // By another process: a file that is open for writing here, while another test forks, cannot be executed.
+        // Write from another process. A file open for writing here while another test forks could not be executed.
         let mut write = self.command(&format!("printf '#!/bin/sh\\n%s\\n' \"$TEXT\" >{name}"));
         assert!(write.env("TEXT", text).status().expect("a shell").success());
         std::fs::set_permissions(self.path(name), PermissionsExt::from_mode(0o755)).expect("a script");
     }
 
-    /// A line for a shell in the folder, where `coracle` is the program under test and talks to the node.
+    /// Builds a shell command in the test directory, where `coracle` is the program under test and uses the node.
     pub fn command(&self, line: &str) -> Command {
         let path = format!("{}:{}", self.cluster.folder().display(), std::env::var("PATH").expect("PATH"));
-        // Whoever started the tests may ignore some signals.
+        // Reset the signals, because the process that started the tests may ignore some.
         let mut command = Command::new("env");
         command.args(["--default-signal", "sh", "-c", line]).current_dir(self.cluster.folder());
         command.env("PATH", path).env("CORACLE_URL", self.cluster.nodes[0].url()).stdin(Stdio::null());
@@ -82,7 +82,7 @@ impl Scene {
         self.read(name).trim().parse().expect("a process id")
     }
 
-    /// A number that the queue `q` shows. A queue that is not there is empty.
+    /// Returns a statistic of the queue `q`, or 0 if the queue does not exist.
     pub async fn queue(&self, member: &str) -> u64 {
         let reply = self.cluster.nodes[0].http().get("/v1/queues/q").send().await.expect("an answer");
         reply.json().get(member).and_then(Value::as_u64).unwrap_or(0)
@@ -105,7 +105,7 @@ impl Drop for Scene {
     }
 }
 
-/// Dropping it kills it.
+/// A child process that is killed on drop.
 pub struct Process(pub Child);
 
 impl Process {
@@ -121,7 +121,7 @@ impl Process {
         send(self.pid(), signal);
     }
 
-    /// SIGTERM for it and its children, as systemd sends it to a unit.
+    /// Sends SIGTERM to the process and its children, as systemd does to stop a unit.
     pub fn stop_as_unit(&self) {
         for pid in [vec![self.pid()], children(self.pid())].concat() {
             send(pid, Signal::TERM);
@@ -153,7 +153,7 @@ pub fn send(pid: i32, signal: Signal) {
     let _ = kill_process(Pid::from_raw(pid).expect("a process id"), signal);
 }
 
-/// A line of `/proc/PID/status`.
+/// Returns a field of `/proc/PID/status`.
 pub fn status(pid: i32, name: &str) -> Option<String> {
     let all = std::fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
     all.lines().find_map(|line| Some(line.strip_prefix(name)?.strip_prefix(':')?.trim().to_owned()))

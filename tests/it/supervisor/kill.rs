@@ -28,7 +28,7 @@ async fn kill_9_of_any_process_ends_the_whole_group() {
                 _ => namesakes,
             };
             eprintln!("{verb}: killing the {victim}");
-            // Stopped first, so that none of them sees another die.
+            // Stop all of them first, so that none sees another die.
             for signal in [Signal::STOP, Signal::KILL] {
                 for pid in &victims {
                     send(*pid, signal);

@@ -32,7 +32,7 @@ async fn a_closed_standard_error_does_not_save_the_command() {
     assert!(is_gone(step));
 }
 
-/// The command ends long before the next renewal could tell.
+/// The command exits long before the next renewal could reveal the loss.
 #[tokio::test]
 async fn a_broken_lock_never_ends_with_0() {
     let scene = Scene::new().await;
@@ -51,8 +51,8 @@ async fn a_command_that_ends_in_time_keeps_its_code_while_no_node_answers() {
     assert_eq!(long.code().await, Some(0));
 }
 
-/// Neither a node nor the watchdog helps here. With a clock that misses the sleep the command goes on, and later gets
-/// SIGTERM as if there were still time.
+/// Neither a node nor the watchdog helps here. With a clock that does not count the sleep, the command would keep
+/// running, and later get SIGTERM as if the claim were still valid.
 #[tokio::test]
 async fn a_machine_that_slept_kills_the_command_when_it_wakes() {
     let mut scene = Scene::new().await;

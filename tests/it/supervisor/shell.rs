@@ -15,7 +15,7 @@ pub const CTRL_Z: &str = "\x1a";
 pub struct Shell {
     terminal: Option<File>,
     screen: String,
-    /// How much of the screen has been expected.
+    /// How much of the screen output has already been matched.
     seen: usize,
     _bash: Process,
 }
@@ -49,7 +49,7 @@ impl Shell {
         self.terminal.as_ref().expect("open").write_all(keys.as_bytes()).expect("typed");
     }
 
-    /// Waits for a text behind the one that was last waited for.
+    /// Waits for `text` to appear after the previous match.
     pub async fn shows(&mut self, text: &str) {
         eventually(&format!("the screen shows {text:?}"), || {
             let mut more = Vec::new();
@@ -64,7 +64,7 @@ impl Shell {
         &self.screen
     }
 
-    /// Closes the window.
+    /// Closes the terminal.
     pub fn hang_up(&mut self) {
         self.terminal = None;
     }

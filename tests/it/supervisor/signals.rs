@@ -6,12 +6,12 @@ use rustix::process::Signal;
 
 use super::fixture::{Scene, children, is_gone, namesakes, send};
 
-/// Writes down its signals. After SIGTERM it drains for a second.
+/// A script that records the signals it receives. After SIGTERM it drains for a second.
 const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; : >got; echo $$ >step.pid
     while [ -e step ] && ! grep -q term got; do sleep 0.05; done
     for i in 1 2 3 4 5 6 7 8 9 10; do sleep 0.1; done";
 
-/// Many servers take a second SIGTERM for "give up".
+/// Many servers treat a second SIGTERM as a request to exit immediately.
 #[tokio::test]
 async fn sigterm_is_delivered_once_whichever_process_gets_it() {
     let once = async |verb: &str, to_all: bool| {
@@ -22,7 +22,7 @@ async fn sigterm_is_delivered_once_whichever_process_gets_it() {
             for child in children(supervisor.pid()) {
                 send(child, Signal::TERM);
             }
-            // Or the kernel might make one signal of the two.
+            // Wait for the first signal, or the kernel might merge the two.
             scene.has("got", "term").await;
         }
         supervisor.signal(Signal::TERM);

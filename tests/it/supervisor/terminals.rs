@@ -37,7 +37,7 @@ async fn a_script_gets_the_terminal_back_as_it_was() {
     shell.shows("asking").await;
     shell.keys("one\n");
     shell.shows("got-one").await;
-    // Also from the watchdog.
+    // Repeat for the watchdog process.
     let mut supervisor = scene.pid("step.pid").await;
     while status(supervisor, "Name").as_deref() != Some("coracle") {
         supervisor = parent(supervisor).expect("a parent");
@@ -56,7 +56,7 @@ async fn a_script_gets_the_terminal_back_as_it_was() {
 async fn ctrl_z_suspends_all_and_ctrl_c_ends_all() {
     let scene = Scene::new().await;
     let Some(mut shell) = Shell::open(&scene).await else { return };
-    // The command has the terminal; the supervisor has it.
+    // The terminal belongs to the command in the first case, and to the supervisor in the second.
     for redirection in ["", ">/dev/null"] {
         scene.run("rm -f step.pid").await;
         shell.keys(&format!("coracle lock x --ttl 5m -- ./job {redirection}\n"));
@@ -87,7 +87,7 @@ async fn command_suspended_beyond_its_ttl_does_not_resume() {
     assert!(!scene.path("continued").exists());
 }
 
-/// The shell continues it, and the command would read from the background and suspend all again.
+/// The shell resumes the job to kill it. The command could then read from the background and suspend the job again.
 #[tokio::test]
 async fn a_suspended_job_can_be_killed() {
     let scene = Scene::new().await;

@@ -6,7 +6,7 @@ use rustix::process::Signal;
 
 use super::fixture::{Scene, children, gone, is_gone, send};
 
-/// With one message in `q`, which is a dead letter after its first failure.
+/// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
 async fn scene() -> Scene {
     let scene = Scene::new().await;
     scene.cluster.nodes[0].http().put("/v1/queues/q", r#"{"max_deliveries":1}"#).expect(201).await;
@@ -85,7 +85,7 @@ async fn a_failure_backs_off_unless_the_queue_says_otherwise() {
     let fail =
         || async { assert_eq!(scene.start("coracle queue work q --once -- false").code().await, Some(1)) };
     http.put("/v1/queues/q", r#"{"max_deliveries":0,"retry":{"min":"0s","max":"0s"}}"#).expect(200).await;
-    // So many that the next delay is a minute.
+    // Fail often enough that the next retry delay is a minute.
     for _ in 0..6 {
         fail().await;
     }
@@ -122,7 +122,7 @@ async fn a_worker_outlasts_an_upgrade_on_disk() {
     assert_eq!(scene.queue("dead").await, 0);
 }
 
-/// A receive that is dropped when a job ends would keep its message for the ten minutes.
+/// If a receive were dropped when a job ends, its message would stay invisible for ten minutes.
 #[tokio::test]
 async fn parallel_jobs_lose_no_message() {
     let scene = scene().await;

@@ -80,7 +80,7 @@ fn revoking_a_name_revokes_replaced_and_moved_certificates() {
     assert_eq!(statuses("bob"), ["valid"]);
 }
 
-/// Stopped as by its user, so that its nodes are.
+/// A `coracle dev` process. It is stopped gracefully on drop, so that it stops its nodes.
 struct Dev(Child);
 
 impl Drop for Dev {
@@ -125,7 +125,7 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
         r#"curl -sS --cacert "$CORACLE_CACERT" --cert {certs}/ann.pem --key {certs}/ann.key $C/livez"#
     );
     assert_eq!(shell(&as_ann).unwrap(), "ok\n");
-    // The second must keep the first on the list.
+    // The second revocation must keep the first on the list.
     shell(&format!("coracle cert revoke dev --dir {certs}; coracle cert revoke ann --dir {certs}")).unwrap();
     until("ann is refused", TIMEOUT, || async { shell(&as_ann).err().ok_or("she is let in") }).await;
     let said = shell("CORACLE_URL=$C coracle kv get app/color").unwrap_err();

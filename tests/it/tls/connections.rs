@@ -13,7 +13,7 @@ fn text(path: &std::path::Path) -> &str {
     path.to_str().expect("a path of text")
 }
 
-/// Flags that make a node speak TLS to clients.
+/// Returns the flags that enable TLS on the client port.
 fn server(identity: &TestCertificate, ca: &TestCa, auth: &str) -> Vec<String> {
     let mut flags = vec!["--tls-cert", text(&identity.certificate), "--tls-key", text(&identity.key)];
     let ca = ca.file();
@@ -34,7 +34,7 @@ fn client(port: u16, ca: &TestCa, identity: Option<&TestCertificate>) -> HttpCli
     })
 }
 
-/// One node that asks for client certificates so.
+/// Starts one node with the given `--tls-client-auth` mode.
 async fn start(auth: &str) -> (Cluster, TestCa) {
     let mut cluster = Cluster::prepare(1);
     let ca = TestCa::new(&cluster.folder().join("ca"), "ours");
@@ -98,7 +98,7 @@ async fn plain_and_tls_on_the_wrong_port_do_no_harm() {
     assert!(!good, "{output}");
     secure.nodes[0].http().get("/livez").expect(200).await;
     plain.nodes[0].http().get("/livez").expect(200).await;
-    // Every request of an idempotency key belongs to who sent it; here nobody is named.
+    // Neither node may have panicked on the mismatched connections.
     assert!(!secure.nodes[0].log().contains("panicked") && !plain.nodes[0].log().contains("panicked"));
 }
 
@@ -134,7 +134,7 @@ async fn peers_trust_only_their_own_ca() {
         node.http().put("/v1/kv/a", "x").send().await.expect("an answer");
     }
     cluster.converged().await;
-    // A node that comes back with certificates of another authority, or none, or an expired one, is no peer.
+    // A node is rejected as a peer if its certificate is from another CA, missing, or expired.
     let node = cluster.follower().await;
     let founders: Vec<String> =
         cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_address())).collect();
@@ -155,7 +155,7 @@ async fn peers_trust_only_their_own_ca() {
         cluster.nodes[node].add_args(&flags);
         let before = cluster.nodes[(node + 1) % 3].http().put("/v1/kv/a", name).expect(200).await.revision();
         cluster.nodes[node].start();
-        // That takes as long as three elections, and it never learns what happened while it was away.
+        // This takes as long as three elections. The node must not receive the writes that it missed.
         wait_for_log(&cluster.nodes[node], &["no leader", reason]).await;
         wait_for_log(&cluster.nodes[node], &["cannot be reached", reason]).await;
         let status = cluster.nodes[node].status().await.expect("a status");

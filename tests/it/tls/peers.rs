@@ -19,7 +19,7 @@ fn load(cluster: &Cluster) -> Workload {
     Workload::start(cluster.clients(), WorkloadConfig { clients: 2, lockers: 1, ..WorkloadConfig::default() })
 }
 
-/// Writes go on while it is away, and with it. All its connections are new then.
+/// Restarts a node while writes continue, which renews all of its connections.
 async fn restart(cluster: &mut Cluster, load: &Workload, index: usize, change: impl FnOnce(&mut Node)) {
     let node = &mut cluster.nodes[index];
     node.terminate().await;
@@ -54,7 +54,7 @@ async fn end(cluster: &mut Cluster, load: Workload) {
     check::assert_valid(&history, &cluster.agreed_event_log().await);
 }
 
-/// The last node is started so, and hears nothing of the others.
+/// Restarts the last node with `change`, and checks that it receives nothing from the others.
 async fn is_shut_out(cluster: &mut Cluster, reason: &str, change: impl FnOnce(&mut Node)) {
     cluster.nodes[2].kill9();
     let written = wait::until("a write", TIMEOUT, || async {
@@ -106,7 +106,7 @@ async fn started(give: impl FnMut(&mut Node), mut cluster: Cluster) -> Cluster {
     cluster
 }
 
-/// One step of a change of files, node by node. Between two nodes that differ new connections are made.
+/// Applies one step of a file rotation, node by node, and forces new connections between nodes whose files differ.
 async fn step(cluster: &mut Cluster, load: &Workload, change: impl Fn(&Node)) {
     for index in 0..3 {
         let node = &cluster.nodes[index];
@@ -236,7 +236,7 @@ async fn peer_ca_is_rotated() {
     let load = load(&cluster);
     step(&mut cluster, &load, |node| install(&own(node, "ca"), &[&old.file(), &new.file()])).await;
 
-    // The last step too early would cut this node off.
+    // Performing the last step too early would cut this node off.
     let node = &cluster.nodes[0];
     let refusal = ["the old ones stay in use", "will reject this node"];
     causes(node, &refusal, || install(&own(node, "ca"), &[&new.file()])).await;

@@ -17,11 +17,11 @@ use super::{RELOADED, causes, flag, install, wait_for_log};
 
 const KEPT: &str = "the old ones stay in use";
 
-/// One node that requires certificates, with its files as Kubernetes lays them out.
+/// One node that requires client certificates, with its files laid out as Kubernetes mounts them.
 struct Scene {
     cluster: Cluster,
     ca: TestCa,
-    /// For clients, and the further one.
+    /// The client port and the additional port.
     ports: [u16; 2],
     probes: HttpClient,
 }
@@ -160,7 +160,7 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
         scene.shows("credentials_refused{port=\"clients\"} 0").await;
     }
 
-    // In place, and one long after the other.
+    // Overwrite the files in place, with a long delay between them.
     let write = |name, source: &Path| fs::write(scene.file(name), read(source)).unwrap();
     causes(node, &[KEPT, "does not match the private key"], || write("tls-key", &expired.key)).await;
     causes(node, &[KEPT, "has expired"], || write("tls-cert", &expired.certificate)).await;
@@ -186,14 +186,14 @@ async fn only_connections_of_a_revoked_certificate_end() {
     let mut ended = [watch(&anns[0]).await, watch(&anns[1]).await];
     let mut staying = watch(&client(scene.ports[0], ca, &bob)).await;
 
-    // A list that is past its next update counts all the same.
+    // A revocation list applies even if its next update is overdue.
     let list = ca.revoke_until(2001, &[&ann]);
     causes(node, &[RELOADED], || install(&scene.file("tls-client-crl"), &[&list])).await;
     for frames in &mut ended {
         let end = async { while frames.line_within(TIMEOUT).await.is_some() {} };
         tokio::time::timeout(TIMEOUT, end).await.expect("the stream ends");
     }
-    // These would resume their sessions if they could.
+    // These clients would resume their TLS sessions if the node allowed it.
     for http in &anns {
         assert!(http.get("/livez").send().await.is_err());
     }

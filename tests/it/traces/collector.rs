@@ -21,11 +21,11 @@ use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWrite
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-/// What to do with a request other than to take it.
+/// A failure that the collector simulates for one request.
 #[derive(Clone, Copy)]
 pub enum Mishap {
     Status(u16),
-    /// Take it, and say that one span is rejected.
+    /// Accepts the request, but reports one span as rejected.
     RejectOne,
     HangUp,
     Silence,
@@ -33,10 +33,10 @@ pub enum Mishap {
 
 #[derive(Default)]
 pub struct Seen {
-    /// For the next requests, one each.
+    /// The failures for the next requests, one per request.
     pub mishaps: VecDeque<Mishap>,
     pub requests: usize,
-    /// Of the last request; its first line is there as "".
+    /// The headers of the last request. The request line has the key "".
     pub headers: BTreeMap<String, String>,
     pub resource: Value,
     pub spans: Vec<Span>,
@@ -49,7 +49,7 @@ pub struct Collector {
     seen: Arc<Mutex<Seen>>,
 }
 
-/// The span of a call, and those below it.
+/// A request's span and its descendants.
 #[derive(Debug)]
 pub struct Call {
     pub span: Span,
@@ -68,7 +68,7 @@ impl Call {
 }
 
 impl Collector {
-    /// Until the runtime of the test ends.
+    /// Starts a collector, which runs until the test's runtime ends.
     pub async fn start(tls: Option<&TestCertificate>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url =
@@ -96,7 +96,7 @@ impl Collector {
         seen
     }
 
-    /// Waits for the call of a trace.
+    /// Waits for the request span of a trace.
     pub async fn call(&self, trace_id: &str) -> Call {
         let found = || async { self.find(trace_id).context("not there") };
         wait::until(&format!("the span of the trace {trace_id}"), TIMEOUT, found).await
@@ -150,7 +150,7 @@ impl Collector {
         (seen.requests, seen.headers) = (seen.requests + 1, headers);
         match ExportTraceServiceRequest::decode(body) {
             Err(error) => seen.wrong = Some(error.to_string()),
-            // A field of another number would be passed over in silence.
+            // Compare the lengths, because decoding silently skips unknown fields.
             Ok(request) if request.encoded_len() != body.len() => {
                 seen.wrong = Some(format!("more than {request:?}"));
             }

@@ -26,7 +26,7 @@ async fn counted(http: &HttpClient, sent: u64, dropped: u64) {
     .await;
 }
 
-/// A call that is one span.
+/// Sends a request that produces one span.
 async fn call(http: &HttpClient, number: u32) {
     http.get("/v1/limits").header("traceparent", &traceparent(number)).expect(200).await;
 }
@@ -78,7 +78,7 @@ async fn transient_export_failures_are_retried_and_others_counted() {
     let reasons: Vec<_> = lines.iter().map(|line| line["reason"].as_str().unwrap()).collect();
     assert_eq!(reasons.first(), Some(&"the collector returned 401 Unauthorized"));
     assert_eq!(reasons.last(), Some(&"the collector rejected them: too old"));
-    // The first at once, the others at the stop or a minute later.
+    // The first failure is logged immediately, and the others at shutdown or a minute later.
     assert!(reasons.len() == 2 || began.elapsed() > Duration::from_mins(1), "{reasons:?}");
 }
 
@@ -88,7 +88,7 @@ async fn a_silent_collector_holds_up_no_call_and_no_stop() {
     collector.seen().mishaps.extend([Mishap::Silence; 100]);
     let mut cluster = Cluster::start_with(1, &["--otlp", &collector.url]).await;
     let http = cluster.nodes[0].http();
-    // The largest state that there is, so that few calls fill the queue.
+    // Use the largest valid `tracestate`, so that a few requests fill the queue.
     let state = (0..32).map(|n| format!("k{n:0255}={n:0256}")).collect::<Vec<_>>().join(",");
     for number in 1..=600 {
         let call = http.get("/v1/limits").header("traceparent", &traceparent(number));

@@ -14,12 +14,12 @@ fn trace_id(number: u32) -> String {
     format!("4bf92f3577b34da6a3ce929d{number:08x}")
 }
 
-/// Of a caller that records the trace of this number.
+/// Returns a sampled `traceparent` header for the trace with this number.
 fn traceparent(number: u32) -> String {
     format!("00-{}-{PARENT}-01", trace_id(number))
 }
 
-/// The fields of those lines of a log in JSON that have this value in a field.
+/// Returns the fields of the JSON log lines in which `field` has `value`.
 fn lines_with(node: &Node, field: &str, value: &str) -> Vec<Value> {
     let lines = node.log();
     let lines = lines.lines().filter_map(|line| serde_json::from_str::<Value>(line).ok());

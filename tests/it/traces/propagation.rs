@@ -13,7 +13,7 @@ use serde_json::Value;
 
 use super::{lines_with, traceparent};
 
-/// The events of a revision, as a stream tells them.
+/// Returns the events of a revision, as a stream reports them.
 async fn events(http: &HttpClient, stream: &str, revision: u64) -> Vec<Value> {
     let mut frames = http.watch(&format!("{stream}&after={}", revision - 1)).await;
     let change = frames.until("change", TIMEOUT).await;
@@ -41,7 +41,7 @@ async fn every_node_reports_the_trace_that_caused_an_event() {
     let lock = http.post("/v1/locks/l/acquire?ttl=10m", "").header("traceparent", &traceparent(3));
     let lock = lock.expect(200).await;
     http.post("/v1/queues/q/messages", "job").expect(201).await;
-    // Its entry is proposed by a task of its own.
+    // A receive's log entry is proposed by a separate task.
     let received =
         http.post("/v1/queues/q/receive?visibility=10m", "").header("traceparent", &traceparent(4));
     let received = received.expect(200).await;
@@ -56,7 +56,7 @@ async fn every_node_reports_the_trace_that_caused_an_event() {
             assert!(events.iter().all(|event| event["traceparent"] == traceparent(number)), "{events:?}");
         }
     }
-    // Entries with traces are read from the disk again.
+    // Restart, so that entries with trace context are read back from disk.
     cluster.nodes[follower].kill9();
     cluster.nodes[follower].start();
     cluster.ready().await;

@@ -15,10 +15,10 @@ use super::collector::{Call, Collector, hex};
 use super::export::metric;
 use super::{PARENT, trace_id, traceparent};
 
-/// For so long a test holds something up, to find that time in a span.
+/// How long a test delays a request, in order to find that delay in a span.
 const HELD: Duration = Duration::from_millis(200);
 
-/// Only calls whose callers record them are spans.
+/// Starts a cluster that exports spans only for requests that the caller has sampled.
 async fn start(nodes: usize) -> (Cluster, Collector) {
     let collector = Collector::start(None).await;
     let arguments = ["--otlp", &collector.url, "--otlp-sample", "0"];
@@ -33,7 +33,7 @@ pub async fn somebody_waits(http: &HttpClient) {
     .await;
 }
 
-/// The names of the children of a span, which lie within it one after the other.
+/// Returns the names of a span's children, and checks that they are sequential and within the span.
 fn stages<'a>(call: &'a Call, of: &Span) -> Vec<&'a str> {
     let (children, mut at) = (call.children(of), of.start_time_unix_nano);
     for child in &children {
@@ -77,7 +77,7 @@ async fn a_call_is_a_span_of_its_callers_trace() {
         ["propose", "line", "log", "apply"].iter().all(|stage| call.seconds(stage).unwrap() > 0.0),
         "{call:?}"
     );
-    // What follows from the call is a child of this span.
+    // The response's `traceparent` makes follow-up work a child of this span.
     let own = format!("00-{}-{}-01", trace_id(1), hex(&span.span_id));
     assert_eq!(added.header("traceparent"), own);
     assert_eq!(
@@ -111,7 +111,7 @@ async fn a_call_is_a_span_of_its_callers_trace() {
 async fn follower_span_includes_the_leaders_timings() {
     let (mut cluster, collector) = start(3).await;
     let (end, mut seen) = (Instant::now() + TIMEOUT, BTreeSet::new());
-    // The lead may change on the way.
+    // Retry, because the leader may change.
     for number in (1..).take_while(|_| Instant::now() < end) {
         let node = if seen.contains("forward") { cluster.leader().await } else { cluster.follower().await };
         let put = cluster.nodes[node].http().put("/v1/kv/a", "1").header("traceparent", &traceparent(number));
@@ -135,7 +135,7 @@ async fn follower_span_includes_the_leaders_timings() {
 async fn slow_followers_count_as_quorum_time() {
     let (mut cluster, collector) = start(3).await;
     let end = Instant::now() + TIMEOUT;
-    // A leader that hears nobody for too long gives up: then once more.
+    // A leader steps down if its followers are silent for too long. Retry in that case.
     for number in 1.. {
         let leader = cluster.leader().await;
         let http = cluster.nodes[leader].http();
@@ -194,7 +194,7 @@ async fn sampling_follows_the_caller_or_else_the_ratio() {
             drawn.extend(reply.headers.get("traceparent").map(|trace| trace.to_str().unwrap().to_owned()));
         }
         assert!(expected.contains(&drawn.len()), "{ratio}: {drawn:?}");
-        // Whatever has not been sent goes now.
+        // Shutdown flushes the remaining spans.
         cluster.nodes[0].terminate().await;
         let spans = collector.seen().spans.clone();
         assert!(spans.iter().all(|span| span.parent_span_id.is_empty()), "{spans:?}");

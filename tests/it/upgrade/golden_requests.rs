@@ -20,14 +20,14 @@ use super::{BUSY, Version, found, let_lead, level, start_release};
 
 /// Number of golden tests that run concurrently. Most of their time is spent on the first election.
 const TOGETHER: usize = 4;
-/// By the rules of then a request may wait for what does not come.
+/// The request timeout. Under the old version's rules, a request may wait for something that never happens.
 const WAIT: Duration = Duration::from_secs(3);
-/// For a request that is left running to come before the next.
+/// The delay that lets a background request arrive before the next one.
 const HEAD_START: Duration = Duration::from_millis(100);
 /// This follows the command in the log entry, where the old member must skip it.
 const TRACE: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
 
-/// Ids of sessions, in the order in which answers have named them: `<s1>`, `<s2>`.
+/// Session IDs in the order of their first appearance in responses. They replace `<s1>`, `<s2>` and so on.
 #[derive(Clone, Default)]
 struct Sessions(Arc<Mutex<Vec<String>>>);
 
@@ -48,7 +48,7 @@ impl Sessions {
     }
 }
 
-/// A request that waits, or a stream.
+/// Keeps a waiting request or a stream open.
 async fn keep_open(http: HttpClient, method: Method, path: String, body: String, sessions: Sessions) {
     let Ok(mut frames) = http.stream_with_body(method, &path, body).await else { return };
     while let Some(line) = frames.line_within(Duration::from_hours(1)).await {
@@ -69,7 +69,7 @@ fn of_version_2(recorded: &str) -> String {
     recorded.lines().filter_map(block).collect()
 }
 
-/// All conversations, each with its name.
+/// Returns all golden tests with their names.
 fn conversations() -> Vec<(String, String)> {
     let files = |folder: &str| {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
@@ -97,7 +97,8 @@ async fn mixed_pair(release: Release, old: Version<'_>) -> Cluster {
     cluster
 }
 
-/// The format is described in `server/process/tests/http/conversations.rs`. Answers the last revision.
+/// Runs one golden test and returns the last revision. `server/process/tests/http/conversations.rs` describes the
+/// format.
 async fn converse(release: Release, old: Version<'_>, title: &str, conversation: &str) -> u64 {
     let mut cluster = mixed_pair(release, old).await;
     let_lead(&cluster.nodes[0]).await;

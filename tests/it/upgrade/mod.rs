@@ -41,20 +41,20 @@ const HOLD: &str = "--hold-level";
 /// The leader's log message when a member keeps the feature level from rising.
 const WAITS: &str = "the feature level cannot rise yet";
 
-/// Held by each test that keeps a core busy. Together they starve each other's leaders until no read is answered in time.
+/// Serializes the tests that keep a core busy. Run together, they starve each other's leaders until reads time out.
 static BUSY: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-/// What a node is started as.
+/// The binary and mode that a node runs.
 #[derive(Clone, Copy)]
 enum Version<'a> {
     Old(&'a Path),
-    /// Today's, with [`HOLD`].
+    /// This build, with [`HOLD`].
     Holding,
     New,
 }
 
 impl Version<'_> {
-    /// From the next start on.
+    /// Selects this version for the node's next start.
     fn install(self, node: &mut Node) {
         node.remove_flag(HOLD);
         node.program = None;
@@ -65,7 +65,7 @@ impl Version<'_> {
         }
     }
 
-    /// As the manual says: stop it, start the other program, wait until it is ready.
+    /// Follows the documented procedure: stops the node, starts the other binary, and waits until it is ready.
     async fn replace(self, node: &mut Node) {
         stop(node).await;
         self.install(node);
@@ -73,7 +73,7 @@ impl Version<'_> {
     }
 }
 
-/// The old program waits for its last checkpoint however long that takes, and writes it when the machine has nothing else to do.
+/// Stops a node with a long deadline. An old release waits for its last checkpoint, which it writes at idle priority.
 async fn stop(node: &mut Node) {
     node.signal(Signal::TERM);
     let status = node.wait_for_exit(3 * TIMEOUT).await;
@@ -235,7 +235,7 @@ async fn while_the_level_is_held_one_goes_back_and_all_do(release: Release, old:
     roll(&mut cluster, Version::Holding, &users).await;
     old.replace(&mut cluster.nodes[0]).await;
     users.go_on().await;
-    // One that holds is enough, also if another leads.
+    // One member with `--hold-level` keeps the level down, even if it is not the leader.
     for node in &mut cluster.nodes[..2] {
         Version::New.replace(node).await;
     }
@@ -284,7 +284,7 @@ async fn empty_cluster_waits_for_a_paused_old_member_before_raising_the_level() 
     let_lead(&cluster.nodes[0]).await;
     wait_for_log(&cluster.nodes[0], WAITS).await;
     cluster.nodes[2].pause();
-    // The leader asks it once a second, and waits for a second.
+    // The leader polls the member once a second, with a one-second timeout.
     tokio::time::sleep(std::time::Duration::from_secs(3)).await;
     cluster.nodes[0].http().post("/v1/locks/a/acquire?ttl=1h", "").expect(200).await;
     cluster.nodes[2].resume();

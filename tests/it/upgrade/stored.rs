@@ -15,10 +15,10 @@ use super::{
 };
 use crate::storage::formats::{fixtures, missing, query, recorded};
 
-/// So little log that who joins needs a snapshot.
+/// Retains so little log that a new member needs a snapshot.
 const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200ms"];
 
-/// What a node answers about each family, by path.
+/// A node's responses for each resource type, by path.
 struct Answers(BTreeMap<String, Value>);
 
 impl Answers {
@@ -73,7 +73,7 @@ async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises(
     let mut cluster = start_release(release, old, 1, &[]).await;
     let node = &mut cluster.nodes[0];
     let answers = Answers::after_a_life(node, release).await;
-    // Each finds what the other has written: after a kill in the log, otherwise in the checkpoint.
+    // Each version reads what the other wrote: from the log after a kill, otherwise from the checkpoint.
     for (round, version) in [Version::Holding, old, Version::Holding, old].into_iter().enumerate() {
         node.http().post("/v1/counters/rounds/add", "").expect(200).await;
         let state = node.state().await.unwrap();
@@ -101,10 +101,10 @@ async fn a_directory_is_opened_whole_by_either_version_until_the_level_rises(
     }
 }
 
-/// A second member of this version, which has got its state by a snapshot.
+/// Adds a second member of this version, which receives its state as a snapshot.
 async fn join_by_snapshot(cluster: &mut Cluster, version: Version<'_>) {
     let leader = &cluster.nodes[0];
-    // It forgets log after a checkpoint.
+    // The leader purges its log after a checkpoint.
     wait::until("the leader has written some checkpoints", TIMEOUT, || async {
         leader.http().put("/v1/kv/filler", "x").send().await?;
         let metrics = leader.http().get("/metrics").send().await?.text();
@@ -130,7 +130,7 @@ async fn a_snapshot_goes_from_either_version_to_the_other(release: Release, old:
         join_by_snapshot(&mut cluster, receiver).await;
         answers.are_those_of(&cluster.nodes[1]).await;
         assert_eq!(level(&cluster.nodes[0]).await, release.level);
-        // Also a directory that the new version has made can go back.
+        // A directory that the new version created can be rolled back too.
         old.replace(&mut cluster.nodes[1]).await;
         cluster.converged().await;
     }

@@ -16,7 +16,7 @@ use reqwest::Method;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A client waits up to so long before each request, which leaves most of the machine to others.
+/// A client's maximum delay before each request. It leaves most of the CPU to other tests.
 const PACE: Duration = Duration::from_millis(100);
 
 pub struct Users {
@@ -24,7 +24,7 @@ pub struct Users {
     queue: QueueLoad,
     holder: JoinHandle<usize>,
     watcher: JoinHandle<Vec<Change>>,
-    /// The last revision, once the others have ended.
+    /// The final revision, sent once the other clients have stopped.
     end: watch::Sender<u64>,
 }
 
@@ -54,7 +54,7 @@ impl Users {
     pub async fn were_served(self, cluster: &mut Cluster) {
         let (keys, queue) = tokio::join!(self.keys.stop(), self.queue.drain());
         cluster.converged().await;
-        // Of one node: another version may tell the same events in other words.
+        // Read one node's log only, because another version may format the same events differently.
         let log = EventLog::read(cluster.nodes[0].http()).await;
         self.end.send(log.revision()).unwrap();
 
@@ -95,13 +95,13 @@ fn has_failed(op: &Op) -> bool {
     let code = match &op.outcome {
         Outcome::Ok { .. } => return false,
         Outcome::Rejected { code, .. } => code,
-        // The last answer, after one that did not come.
+        // Use the code of the last response, which followed an attempt that got none.
         Outcome::Unknown { why } => why.rsplit(' ').next().unwrap_or(why),
     };
     !matches!((op.kind(), code), ("cas" | "delete", "revision_mismatch") | ("acquire", "lock_held"))
 }
 
-/// Holds one lock to the end, by a session that it renews. Answers how often.
+/// Holds one lock until the end by renewing its session. Returns the number of renewals.
 async fn hold(nodes: Vec<HttpClient>, ended: watch::Receiver<u64>) -> usize {
     let mut caller = RetryingClient::new(nodes, 0, rand::random(), Arc::default());
     caller.persistent = true;
@@ -120,7 +120,7 @@ async fn hold(nodes: Vec<HttpClient>, ended: watch::Receiver<u64>) -> usize {
         tokio::time::sleep(PACE).await;
     }
     assert_eq!(call(Method::GET, "/v1/locks/kept").await.json()["holders"][0]["token"], token);
-    // So that its end does not come between two looks at the state.
+    // Close the session, so that it cannot expire between two reads of the state.
     call(Method::DELETE, &format!("/v1/sessions/{session}")).await;
     renewals
 }

@@ -288,7 +288,7 @@ mod tests {
             ("E2: nobody leads from 10", |_, log| drop(log.changes[4].events.pop())),
             ("E2: Some(8) leads from 8", |_, log| drop(log.changes[2].events.remove(2))),
             ("E2: an observer", |history, _| {
-                // It was told of Ann, and not that Bob followed.
+                // The observer saw Ann's term, but missed the start of Bob's.
                 history.observers[0][0] = (5, "elected".into(), Some(5));
             }),
             ("E2: proclaimed of Some(5)", |_, log| log.changes[3].events[0].token = Some(5)),

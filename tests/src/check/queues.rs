@@ -77,7 +77,7 @@ impl QueueHistory {
         let mut wrong = Vec::new();
         let mut newest = (0, 0);
         let (mut seen, mut there) = (BTreeSet::new(), BTreeSet::new());
-        // Its length from each revision on.
+        // The queue's length from each revision on.
         let mut lengths = BTreeMap::from([(0, 0)]);
         for change in &log.changes {
             let of_queue = |event: &&Event| event.family == "queues" && event.name == queue;
@@ -267,7 +267,7 @@ mod tests {
     use super::*;
     use crate::event_log::Change;
 
-    /// Two are sent, both received in order, one acknowledged.
+    /// A history in which two messages are sent and received in order, and one is acknowledged.
     fn log() -> EventLog {
         let event = |op: &str, item: &str| Event {
             family: "queues".into(),

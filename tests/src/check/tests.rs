@@ -92,7 +92,7 @@ fn valid_history() -> (History, EventLog) {
         ok(7, ActionResult::Granted { token: 7 }),
     );
     step(Action::Release { lock: "l".into(), session: "s2".into(), token: 7 }, ok(8, ActionResult::Released));
-    // The second had waited since before the first was released.
+    // The second holder was already waiting when the first released the lock.
     ops[10].call = ops[9].call;
     let sample = |node, term, leader: &str| LeaderSample { node, term, leader: Some(leader.into()) };
     let samples = vec![sample(0, 1, "1"), sample(1, 1, "1"), sample(1, 2, "2")];
@@ -129,7 +129,7 @@ fn an_unknown_write_may_be_there_or_not() {
 
 #[test]
 fn a_lost_write_is_found() {
-    // Nothing after it refers to it: only the lost write itself can show.
+    // No later action refers to this write, so only the lost write itself can be reported.
     let found = after(|ops, log| {
         log.retain(|change| change.revision != 4);
         log.retain(|change| change.revision != 5);
@@ -250,7 +250,7 @@ fn a_read_older_than_asked_for_is_found() {
 
 #[test]
 fn a_stale_linearizable_read_is_found() {
-    // Right for its revision, but another client had been told of a newer one before.
+    // The read is correct for its revision, but another client had already seen a newer one.
     let found = after(|ops, _| {
         set_revision(&mut ops[4], 3);
     });

@@ -92,7 +92,7 @@ impl Actor {
         }
     }
 
-    /// A session that outlives the load. Its own calls are not part of the history.
+    /// Opens a session that outlives the workload. Its own calls are not part of the history.
     async fn open_session(&mut self) -> Option<String> {
         let call = self.shared.nodes[self.node].post("/v1/sessions", r#"{"ttl":"10m","on_expire":"delete"}"#);
         match call.send().await {

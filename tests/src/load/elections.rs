@@ -66,7 +66,7 @@ impl ElectionLoad {
         Self { shared, candidates, observers }
     }
 
-    /// Waits until so many more terms have begun.
+    /// Waits until the given number of additional terms have begun.
     pub async fn wait_for_terms(&self, terms: u64) {
         let begun = || self.shared.terms.load(Ordering::Relaxed);
         let goal = begun() + terms;
@@ -79,7 +79,7 @@ impl ElectionLoad {
     /// Lets all clients finish, and returns their combined history.
     ///
     /// # Panics
-    /// If one panicked.
+    /// If a client panicked.
     pub async fn stop(self) -> ElectionHistory {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut history = ElectionHistory::default();
@@ -119,7 +119,7 @@ impl Candidate {
     async fn open(&mut self) -> bool {
         let call = self.now();
         let Some(reply) = self.caller.post("/v1/sessions?ttl=2s", "").await else { return false };
-        // The call was repeated, and the session of its first request has run out meanwhile.
+        // The call was retried, and the session of its first attempt has expired in the meantime.
         if reply.status == 410 {
             return false;
         }
@@ -140,7 +140,7 @@ impl Candidate {
         true
     }
 
-    /// Campaign with one session until it is over.
+    /// Campaigns with one session until that session ends.
     async fn campaign(&mut self) {
         let priority = self.random.random_range(0..3);
         let path = format!(

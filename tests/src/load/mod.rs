@@ -36,14 +36,14 @@ impl Default for WorkloadConfig {
     }
 }
 
-/// A load that runs until it is stopped.
+/// A workload that runs until it is stopped.
 pub struct Workload {
     shared: Arc<Shared>,
     actors: Vec<JoinHandle<Vec<Op>>>,
     samplers: Vec<JoinHandle<Vec<LeaderSample>>>,
 }
 
-/// What all clients of one load share.
+/// The state shared by all clients of one workload.
 struct Shared {
     nodes: Vec<HttpClient>,
     stop: AtomicBool,
@@ -53,7 +53,7 @@ struct Shared {
 }
 
 impl Workload {
-    /// Starts the clients, each at a node of its own choice.
+    /// Starts the clients. Each picks its own node.
     #[must_use]
     pub fn start(nodes: Vec<HttpClient>, shape: WorkloadConfig) -> Self {
         eprintln!("load: {shape:?}");
@@ -78,7 +78,7 @@ impl Workload {
         self.shared.written.load(Ordering::Relaxed)
     }
 
-    /// Waits until so many more writes are acknowledged.
+    /// Waits until the given number of additional writes are acknowledged.
     pub async fn wait_for_writes(&self, writes: u64) {
         let goal = self.written() + writes;
         crate::wait::until("the load goes on", Duration::from_secs(40), || async {
@@ -91,7 +91,7 @@ impl Workload {
     /// Lets every client finish, and returns the history.
     ///
     /// # Panics
-    /// If one panicked.
+    /// If a client panicked.
     pub async fn stop(self) -> History {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut history = History::default();
@@ -115,7 +115,7 @@ async fn sample(shared: Arc<Shared>, node: usize) -> Vec<LeaderSample> {
         let Ok(reply) = call.send().await else { continue };
         let json = reply.json();
         let (Some(term), leader) = (json["term"].as_u64(), json["leader"].as_str()) else { continue };
-        // A member that replaces another at its address begins with terms of its own.
+        // A member that replaces another at the same address starts with its own terms.
         let node = reply.string("member_id").parse().expect("the id of a member");
         samples.push(LeaderSample { node, term, leader: leader.map(str::to_owned) });
     }

@@ -82,7 +82,7 @@ impl QueueLoad {
         Self { shared, senders, workers, length_sampler: looker }
     }
 
-    /// Waits until so many more messages are acknowledged.
+    /// Waits until the given number of additional messages are acknowledged.
     pub async fn wait_for_acks(&self, messages: u64) {
         let done = || self.shared.settled.load(Ordering::Relaxed);
         let goal = done() + messages;
@@ -95,7 +95,7 @@ impl QueueLoad {
     /// Stops sending, lets the workers empty the queue, and returns the combined history.
     ///
     /// # Panics
-    /// If it does not become empty.
+    /// If the queue does not become empty.
     pub async fn drain(self) -> QueueHistory {
         self.shared.sending.store(false, Ordering::Relaxed);
         let mut history = QueueHistory { visibility: VISIBILITY, ..QueueHistory::default() };
@@ -209,7 +209,7 @@ impl Client {
             _ => return,
         };
         if self.random.random_range(0..100) < 5 {
-            // Too late, perhaps.
+            // The visibility timeout may have ended by then.
             tokio::time::sleep(VISIBILITY + Duration::from_millis(200)).await;
         }
         let word = if verb == SettleKind::Ack { "ack" } else { "nack" };

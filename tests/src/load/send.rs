@@ -13,7 +13,7 @@ pub enum AttemptResult {
     Known(Outcome),
     /// The attempt had no effect, and can be retried on another node.
     NotApplied(String),
-    /// It may have had an effect.
+    /// The attempt may have had an effect.
     Unknown(String),
 }
 

@@ -13,7 +13,7 @@ const CLIENTS: u32 = 32;
 pub struct Connection(BufReader<TcpStream>);
 
 impl Connection {
-    /// Sends a request such as `GET /v1/kv/a`, and does not wait for the answer.
+    /// Sends a request such as `GET /v1/kv/a` without waiting for the response.
     pub async fn open_with_request(node: &Node, request: &str) -> Result<Self> {
         let mut connection = Self::open(node).await?;
         connection.send(request, "").await?;

@@ -53,7 +53,7 @@ pub async fn measure(count: u32) -> Result<String> {
     let (value, mut lines) = ("x".repeat(256), String::new());
     let puts = || repeat(leader, count, |n| format!("PUT /v1/kv/key-{:06}", n % 1000), &value);
 
-    // The first ones also pay for memory that is touched for the first time.
+    // Warm up, because the first operations also pay for page faults.
     puts().await?;
     let logged = metric(leader, "coracle_wal_written_bytes_total").await?;
     let [at_leader, at_follower] = cpu_per_operation([leader, follower], count, puts()).await?;

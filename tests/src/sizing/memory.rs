@@ -67,7 +67,7 @@ pub async fn measure(count: u32) -> Result<String> {
     Ok(lines)
 }
 
-/// What a connection is open for.
+/// The purpose of an open connection.
 #[derive(Clone, Copy, Debug)]
 enum ConnectionKind {
     Idle,

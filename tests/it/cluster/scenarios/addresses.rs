@@ -5,7 +5,7 @@ use rand::Rng;
 use super::operator::Operator;
 use super::steps::any_order;
 
-/// All members, as `--initial-cluster` takes them.
+/// Formats all members as the value of `--initial-cluster`.
 pub fn list(operator: &Operator) -> String {
     let place = operator.members.iter().map(|node| format!("{}={}", node.name, node.peer_address()));
     place.collect::<Vec<_>>().join(",")
@@ -16,7 +16,7 @@ fn elsewhere(operator: &mut Operator, index: usize) {
     operator.members[index].move_to(&host);
 }
 
-/// The others find it by themselves.
+/// Moves one member to a new address. The others find it without reconfiguration.
 pub async fn move_one(operator: &mut Operator) {
     let index = operator.any();
     operator.stop(index).await;

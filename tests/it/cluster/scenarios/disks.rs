@@ -41,7 +41,7 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     let status = node.status().await.expect("it is ready");
     let (id, old) =
         (status["member_id"].as_str().expect("an id"), status["applied_index"].as_u64().expect("an index"));
-    // Members tell each other once a second what each has, and write it down.
+    // Members exchange their log positions once a second, and persist them.
     wait::until("the others know that it has more than the copy", TIMEOUT, || async {
         for other in
             operator.members.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, node)| node)
@@ -96,7 +96,7 @@ pub async fn restore_a_backup(operator: &mut Operator) {
         operator.start(index);
     }
     operator.ready().await;
-    // What is under way would be written a second time.
+    // Pause the writes, because one in progress would be applied a second time.
     let after = {
         let (after, _held) = operator.writes.hold().await;
         operator.members.iter_mut().for_each(Node::kill9);
@@ -123,7 +123,7 @@ pub async fn restore_a_backup(operator: &mut Operator) {
     }
 }
 
-/// The member is taken out, and its machine joins as a new one.
+/// Removes a member, and lets its machine join as a new member.
 async fn replace(operator: &mut Operator, index: usize) {
     let (name, data) = (operator.members[index].name.clone(), operator.members[index].data().to_owned());
     operator.types(&format!("kill -9 ${name}"));

@@ -14,8 +14,8 @@ use super::operator::Operator;
 
 const LONG: Duration = Duration::from_mins(2);
 
-/// Every member is ready and has every write once; all have one state; the cluster has the members that the operator
-/// gave it.
+/// Checks that every member is ready and has every write once, that all have the same state, and that the membership
+/// matches the operator's changes.
 pub async fn at_all(operator: &mut Operator) {
     operator.ready().await;
     let (written, _held) = operator.writes.hold().await;
@@ -26,7 +26,7 @@ pub async fn at_all(operator: &mut Operator) {
     as_wanted(operator).await;
 }
 
-/// Waits until a node serves. On a busy machine one that gets its data takes a while.
+/// Waits until a node is ready. On a busy machine, catching up can take a while.
 pub async fn serves(node: &mut Node) {
     wait::until(&format!("{} is ready", node.name), LONG, || {
         assert!(node.is_running(), "{} has ended: {}", node.name, node.log_since_start());
@@ -40,7 +40,7 @@ pub async fn serves(node: &mut Node) {
     .await;
 }
 
-/// Linearizable reads of all keys and messages.
+/// Checks all keys and messages with linearizable reads.
 async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
     let (name, http) = (&node.name, node.http());
     let mut found = BTreeMap::<u64, u64>::new();
@@ -61,11 +61,11 @@ async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
     assert!(more.is_empty(), "{name} has more than {written} writes once: {more:?}");
 }
 
-/// All pages of a list.
+/// Returns the items of all pages of a list.
 async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
     let (mut items, mut cursor) = (Vec::new(), String::new());
     loop {
-        // On a busy machine an election may come in between.
+        // Retry, because a busy machine may cause an election.
         let mut page = wait::until("a page of all that was written", LONG, || async {
             let reply = http.get(&format!("{path}&limit=1000{cursor}")).send().await?;
             ensure!(reply.status == 200, "{reply:?}");

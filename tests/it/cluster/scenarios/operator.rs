@@ -28,10 +28,10 @@ pub struct Operator {
     pub members: Vec<Node>,
     /// Names of the learners.
     pub learners: BTreeSet<String>,
-    /// As last set.
+    /// The quota that was last set.
     pub quota_gib: Option<u64>,
     pub writes: Writes,
-    /// Writes since a backup that was restored: some of them are there.
+    /// The writes made after a backup that was later restored. Only some of them survive.
     pub gone: Vec<Range<u64>>,
     seed: u64,
     named: usize,
@@ -55,7 +55,7 @@ impl Operator {
         }
     }
 
-    /// What has been typed, in the folder of the data.
+    /// Returns the commands typed so far, with paths relative to the test directory.
     pub fn story(&self) -> String {
         self.typed.replace(&format!("{}/", self.folder.path().display()), "")
     }
@@ -64,7 +64,7 @@ impl Operator {
         writeln!(self.typed, "{line}").expect("a text");
     }
 
-    /// One of the members, by its index.
+    /// Returns the index of a random member.
     pub fn any(&mut self) -> usize {
         self.random.random_range(0..self.members.len())
     }
@@ -78,19 +78,19 @@ impl Operator {
         (self.members.len() - self.learners.len()).div_ceil(2) - 1
     }
 
-    /// A machine of its own, with a name that nobody had before.
+    /// Creates a node on a new machine, with an unused name.
     pub fn new_node(&mut self) -> Node {
         self.named += 1;
         Node::new(&format!("n{}", self.named), self.folder.path()).with_args(&SMALL)
     }
 
-    /// Other arguments than those it was started with.
+    /// Replaces a member's arguments for its next start.
     pub fn rewrite(&mut self, index: usize, arguments: &[&str]) {
         self.members[index].clear_arguments();
         self.members[index].add_args(&[&SMALL, arguments].concat());
     }
 
-    /// Starts a node, new or a member.
+    /// Starts a new node or an existing member.
     pub fn serve(&mut self, node: &mut Node) {
         let line: Vec<_> =
             node.command_line().iter().map(|word| word.to_string_lossy().into_owned()).collect();
@@ -105,7 +105,7 @@ impl Operator {
         self.members.insert(index, node);
     }
 
-    /// `kill -9`, or SIGTERM, whichever comes.
+    /// Stops a member with either `kill -9` or SIGTERM, chosen at random.
     pub async fn stop(&mut self, index: usize) {
         let killed = self.random.random();
         let name = &self.members[index].name;
@@ -114,7 +114,7 @@ impl Operator {
         if killed { self.members[index].kill9() } else { self.members[index].terminate().await }
     }
 
-    /// Throws a folder away.
+    /// Deletes a directory.
     pub fn empties(&mut self, folder: &Path) {
         self.types(&format!("rm -r {}", folder.display()));
         std::fs::remove_dir_all(folder).expect("a folder of ours");
@@ -132,7 +132,7 @@ impl Operator {
         }
     }
 
-    /// Where the members that run are, for the command line.
+    /// Returns the comma-separated URLs of the running members.
     pub fn urls(&mut self) -> String {
         let running = self.members.iter_mut().filter_map(|node| node.is_running().then(|| node.url()));
         running.collect::<Vec<_>>().join(",")
@@ -157,7 +157,7 @@ impl Operator {
         run(line).await.unwrap_or_else(|output| panic!("recover: {output}"));
     }
 
-    /// Asks for a change of the cluster while something else is typed in another terminal.
+    /// Starts a `cluster` command in the background, as if in a second terminal.
     pub fn begins(&mut self, command: &str) -> JoinHandle<Result<(), String>> {
         let line = format!("-u {} cluster {command}", self.urls());
         self.types(&format!("coracle {line} &"));

@@ -11,7 +11,7 @@ use super::{addresses, disks, invariants};
 const MOST: usize = 5;
 
 pub struct Step {
-    /// Whether it is allowed to succeed.
+    /// Whether the step is guaranteed to succeed in the current state.
     possible: fn(&Operator) -> bool,
     take: for<'a> fn(&'a mut Operator) -> BoxFuture<'a, ()>,
 }
@@ -41,7 +41,7 @@ const STEPS: &[Step] = &[
     Step { possible: |o| o.members.len() > 1, take: |o| Box::pin(disks::restore_a_backup(o)) },
 ];
 
-/// One that is possible, and was taken no more often than others.
+/// Picks one of the least used steps that are currently possible.
 pub fn next(operator: &mut Operator, taken: &mut Vec<usize>) -> &'static Step {
     let times = |step: &usize| taken.iter().filter(|before| *before == step).count();
     let possible = (0..STEPS.len()).filter(|step| (STEPS[*step].possible)(operator));
@@ -53,7 +53,7 @@ pub fn next(operator: &mut Operator, taken: &mut Vec<usize>) -> &'static Step {
     &STEPS[step]
 }
 
-/// A cluster of one, as everybody begins, or of three.
+/// Bootstraps a cluster of one or three members.
 pub async fn found(operator: &mut Operator) {
     let count = if operator.random.random() { 1 } else { 3 };
     operator.members = (0..count).map(|_| operator.new_node()).collect();
@@ -69,7 +69,7 @@ pub async fn found(operator: &mut Operator) {
     operator.ready().await;
 }
 
-/// A new machine: it is a voter as soon as it has caught up.
+/// Adds a new machine, which becomes a voter as soon as it has caught up.
 async fn grow(operator: &mut Operator) {
     let urls = operator.urls();
     let mut node = operator.new_node().with_args(&["--join", &urls]);
@@ -78,12 +78,12 @@ async fn grow(operator: &mut Operator) {
     operator.members.push(node);
 }
 
-/// The same, interrupted.
+/// Like [`grow`], but kills and restarts the new node while it joins.
 async fn grow_in_two_starts(operator: &mut Operator) {
     let urls = operator.urls();
     let mut node = operator.new_node().with_args(&["--join", &urls]);
     operator.serve(&mut node);
-    // The moment is what matters: before it is admitted, while it catches up, or when it votes.
+    // The random delay kills it before it is admitted, while it catches up, or once it is a voter.
     let moment: u32 = operator.random.random_range(0..2000);
     operator.types(&format!("sleep {}; kill -9 ${}", f64::from(moment) / 1000.0, node.name));
     tokio::time::sleep(std::time::Duration::from_millis(moment.into())).await;
@@ -107,7 +107,7 @@ async fn promote(operator: &mut Operator) {
     operator.asks(&format!("promote {name}")).await;
 }
 
-/// One member goes for good. Its machine is switched off afterwards.
+/// Removes a member permanently, and then shuts down its machine.
 async fn shrink(operator: &mut Operator) {
     let gone = operator.any();
     let name = operator.members[gone].name.clone();

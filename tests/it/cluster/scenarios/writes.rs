@@ -13,9 +13,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
 const WRITERS: usize = 3;
-/// Between two writes of one writer: all that was written is looked at after each step.
+/// The pause between one writer's writes. It limits the data, all of which is read back after each step.
 const PAUSE: Duration = Duration::from_millis(10);
-/// For one answer.
+/// The timeout of one request.
 const ANSWER: Duration = Duration::from_secs(6);
 
 pub struct Writes {
@@ -27,19 +27,19 @@ pub struct Writes {
 struct Shared {
     members: RwLock<Vec<HttpClient>>,
     next: AtomicU64,
-    /// Shared by the writes under way.
+    /// Each write in progress holds a read lock.
     gate: tokio::sync::RwLock<()>,
 }
 
 impl Writes {
-    /// They begin as soon as they [reach](Self::reach) a member.
+    /// Starts the writers. They begin once [`Self::reach`] has given them a member.
     pub fn start() -> Self {
         let shared = Arc::<Shared>::default();
         let writers = (0..WRITERS).map(|_| tokio::spawn(write(shared.clone()))).collect();
         Self { shared, writers }
     }
 
-    /// Where the members are now.
+    /// Sets the members that the writers send to.
     pub fn reach(&self, members: &[Node]) {
         let members = members.iter().map(|node| node.http().clone()).collect();
         *self.shared.members.write().expect("no panic") = members;

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::super::{b64, number, put, refused, v3};
 use super::{DENIED, Node, PLANTED, frame, is_planted, under};
 
-/// A transaction with one comparison or step, at the end of a way through branches.
+/// Builds a transaction with one comparison or operation, nested inside the branches listed in `way`.
 fn nested(way: &[&str], list: &str, part: &Value) -> Value {
     way.iter().fold(json!({list: [part]}), |inner, branch| json!({*branch: [{"request_txn": inner}]}))
 }
@@ -33,7 +33,7 @@ async fn one_forbidden_operation_denies_the_whole_transaction() {
         steps.chain([("compare", json!({"key": read})), ("compare", under(readable))]).collect::<Vec<_>>()
     };
     for way in [&[][..], &["success"], &["failure"], &["success", "failure"], &["failure", "success"]] {
-        // Without a write beside it, one that only reads does not enter the log.
+        // Test with and without a write, because a read-only transaction bypasses the log.
         for writes in [false, true] {
             let whole = |(list, part): &(&str, Value)| {
                 let own = writes.then(|| json!({"request_put": {"key": b64("own")}}));
@@ -94,7 +94,8 @@ async fn lease_of_another_principal_appears_expired() {
     let asked = json!({"ID": 1_000_077, "keys": true});
     assert_eq!(v3(&owner, "lease/timetolive", asked.clone()).await["keys"], json!([b64("in/lock/f428d")]));
 
-    // With a key that its owner may not have, it is neither listed with its keys nor renewed; the others on its stream are.
+    // A lease with a key that its owner may not access can neither list its keys nor be renewed. Other leases on the
+    // same stream are still renewed.
     v3(&owner, "lease/grant", json!({"ID": 5, "TTL": 600})).await;
     put(&node.admin, &format!("out/{PLANTED}"), "", 1_000_077).await;
     assert_eq!(refused(&owner, "lease/timetolive", asked, 403).await, DENIED);
@@ -110,7 +111,7 @@ async fn v2_hides_directories_above_a_rule() {
     let node = Node::closed().await;
     let team = node.add("team", json!({"allow": ["write v2/top/team/*"]})).await;
     let mut answers = Vec::new();
-    // There is no top; it is a value; it is a directory.
+    // Three cases: `top` does not exist, is a value, or is a directory.
     for setting in ["other?value=1", &format!("top?value={PLANTED}"), "top?dir=true"] {
         node.admin.put(&format!("/v2/keys/{setting}"), "").expect(201).await;
         for verb in [Method::GET, Method::DELETE] {

@@ -72,7 +72,7 @@ async fn denied_request_frees_nothing_and_is_not_proposed() {
         let metrics = node.admin.get("/metrics").expect(200).await.text();
         metrics.lines().find(|line| line.starts_with("coracle_raft_proposals_total ")).unwrap().to_owned()
     };
-    // The first call by this door makes revision 1 sure.
+    // The first etcd API call ensures that revision 1 exists.
     v3(&node.admin, "kv/deleterange", json!({"key": b64("a")})).await;
     let (key, before) = (json!({"key": b64("b")}), proposals().await);
     let deletes = json!({"success": [{"request_delete_range": key}]});

@@ -9,7 +9,7 @@ use super::super::{b64, framed, put, v3};
 use super::{BAD_TOKEN, DENIED, NO_NAME, Node, PLANTED, is_planted, token, under};
 
 const CALLERS: [&str; 8] = ["nobody", "unknown", "idle", "reader", "blind", "writer", "operator", "admin"];
-/// Inside of the rules; outside; outside with nothing there; half inside.
+/// Key locations: allowed by the rules, not allowed, not allowed and empty, and partly allowed.
 const PLACES: [&str; 4] = ["in/k", "out/k", "out/none", "half"];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -23,7 +23,7 @@ enum Needs {
     Admin,
 }
 
-/// The path for gRPC, that for JSON, and whether it answers once.
+/// Returns each method's gRPC path, its JSON path, and whether it has a single response.
 fn methods() -> Vec<(&'static str, &'static str, bool)> {
     let source = include_str!("../../../../server/etcd/src/methods.rs");
     let rows = source.split_once("\nmethods! {\n").unwrap().1.lines().take_while(|line| *line != "}");
@@ -34,7 +34,7 @@ fn methods() -> Vec<(&'static str, &'static str, bool)> {
     rows.map(row).collect()
 }
 
-/// What a method needs, and a request for a place. A new method fails here until it is covered.
+/// Returns the permission that a method needs, and a request for `place`. A new method fails here until it is covered.
 fn case(method: &str, place: &str, line: &str) -> (Needs, Value) {
     let key = b64(&format!("{place}/a"));
     let leader = json!({"leader": {"name": b64(place), "key": key, "rev": 1}});
@@ -117,7 +117,7 @@ fn callers(node: &Node) -> [(&'static str, HttpClient); 8] {
     CALLERS.map(|who| (who, if who == "nobody" { node.nobody().clone() } else { node.by(who) }))
 }
 
-/// The answer, or the first frame of it.
+/// Returns the response body, or the first frame of a stream.
 async fn said(http: &HttpClient, path: &str, body: &Value, is_once: bool) -> String {
     if !is_once {
         let mut frames = http.stream_with_body(Method::POST, path, body.to_string()).await.unwrap();
@@ -134,7 +134,7 @@ async fn every_json_method_enforces_its_permission() {
     let callers = callers(&node);
     let mut methods = methods();
     assert!(methods.len() > 50);
-    // The administrator's call of it opens the cluster.
+    // This method runs last, because the administrator's call disables authentication.
     methods.sort_by_key(|(_, path, _)| *path == "/v3/auth/disable");
     for (grpc, path, is_once) in methods.into_iter().filter(|(_, path, _)| !path.is_empty()) {
         let method = if grpc.is_empty() { path } else { grpc };
@@ -148,7 +148,7 @@ async fn every_json_method_enforces_its_permission() {
                 let (needs, body) = case(method, place, &line);
                 let output = said(http, path, &body, is_once).await;
                 let refused = [NO_NAME, BAD_TOKEN, DENIED].into_iter().find(|it| output.contains(it));
-                // A request without the name of a user has the same words.
+                // A request with an empty user name gets the same error text.
                 let refused = refused.filter(|_| (path, *who) != ("/v3/auth/user/add", "admin"));
                 assert_eq!(refused, refusal(who, needs, place), "{method} by {who} at {place}: {output}");
                 assert!(*who == "admin" || !is_planted(&output), "{method} by {who} at {place}: {output}");

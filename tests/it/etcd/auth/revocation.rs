@@ -36,7 +36,7 @@ async fn revoked_rule_ends_affected_watches_and_revoked_token_ends_all() {
     put(&node.admin, "b/1", "seen", 0).await;
     assert_eq!(frame(&mut frames).await["result"]["events"][0]["kv"]["value"], b64("seen"));
 
-    // Also one to which nothing happens.
+    // An idle watch is canceled too.
     node.set_role("team", json!({"allow": []})).await;
     assert_eq!(frame(&mut frames).await["result"]["canceled"], true);
     node.admin.delete("/v1/auth/tokens/team").expect(200).await;
@@ -49,7 +49,7 @@ async fn revoked_rule_ends_affected_watches_and_revoked_token_ends_all() {
 async fn a_stream_ends_when_its_token_expires() {
     let node = Node::closed().await;
     node.set_role("team", json!({"allow": ["read kv/a/*"]})).await;
-    // On a loaded machine a token may be over before its watch has begun.
+    // On a busy machine, a short-lived token may expire before its watch starts.
     for seconds in [1, 5, 25] {
         let name = format!("short{seconds}");
         let made = json!({"roles": ["team"], "token": token(&name), "ttl": format!("{seconds}s")});
@@ -63,7 +63,7 @@ async fn a_stream_ends_when_its_token_expires() {
     panic!("no watch has begun");
 }
 
-/// A watch, an observer, a wait for a lock and a stream of version 2, all on `a`. Behind `end` they are over.
+/// Starts a watch, an observer, a lock wait and a v2 stream, all on `a`, and checks that `end` terminates them.
 async fn all_end(
     node: &Node,
     http: &HttpClient,
@@ -85,7 +85,7 @@ async fn all_end(
     assert_eq!(v2.next_within(TIMEOUT).await, None);
     let refusal = locking.await.unwrap().unwrap().string("message");
     assert_eq!(refusal, if message == DENIED { DENIED } else { NO_NAME });
-    // Its place in the line is given up.
+    // The waiter has left the wait queue.
     has_keys(&node.admin, "a/", "a0", 1).await;
 }
 

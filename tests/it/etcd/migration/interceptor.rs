@@ -16,12 +16,12 @@ pub enum Mishap {
 
 pub struct Tap {
     pub url: String,
-    /// Requests to let pass, and what happens to the next.
+    /// The number of requests to let through, and what to do with the next one.
     ahead: Arc<Mutex<(usize, Option<Mishap>)>>,
 }
 
 impl Tap {
-    /// To `HOST:PORT`, until the test ends. Only posts to `path` count.
+    /// Forwards to `HOST:PORT` until the test ends. Only POST requests to `path` are counted.
     pub async fn to(target: String, path: &str, passing: usize, mishap: Mishap) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());

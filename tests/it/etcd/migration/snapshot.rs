@@ -62,7 +62,7 @@ async fn etcd_snapshot_is_consistent_under_writes() {
     let write = async {
         for id in (1..).take_while(|_| !is_done.load(Ordering::Relaxed)) {
             ask(http, "/v3/lease/grant", json!({"ID": id, "TTL": 3600})).await;
-            // "a" and "z": the first and the last to be taken.
+            // The keys "a" and "z" are the first and the last that the snapshot reads.
             let puts = ["YQ==", "eg=="].map(|key| json!({"request_put": {"key": key, "lease": id}}));
             ask(http, "/v3/kv/txn", json!({"success": puts})).await;
             ask(http, "/v3/lease/revoke", json!({"ID": id})).await;
@@ -100,7 +100,7 @@ async fn etcd_snapshot_is_consistent_under_writes() {
 async fn concurrent_etcd_snapshots_are_limited() {
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
-    // More than sockets hold.
+    // More data than the socket buffers hold.
     for number in 0..12 {
         node.http()
             .put(&format!("/v1/kv/{number}"), vec![0; 1 << 20])

@@ -16,7 +16,7 @@ const SETTINGS: [&str; 5] = [
     "--history-age=1h",
     "--history-count=1000000",
 ];
-/// Longer than a leader keeps its log for a member that is silent.
+/// Longer than a leader retains its log for an unresponsive member.
 const ABSENCE: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug)]
@@ -25,20 +25,20 @@ pub enum Fault {
     KillAll,
     Terminate,
     Pause,
-    /// From all its peers.
+    /// The node is partitioned from all its peers.
     CutOff,
-    /// It cannot call the next node, which can call it.
+    /// The node cannot connect to the next node, but that node can connect to it.
     CutOne,
-    /// It is asked to lead.
+    /// Leadership is transferred to the node.
     Transfer,
-    /// It is dead for so long that it needs a snapshot.
+    /// The node is down for so long that it needs a snapshot.
     Absence,
-    /// It dies and is removed; a new member with an empty directory joins at its addresses.
+    /// The node dies and is removed. A new member with an empty directory joins at its addresses.
     Replace,
 }
 
 impl Fault {
-    /// Rounds begin with these in turn, when all is well.
+    /// Each round starts with the next of these faults, on a healthy cluster.
     pub const FIRST: [Self; 9] = [
         Self::CutOff,
         Self::KillAll,
@@ -50,7 +50,7 @@ impl Fault {
         Self::Kill,
         Self::Absence,
     ];
-    /// These can come on top of any other.
+    /// These faults can be combined with any other.
     pub const FURTHER: [Self; 6] =
         [Self::Kill, Self::Terminate, Self::Pause, Self::CutOff, Self::CutOne, Self::Transfer];
 }
@@ -62,7 +62,7 @@ enum State {
     Down,
 }
 
-/// A cluster, and what has been done to it.
+/// A cluster and the faults currently injected into it.
 pub struct Victims {
     pub cluster: Cluster,
     cables: PeerLinks,
@@ -75,7 +75,7 @@ impl Victims {
         let mut cluster = Cluster::prepare(NODES);
         let cables = PeerLinks::install(&mut cluster).await;
         cluster.nodes.iter_mut().for_each(|node| node.add_args(&SETTINGS));
-        // Founders are numbered in the order of their names.
+        // Initial members are numbered in the order of their names.
         let mut victims = Self { cluster, cables, members: [1, 2, 3], states: [State::Down; NODES] };
         victims.recover().await;
         victims
@@ -118,7 +118,7 @@ impl Victims {
         true
     }
 
-    /// End all faults, and wait until every node serves.
+    /// Ends all faults, and waits until every node is ready.
     pub async fn recover(&mut self) {
         self.cables.heal();
         for (node, state) in self.cluster.nodes.iter_mut().zip(&mut self.states) {

@@ -23,14 +23,14 @@ use rand::{Rng, SeedableRng};
 
 use self::injection::{Fault, NODES, Victims};
 
-/// Rounds of the shortest stretch.
+/// The minimum number of rounds on one cluster.
 const FEW: usize = 4;
-/// No round begins later in a stretch: the sessions of the load last ten minutes, and must outlive it.
+/// The latest time at which a round may start on one cluster. The workload's ten-minute sessions must not expire.
 const STRETCH: Duration = Duration::from_mins(4);
-/// A client waits up to so long before each request, which leaves most of the machine to others.
+/// A client's maximum delay before each request. It leaves most of the CPU to other tests.
 const PACE: Duration = Duration::from_millis(400);
 
-/// What has been done, in all stretches.
+/// Activity counts, summed over all clusters.
 type Totals = BTreeMap<String, usize>;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -65,7 +65,7 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
         let leader = victims.cluster.leader().await;
         let further = random.random_range(0..=2);
         for &fault in [first].into_iter().chain(Fault::FURTHER.choose_multiple(&mut random, further)) {
-            // The leader half of the time.
+            // Pick the leader half of the time.
             let node = (leader + random.random_range(0..=NODES)) % NODES;
             if victims.is_up(node) && !(matches!(fault, Fault::Transfer) && node == leader) {
                 println!(
@@ -83,7 +83,7 @@ async fn stretch(seed: u64, rounds: &mut Rounds, totals: &mut Totals) {
     }
 
     let (keys, queue, election) = tokio::join!(keys.stop(), queue.drain(), election.stop());
-    // Sessions that candidates have left behind must not expire between the reading of two logs.
+    // Wait for the candidates' abandoned sessions, which must not expire between the reads of two nodes' logs.
     let http = victims.cluster.nodes[0].http();
     wait::until("no session is left", TIMEOUT, || async {
         let sessions = http.get("/v1/sessions").send().await?.json();
