@@ -90,7 +90,7 @@ impl Cluster {
                 }
             }
             ensure!(leaders.len() == 1, "{leaders:?}");
-            found.ok_or_else(|| anyhow!("the leader does not run: {leaders:?}"))
+            found.ok_or_else(|| anyhow!("the leader is not running: {leaders:?}"))
         })
         .await
     }
@@ -130,13 +130,13 @@ impl Cluster {
         let running: Vec<usize> =
             (0..self.nodes.len()).filter(|&index| self.nodes[index].is_running()).collect();
         let nodes = &self.nodes;
-        wait::until("all nodes have one state", Duration::from_secs(20), || async {
+        wait::until("all nodes have the same state", Duration::from_secs(20), || async {
             let mut states = BTreeSet::new();
             for &index in &running {
                 states.insert(nodes[index].state().await?);
             }
             ensure!(states.len() == 1, "{states:?}");
-            states.pop_first().ok_or_else(|| anyhow!("no node runs"))
+            states.pop_first().ok_or_else(|| anyhow!("no node is running"))
         })
         .await
     }

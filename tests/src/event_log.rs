@@ -88,7 +88,7 @@ impl EventLog {
                 Some("change") => log.changes.push(Change::parse(&frame)),
                 Some("synced") => return log,
                 Some("progress") => {}
-                _ => panic!("the log of {} is not whole: {frame}", http.base()),
+                _ => panic!("the log of {} is incomplete: {frame}", http.base()),
             }
         }
     }

@@ -173,7 +173,7 @@ impl TestRequest {
         };
         match tokio::time::timeout(self.timeout, answer).await {
             Ok(answer) => answer.with_context(|| self.line.clone()),
-            Err(_) => Err(anyhow!("no answer within {:?}: {}", self.timeout, self.line)),
+            Err(_) => Err(anyhow!("no response within {:?}: {}", self.timeout, self.line)),
         }
     }
 
@@ -243,7 +243,7 @@ impl TestResponse {
     /// If the field is missing or not a number.
     #[must_use]
     pub fn number(&self, member: &str) -> u64 {
-        self.json()[member].as_u64().unwrap_or_else(|| panic!("no number {member} in {self:?}"))
+        self.json()[member].as_u64().unwrap_or_else(|| panic!("no numeric field {member} in {self:?}"))
     }
 
     /// Returns a string field of the JSON body.
@@ -252,7 +252,10 @@ impl TestResponse {
     /// If the field is missing or not a string.
     #[must_use]
     pub fn string(&self, member: &str) -> String {
-        self.json()[member].as_str().unwrap_or_else(|| panic!("no text {member} in {self:?}")).to_owned()
+        self.json()[member]
+            .as_str()
+            .unwrap_or_else(|| panic!("no string field {member} in {self:?}"))
+            .to_owned()
     }
 
     /// Asserts that this error response has all standard fields, and that they are consistent.
@@ -340,7 +343,7 @@ impl FrameReader {
         loop {
             let left = end.saturating_duration_since(std::time::Instant::now());
             let frame = self.next_within(left).await;
-            let frame = frame.unwrap_or_else(|| panic!("{} ended before a frame {kind}", self.line));
+            let frame = frame.unwrap_or_else(|| panic!("{} ended before a {kind} frame", self.line));
             if frame["type"] == kind {
                 return frame;
             }

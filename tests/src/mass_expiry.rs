@@ -65,14 +65,22 @@ impl MassExpiry {
         let first = nodes[0].get("/v1/kv?prefix=mass/&count_only=true").send().await?.revision();
         self.open(&nodes, end).await.context("open")?;
         let opened = start.elapsed();
-        ensure!(opened < self.within, "not open before their end: {opened:.1?} of {:.1?}", self.within);
+        ensure!(
+            opened < self.within,
+            "opening the sessions took too long: {opened:.1?} of {:.1?}",
+            self.within
+        );
 
         let path = format!("/v1/events?family=sessions&after={first}");
         let events = nodes[1].stream(Method::GET, &path).await?;
         tokio::time::sleep_until((start + self.within.saturating_sub(Duration::from_millis(700))).into())
             .await;
         let left = nodes[2].get("/v1/kv?prefix=mass/&count_only=true").send().await?.number("count");
-        ensure!(left == self.sessions as u64, "{left} of {} before their end", self.sessions);
+        ensure!(
+            left == self.sessions as u64,
+            "only {left} of {} sessions exist before their deadline",
+            self.sessions
+        );
         let stop = Arc::new(AtomicBool::new(false));
         let others: Vec<_> = (0..BACKGROUND_CLIENTS)
             .flat_map(|other| {
@@ -85,7 +93,7 @@ impl MassExpiry {
         stop.store(true, Ordering::Relaxed);
         let [renewals, releases] = gather(others).await?;
         let left = nodes[2].get("/v1/kv?prefix=mass/&count_only=true").send().await?.number("count");
-        ensure!(left == 0, "{left} keys of sessions that have ended");
+        ensure!(left == 0, "{left} keys outlived their sessions");
         cluster.converged().await;
         let slowest = |took: &[Duration]| took.iter().max().copied().unwrap_or_default();
         Ok(ExpiryResults {

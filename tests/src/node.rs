@@ -149,7 +149,7 @@ impl Node {
     /// # Panics
     /// If the process is already running, or cannot be started.
     pub fn start(&mut self) {
-        assert!(self.process.is_none(), "{} runs already", self.name);
+        assert!(self.process.is_none(), "{} is already running", self.name);
         let output = open_log(&self.log);
         // Do not read the log file, because a test may have replaced it with a pipe.
         self.log_offset =
@@ -175,7 +175,7 @@ impl Node {
         loop {
             if let Some(status) = self.process.as_mut().and_then(|process| process.try_wait().ok().flatten())
             {
-                panic!("{} ended with {status}:\n{}", self.name, last_lines(&self.log(), 40));
+                panic!("{} exited with {status}:\n{}", self.name, last_lines(&self.log(), 40));
             }
             let answer = self.http.get("/readyz").timeout(Duration::from_secs(2)).send().await;
             match answer {
@@ -204,11 +204,11 @@ impl Node {
         let end = Instant::now() + timeout;
         let process = self.process.as_mut().expect("the process was started");
         loop {
-            if let Some(status) = process.try_wait().expect("a process of ours") {
+            if let Some(status) = process.try_wait().expect("the process can be polled") {
                 self.process = None;
                 return status;
             }
-            assert!(Instant::now() < end, "{} still runs after {timeout:?}", self.name);
+            assert!(Instant::now() < end, "{} is still running after {timeout:?}", self.name);
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -219,7 +219,7 @@ impl Node {
     /// If it keeps running, exits successfully, is killed by a signal, or panics.
     pub async fn expect_start_failure(&mut self) -> String {
         let (status, output) = self.run_to_exit().await;
-        assert!(!status.success(), "{} ended well:\n{output}", self.name);
+        assert!(!status.success(), "{} exited successfully, but was expected to fail:\n{output}", self.name);
         output
     }
 
@@ -231,7 +231,7 @@ impl Node {
         self.start();
         let status = self.wait_for_exit(START_TIMEOUT).await;
         let output = self.log_since_start();
-        assert!(status.signal().is_none(), "{} ended with {status}:\n{output}", self.name);
+        assert!(status.signal().is_none(), "{} exited with {status}:\n{output}", self.name);
         assert!(!output.contains("panicked"), "{output}");
         (status, output)
     }
@@ -274,14 +274,14 @@ impl Node {
     pub async fn terminate(&mut self) {
         self.signal(Signal::TERM);
         let status = self.wait_for_exit(Duration::from_secs(20)).await;
-        assert!(status.success(), "{} ended with {status}:\n{}", self.name, last_lines(&self.log(), 20));
+        assert!(status.success(), "{} exited with {status}:\n{}", self.name, last_lines(&self.log(), 20));
     }
 
     /// # Panics
     /// If the process is not running.
     pub fn signal(&self, signal: Signal) {
         let pid = i32::try_from(self.pid()).ok().and_then(Pid::from_raw).expect("a process id");
-        kill_process(pid, signal).expect("a process of ours");
+        kill_process(pid, signal).expect("the process can be signaled");
     }
 
     /// Returns the node's view of its cluster.

@@ -21,7 +21,7 @@ fn range() -> (u16, u16) {
     let numbers =
         others.split_once('-').and_then(|(first, last)| Some((first.parse().ok()?, last.parse().ok()?)));
     let (first, last): (u16, u16) =
-        numbers.unwrap_or_else(|| panic!("{RANGE_VARIABLE} is FIRST-LAST, not {others}"));
+        numbers.unwrap_or_else(|| panic!("{RANGE_VARIABLE} must have the form FIRST-LAST, not {others}"));
     (first, last - first + 1)
 }
 
@@ -41,7 +41,7 @@ pub fn reserve() -> u16 {
 #[must_use]
 pub fn reserve_consecutive(length: u16) -> u16 {
     let folder = std::env::temp_dir().join("coracle-test-ports");
-    std::fs::create_dir_all(&folder).expect("the folder for the locks of ports");
+    std::fs::create_dir_all(&folder).expect("the directory for port locks can be created");
     let take = |port: u16| {
         let file = OpenOptions::new().create(true).append(true).open(folder.join(port.to_string())).ok()?;
         (file.try_lock().is_ok() && TcpListener::bind(("127.0.0.1", port)).is_ok()).then_some(file)
@@ -56,5 +56,5 @@ pub fn reserve_consecutive(length: u16) -> u16 {
             return port;
         }
     }
-    panic!("no free port from {first} on");
+    panic!("no free port in the range starting at {first}");
 }

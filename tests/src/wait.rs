@@ -9,7 +9,7 @@ pub const TIMEOUT: Duration = Duration::from_mins(1);
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Polls `look` until it returns `Ok`. At the deadline, the panic message includes its last error.
+/// Polls `check` until it returns `Ok`. At the deadline, the panic message includes its last error.
 ///
 /// # Panics
 /// At the deadline.
@@ -19,7 +19,7 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
     mut check: impl FnMut() -> F,
 ) -> T {
     let end = Instant::now() + deadline;
-    let mut failure = "no answer to any look".to_owned();
+    let mut failure = "no check completed".to_owned();
     loop {
         let left = end.saturating_duration_since(Instant::now());
         match tokio::time::timeout(left.max(POLL_INTERVAL), check()).await {
@@ -28,7 +28,10 @@ pub async fn until<T, E: Display, F: Future<Output = Result<T, E>>>(
             // The deadline interrupted this attempt, so keep the previous, more informative error.
             Err(_) => {}
         }
-        assert!(Instant::now() < end, "not within {deadline:?}: {what}; last: {failure}");
+        assert!(
+            Instant::now() < end,
+            "timed out after {deadline:?} waiting for: {what}; last error: {failure}"
+        );
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }

@@ -58,7 +58,7 @@ async fn pages_show_one_revision_while_writes_go_on() {
     http.put("/v1/kv/page/x", "y").expect(201).await;
     http.post("/v1/maintenance/compact?keep=0", "").expect(200).await;
     // This node may not have applied the compaction yet, and then still serves the page.
-    wait::until("the page is forgotten", Duration::from_secs(20), || async {
+    wait::until("the cursor expires", Duration::from_secs(20), || async {
         let reply = http.get(&format!("/v1/kv?prefix=page/&limit=7&cursor={cursor}")).send().await?;
         anyhow::ensure!(reply.status == 410 && reply.code() == "cursor_expired", "{reply:?}");
         anyhow::Ok(())

@@ -223,7 +223,7 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     is_closed_by(node, &second).await;
     assert_eq!(write(node, Some(&file(node))).await, 401);
     let audited = || fs::read_to_string(&audit).unwrap_or_default();
-    eventually("it is written down", || {
+    eventually("the request is written to disk", || {
         audited().contains(r#""who":"node:n1","from":null,"what":"token rescue""#)
     })
     .await;
@@ -242,7 +242,7 @@ async fn a_lost_token_is_replaced_from_the_disk() {
     } else {
         node.restart().await;
     }
-    eventually("it is done", || !request.exists()).await;
+    eventually("the request is processed", || !request.exists()).await;
     is_closed_by(node, &third).await;
 }
 

@@ -71,7 +71,7 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
     for revision in written {
         assert!(allowed.iter().any(|while_so| while_so.contains(revision)), "{revision} {allowed:?}");
     }
-    until("all have one hash, and count the same", TIMEOUT, || async {
+    until("all nodes have the same hash and counts", TIMEOUT, || async {
         let mut states = Vec::new();
         for http in &https {
             let hash = by(ADMIN, http.get("/v1/maintenance/hash")).send().await?.json();

@@ -82,14 +82,14 @@ async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
     let hanging = serving(UNTIL_CLOSED, &good[..good.len() / 2], false).await;
     for (signal, left) in [(Signal::TERM, 1), (Signal::KILL, 2)] {
         let mut saving = command(folder, &hanging, "snapshot save never.snap --timeout 10m").spawn().unwrap();
-        wait::until("a draft with bytes", wait::TIMEOUT, || async {
+        wait::until("a non-empty temporary file", wait::TIMEOUT, || async {
             let draft = names(folder).into_iter().find(|name| name.ends_with(".partial"));
             ensure!(draft.is_some_and(|draft| fs::metadata(folder.join(draft)).is_ok_and(|it| it.len() > 0)));
             Ok(())
         })
         .await;
         printed(folder, &url, "snapshot save a.snap").await;
-        assert_eq!(names(folder).len(), 2, "a draft that is being written stays");
+        assert_eq!(names(folder).len(), 2, "a temporary file that is being written is kept");
         kill_process(Pid::from_raw(saving.id().unwrap().cast_signed()).unwrap(), signal).unwrap();
         assert!(!saving.wait().await.unwrap().success());
         assert_eq!(names(folder).len(), left, "{signal:?}");

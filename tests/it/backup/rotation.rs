@@ -81,7 +81,7 @@ async fn periodic_save_survives_an_outage() {
     while !output.next_line().await.unwrap().unwrap().contains("no node responded") {}
     cluster.nodes[0].restart().await;
     cluster.nodes[0].http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer ones", wait::TIMEOUT, || async {
+    wait::until("two newer backups", wait::TIMEOUT, || async {
         ensure!(revisions(&folder.join("shelf")) == [1, 1], "{:?}", names(&folder.join("shelf")));
         Ok(())
     })
@@ -110,7 +110,7 @@ async fn server_rotates_backups_and_reports_their_status() {
     let first = above(node, SUCCESS, 1e9).await;
     assert!(node.log_since_start().contains("backup failed"));
     node.http().put("/v1/kv/a", "x").expect(201).await;
-    wait::until("two newer ones", wait::TIMEOUT, || async {
+    wait::until("two newer backups", wait::TIMEOUT, || async {
         ensure!(revisions(&shelf) == [1, 1], "{:?}", names(&shelf));
         Ok(())
     })

@@ -143,7 +143,7 @@ async fn stopping_node_allows_time_for_a_retry_and_leaves_no_orphan() {
     let first = stay(&cluster.nodes[follower], &path);
     waiting(&cluster.nodes[follower], 1).await;
     cluster.nodes[follower].terminate().await;
-    assert_eq!(first.await.unwrap().string("effect"), "unknown", "its place was still there");
+    assert_eq!(first.await.unwrap().string("effect"), "unknown", "the claim kept its queue position");
     let lock = http.get("/v1/locks/x").expect(200).await;
     assert!(!lock.text().contains(&session), "{lock:?}");
 }

@@ -45,7 +45,7 @@ fn stay(node: &Node, path: &str) -> JoinHandle<TestResponse> {
 
 /// Waits until `count` requests are waiting on a node.
 async fn waiting(node: &Node, count: usize) {
-    wait::until("so many requests wait", TIMEOUT, || async {
+    wait::until("the expected number of requests are waiting", TIMEOUT, || async {
         let metrics = node.http().get("/metrics").send().await?.text();
         let line = metrics.lines().find(|line| line.starts_with("coracle_parked_requests "));
         ensure!(line == Some(&format!("coracle_parked_requests {count}")), "{line:?}");
@@ -60,7 +60,7 @@ async fn taken_back(node: &Node) {
     let (http, session) = (node.http(), open(node.http()).await);
     let lock = format!("/v1/locks/{session}");
     let in_line = async |count: usize| {
-        wait::until("the line is so long", TIMEOUT, || async {
+        wait::until("the wait queue has the expected length", TIMEOUT, || async {
             let shown = http.get(&lock).send().await?;
             ensure!(shown.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{shown:?}");
             Ok(())

@@ -65,7 +65,7 @@ async fn retried_receive_keeps_its_position_and_returns_only_current_deliveries(
         http.post(&format!("{from}/nack"), format!(r#"{{"receipts":[{receipt}]}}"#)).expect(200).await;
         waiting(two, 0).await;
         let again = http.post(&path.replace("50s", "10ms"), "").expect(200).await;
-        assert_eq!(again.json()["items"], serde_json::json!([]), "it is another's by now");
+        assert_eq!(again.json()["items"], serde_json::json!([]), "another receiver holds the message by now");
         drop(later);
     }
 }

@@ -31,7 +31,7 @@ fn claims(client: &Coracle) -> [Acquire; 3] {
 
 /// Waits until the session has the given numbers of holds and of wait queue positions.
 async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
-    wait::until("the holds and places of the session", PATIENCE, || async {
+    wait::until("the session has the expected holds and waits", PATIENCE, || async {
         let shown = client.sessions().show(session.id()).await.unwrap();
         if (shown.holds.len(), shown.waits.len()) == counts { Ok(()) } else { Err(format!("{shown:?}")) }
     })
@@ -41,7 +41,7 @@ async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
 /// Drops `call`, which must still be waiting, when `moment` completes.
 async fn give_up(call: impl Future, moment: impl Future) {
     tokio::select! {
-        _ = call => panic!("it has to wait"),
+        _ = call => panic!("the call must still be waiting"),
         _ = moment => {}
     }
 }
@@ -115,7 +115,7 @@ async fn abandoned_barrier_entry_can_be_repeated_immediately() {
             let now = shown.number("generation");
             if shown.number("waiting") == 1 && now > generation { Ok(now) } else { Err(shown.text()) }
         };
-        wait::until("one waits", PATIENCE, look).await
+        wait::until("a client is waiting", PATIENCE, look).await
     };
     let enter = barrier.enter("a").wait(LONG);
     for enter in [enter.clone(), enter.clone().session(&session), enter.ttl(LONG)] {

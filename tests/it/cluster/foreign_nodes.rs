@@ -59,7 +59,7 @@ async fn foreign_node_does_not_stop_members_with_data() {
     lost.restart().await;
     cluster.nodes[0].start();
     let warned = "n3 at 127.0.0.1";
-    wait::until("the stranger is noticed", START_TIMEOUT, || async {
+    wait::until("the foreign node is detected", START_TIMEOUT, || async {
         let log = cluster.nodes[0].log();
         anyhow::ensure!(log.contains(warned) && log.contains("without --initial-cluster"), "{log}");
         anyhow::Ok(())
@@ -79,7 +79,7 @@ async fn bootstrap_typo_stops_only_the_misconfigured_node() {
     // Start in the order that makes the correctly configured members meet the misconfigured one first.
     cluster.nodes[2].start();
     cluster.nodes[0].start();
-    wait::until("they have met", START_TIMEOUT, || async {
+    wait::until("the nodes have contacted each other", START_TIMEOUT, || async {
         let log = cluster.nodes[0].log();
         anyhow::ensure!(log.contains("--cluster-token differs"), "{log}");
         anyhow::Ok(())

@@ -206,7 +206,7 @@ async fn dead_member_is_unhealthy_when_another_node_has_its_address() {
         node.start();
     }
     cluster.ready().await;
-    wait::until("n3 has told its URL", Duration::from_secs(20), || async {
+    wait::until("n3 has announced its URL", Duration::from_secs(20), || async {
         let members = members(&cluster).await;
         anyhow::ensure!(members.iter().all(|member| member["client_url"] != ""), "{members:?}");
         anyhow::Ok(())

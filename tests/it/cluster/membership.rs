@@ -121,7 +121,7 @@ async fn unsafe_membership_changes_are_rejected() {
     let alive = (0..3).find(|index| *index != dead && *index != leader).expect("three");
     let id = |index: usize| format!("n{}", index + 1);
     let alive = member(&http, &id(alive)).await["id"].as_str().expect("an id").to_owned();
-    let refused = wait::until("the dead one is known to be dead", Duration::from_secs(20), || async {
+    let refused = wait::until("the dead member is detected", Duration::from_secs(20), || async {
         let members = http.get("/v1/members").send().await?.json();
         let down =
             members["items"].as_array().is_some_and(|items| items.iter().any(|item| item["state"] == "down"));

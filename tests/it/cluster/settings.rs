@@ -61,7 +61,7 @@ async fn flags_of_one_member_are_ignored_with_a_warning() {
     let one = cluster.follower().await;
     restart(&mut cluster, one, &["--quota", "1KiB", "--history-count", "10"]).await;
     lead(&mut cluster, one).await;
-    until("it says what differs", TIMEOUT, || async {
+    until("the node logs the differing setting", TIMEOUT, || async {
         let log = cluster.nodes[one].log();
         let told = log.lines().filter(|line| line.contains(DIFFERS)).count();
         ensure!(told == 2 && log.contains("--quota") && log.contains("--history-count"), "{log}");
@@ -151,7 +151,7 @@ async fn a_new_cluster_takes_what_its_members_agree_on() {
     let founded = settings(&cluster.nodes[0]).await;
     assert_eq!((&founded["history_age"], &founded["history_count"]), (&"1h".into(), &7.into()), "{founded}");
     cluster.nodes[2].restart().await;
-    until("the third says what differs", TIMEOUT, || async {
+    until("the third node logs the differing setting", TIMEOUT, || async {
         let log = cluster.nodes[2].log();
         ensure!(log.contains(DIFFERS), "{log}");
         Ok(())

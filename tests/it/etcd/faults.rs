@@ -176,7 +176,7 @@ async fn a_member_that_was_announced_by_its_address_joins_under_its_own_name() {
     assert_eq!((&added["name"], &added["isLearner"]), (&Value::Null, &json!(true)));
     assert_eq!(refused(http, "cluster/member/add", urls, 400).await, "etcdserver: Peer URLs already exists");
     new.restart().await;
-    wait::until("its vote", TIMEOUT, || async {
+    wait::until("the member becomes a voter", TIMEOUT, || async {
         let member = &v3(http, "cluster/member/list", json!({})).await["members"][1];
         anyhow::ensure!(
             member["ID"] == added["ID"] && member["name"] == "late" && member["isLearner"].is_null(),

@@ -19,7 +19,7 @@ async fn begin(address: &str, line: &str, body: &str, more: usize) -> TcpStream 
 }
 
 async fn until_unsent(http: &HttpClient, is: impl Fn(u64) -> bool) {
-    wait::until("the bytes on their way", TIMEOUT, || async {
+    wait::until("the expected number of bytes are in transit", TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let bytes = metrics.lines().find_map(|line| line.strip_prefix("coracle_unsent_bytes ")?.parse().ok());
         anyhow::ensure!(bytes.is_some_and(&is), "{bytes:?}");

@@ -71,7 +71,7 @@ async fn every_node_reports_the_members_and_the_leader() {
     let cluster = Cluster::start(3).await;
     let mut urls: Vec<String> = cluster.nodes.iter().map(coracle_tests::node::Node::url).collect();
     urls.sort();
-    wait::until("all nodes tell the same", wait::TIMEOUT, || async {
+    wait::until("all nodes return the same data", wait::TIMEOUT, || async {
         let mut states = Vec::new();
         for http in cluster.clients() {
             let get = async |path| anyhow::Ok(http.get(path).send().await?.json());

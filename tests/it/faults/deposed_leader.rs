@@ -65,7 +65,7 @@ async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) ->
     let renewal = old.post(&format!("/v1/sessions/{session}/renew"), "").timeout(Duration::from_secs(10));
     match renewal.send().await {
         Ok(reply) if reply.status == 200 && reply.json()["holds"] != serde_json::json!([]) => {
-            Err(format!("a lock that is broken was told as held: {reply:?}"))
+            Err(format!("a broken lock was reported as held: {reply:?}"))
         }
         _ => Ok(()),
     }

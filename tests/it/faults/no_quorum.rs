@@ -63,7 +63,7 @@ async fn cut_off(leader: bool) {
     // Send concurrently, so that the deadlines do not add up. In the first round, the node may still act as leader.
     futures::future::join_all(calls.iter().map(|(method, path)| ask(method, path))).await;
     let path = &calls[0].1;
-    wait::until("it knows that it is alone", Duration::from_secs(20), || async {
+    wait::until("the node detects that it has no quorum", Duration::from_secs(20), || async {
         let reply = ask("GET", path).await;
         if reply.code() == "no_leader" { Ok(()) } else { Err(format!("{reply:?}")) }
     })

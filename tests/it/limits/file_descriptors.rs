@@ -45,5 +45,5 @@ async fn clients_cannot_exhaust_the_logs_file_descriptors() {
         http.put(&format!("/v1/kv/{}", n % 5), vec![b'x'; 100_000]).send().await.expect("an answer");
     }
     http.get("/readyz").expect(200).await;
-    assert!(running.0.try_wait().expect("a process of ours").is_none(), "the node ended itself");
+    assert!(running.0.try_wait().expect("the process can be polled").is_none(), "the node exited");
 }

@@ -91,6 +91,6 @@ async fn reset_flood_closes_the_connection() {
     }
     let _ = stream.write_all(&bytes).await;
     let answer = raw::read(&mut stream, Duration::from_secs(5)).await;
-    assert!(answer.closed, "it goes on");
+    assert!(answer.closed, "the connection is still open");
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;
 }

@@ -48,7 +48,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     in_flight(&http, PLACES + 1).await;
     http.get("/livez").expect(200).await;
     let grown = cluster.nodes[leader].resident_bytes().saturating_sub(before);
-    assert!(grown < 64 << 20, "{grown} bytes more for {REFUSED} refused requests");
+    assert!(grown < 64 << 20, "memory grew by {grown} bytes for {REFUSED} rejected requests");
 
     for follower in (0..3).filter(|node| *node != leader) {
         cluster.nodes[follower].resume();
@@ -61,7 +61,7 @@ async fn excess_requests_are_rejected_while_the_log_is_stalled() {
     let reply = release.await.expect("no panic");
     assert!(reply.status < 300 || reply.code() != "overloaded", "{reply:?}");
     in_flight(&http, 0).await;
-    wait::until("a write after it", wait::TIMEOUT, || async {
+    wait::until("a write succeeds after the overload", wait::TIMEOUT, || async {
         let reply = http.put("/v1/kv/after", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         anyhow::Ok(())
@@ -92,7 +92,7 @@ fn sent(
 
 /// Waits until this many requests are in progress, not counting the metrics request.
 async fn in_flight(http: &HttpClient, count: usize) {
-    wait::until("so many requests are in flight", wait::TIMEOUT, || async {
+    wait::until("the expected number of requests are in flight", wait::TIMEOUT, || async {
         let metrics = http.get("/metrics").send().await?.text();
         let line = metrics.lines().find_map(|line| line.strip_prefix("coracle_requests_in_flight "));
         let now: usize = line.unwrap_or_default().parse()?;

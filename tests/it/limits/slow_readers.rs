@@ -56,7 +56,10 @@ async fn unread_log_does_not_block_the_node() {
         }
         pipe
     });
-    let _pipe = tokio::time::timeout(PATIENCE, missing).await.expect("the number is told").expect("no panic");
+    let _pipe = tokio::time::timeout(PATIENCE, missing)
+        .await
+        .expect("the log reports the number of dropped lines")
+        .expect("no panic");
 
     let dropped = figure(&http, "coracle_log_lines_dropped_total").await.expect("a number");
     fill(&http, dropped).await;
@@ -65,7 +68,7 @@ async fn unread_log_does_not_block_the_node() {
 
 /// Sends requests that are rejected and logged, until more than `before` log lines have been dropped.
 async fn fill(http: &HttpClient, before: u64) {
-    wait::until("more lines than anybody reads", PATIENCE, || async {
+    wait::until("log lines are dropped", PATIENCE, || async {
         let puts = (0..200).map(|_| http.put("/v1/kv/a", vec![b'x'; 2000]).send());
         for reply in join_all(puts).await {
             let reply = reply?;
@@ -96,7 +99,7 @@ async fn unread_streams_use_little_memory() {
         stream.write_all(request).await.expect("sent");
         unread.push(stream);
     }
-    wait::until("all are open", PATIENCE, || async {
+    wait::until("all streams are open", PATIENCE, || async {
         let open = figure(http, "coracle_watch_streams").await?;
         ensure!(open == STREAMS + 1, "{open}");
         Ok(())

@@ -44,7 +44,7 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     Samples::until(first.http(), "the roll was called", |it| it.value("uptime_seconds") > 3.0).await;
     second.restart().await;
     wait_for_log(first, &["member n2", &second.peer_address(), "has joined"]).await;
-    wait::until("it votes", TIMEOUT, || async {
+    wait::until("the new member is a voter", TIMEOUT, || async {
         let output = objects(&first.log_since_start());
         let votes = |line: &Value| has(line, &["n2 votes"]) || line["fields"]["voter"] == true;
         output.iter().any(votes).then_some(()).ok_or("not yet")
@@ -58,7 +58,7 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     wait_for_log(first, &["member n2", "is back"]).await;
 
     let id = second.status().await.expect("a status")["member_id"].as_str().expect("an id").to_owned();
-    wait::until("it is taken out", TIMEOUT, || async {
+    wait::until("the member is removed", TIMEOUT, || async {
         let reply = first.http().delete(&format!("/v1/members/{id}")).send().await?;
         anyhow::ensure!(reply.status < 300 || reply.status == 404, "{reply:?}");
         Ok(())
@@ -131,12 +131,12 @@ async fn slow_fsyncs_are_counted_and_logged_once_a_minute() {
     let samples = Samples::of(node.http()).await;
     let fast = samples.value(r#"wal_fsync_duration_seconds_bucket{le="0.262144"}"#);
     assert!(samples.value("wal_fsync_duration_seconds_count") - fast >= 4.0, "{samples:?}");
-    let lines = wait::until("the log says it", TIMEOUT, || async {
+    let lines = wait::until("the log line appears", TIMEOUT, || async {
         let mut lines = objects(&std::fs::read_to_string(&log).expect("the log"));
         lines.retain(|line| has(line, &["an fsync of the log was slow"]));
         if lines.is_empty() { Err("not yet") } else { Ok(lines) }
     })
     .await;
     assert!(lines.len() < 3 && lines[0]["fields"]["seconds"].as_f64() >= Some(0.25), "{lines:?}");
-    running.kill().await.expect("a process of ours");
+    running.kill().await.expect("the process can be waited for");
 }

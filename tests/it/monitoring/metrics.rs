@@ -149,7 +149,7 @@ async fn large_lock_count_is_spread_over_two_scrapes() {
         http.post(&format!("/v1/locks/{lock}/acquire?ttl=30m&wait=1ms&keep=true"), "").expect(202).await;
     }
     let first = Samples::of(http).await;
-    assert!(first.starting_with("lock").is_empty(), "a part is shown as the whole: {first:?}");
+    assert!(first.starting_with("lock").is_empty(), "a partial count was reported as the total: {first:?}");
     assert_eq!(
         first.starting_with("census_age_seconds"),
         [r#"{family="queues"}"#, r#"{family="subscriptions"}"#]

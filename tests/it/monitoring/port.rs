@@ -79,7 +79,10 @@ async fn metrics_port_responds_when_other_ports_are_saturated() {
         }
     }
     let refused = node.http().get("/livez").send().await;
-    assert!(!refused.is_ok_and(|reply| reply.status == 200), "the port for clients has room");
+    assert!(
+        !refused.is_ok_and(|reply| reply.status == 200),
+        "the client port is not at its connection limit"
+    );
     for path in ["/livez", "/readyz", "/metrics"] {
         at(&address).get(path).expect(200).await;
     }
@@ -104,7 +107,7 @@ async fn a_node_is_alive_and_not_ready_while_it_waits_to_join_and_while_it_leave
     until(&http, "/metrics", 200).await;
 
     newcomer.signal(Signal::TERM);
-    wait::until("it says that it leaves", TIMEOUT, || async {
+    wait::until("the node reports that it is shutting down", TIMEOUT, || async {
         let text = until(&http, "/readyz", 503).await;
         if text.contains("[-]draining") { Ok(()) } else { Err(text) }
     })

@@ -107,7 +107,7 @@ async fn every_metric_is_documented_and_every_cited_metric_exists() {
         let labels: Vec<&str> = labels.filter(|label| *label != "le").collect();
         assert_eq!(row[2].split('`').skip(1).step_by(2).collect::<Vec<_>>(), labels, "{name}");
     }
-    let (prose, _) = PAGE.split_once("\n## Logs\n").expect("a part about logs");
+    let (prose, _) = PAGE.split_once("\n## Logs\n").expect("a section about logs");
     for text in [prose, METRICS_PAGE, ALERTS_PAGE, ALERTS, ALERT_TESTS, DASHBOARD] {
         assert_eq!(named(text).difference(&served).collect::<Vec<_>>(), [&""; 0]);
     }
@@ -225,5 +225,5 @@ async fn prometheus_answers_each_query_of_the_dashboard_and_notices_a_dead_membe
         Ok(())
     })
     .await;
-    running.kill().await.expect("a process of ours");
+    running.kill().await.expect("the process can be stopped");
 }

@@ -25,7 +25,7 @@ async fn all_nodes_raise_the_alarm_and_only_the_diverged_one_is_unready() {
     };
     futures::stream::iter(0..1100).for_each_concurrent(32, put).await;
     for (node, check) in cluster.nodes.iter().zip(["[+]hash ok", "[+]hash ok", "[-]hash failed"]) {
-        wait::until("it knows where it stands", TIMEOUT, || async {
+        wait::until("each node reports the expected state", TIMEOUT, || async {
             let hash = node.http().get("/v1/maintenance/hash").send().await?.json();
             let checks = node.http().get("/readyz?verbose").send().await?.text();
             anyhow::ensure!(hash["diverged"] == true && checks.contains(check), "{hash} {checks}");

@@ -86,7 +86,7 @@ async fn first_initial_member_is_ready_alone_but_restarted_member_needs_a_majori
     let (code, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
     assert_eq!(code, Some(5), "{output}");
     // Regression: the cause was truncated at 200 characters, or the command gave up just before the node reported it.
-    until("the whole cause", TIMEOUT, || async {
+    until("the complete cause is printed", TIMEOUT, || async {
         let (_, output) = asked_if_ready(&cluster.nodes[0].url(), &[]);
         let is_whole =
             output.contains(&cluster.nodes[2].peer_address()) && output.contains("`coracle recover`");

@@ -68,7 +68,7 @@ impl Barrier {
         let key = format!("{}-{call}", self.kind);
         let mut last = String::new();
         for (n, node) in self.nodes.iter().cycle().skip(call % self.nodes.len()).enumerate() {
-            assert!(called.elapsed() < PATIENCE, "left behind: {path}; last: {last}");
+            assert!(called.elapsed() < PATIENCE, "a participant never passed: {path}; last response: {last}");
             let sent = node.post(&format!("{}/{path}", self.path), "").header("idempotency-key", &key);
             match sent.send().await {
                 Ok(reply) if reply.status < 500 && reply.status != 202 => {
@@ -81,7 +81,7 @@ impl Barrier {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
-        unreachable!("the nodes are asked in turn without an end")
+        unreachable!("the loop over the nodes never ends")
     }
 
     /// Enters once, and leaves again if it is a double barrier. Returns `false` if the barrier broke.
@@ -150,7 +150,7 @@ impl Barrier {
                 tokio::time::sleep(Duration::from_millis(n as u64 % 8)).await;
                 let end = || node.delete(&format!("/v1/sessions/{session}")).send();
                 while !end().await.is_ok_and(|reply| matches!(reply.status, 200 | 404 | 410)) {
-                    assert!(called.elapsed() < PATIENCE, "a session that cannot be closed");
+                    assert!(called.elapsed() < PATIENCE, "a session could not be closed");
                     tokio::time::sleep(Duration::from_millis(50)).await;
                 }
                 tokio::time::sleep(Duration::from_millis(30)).await;
@@ -185,7 +185,7 @@ impl Barrier {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         for worker in workers {
-            worker.await.expect("a worker that is not left behind");
+            worker.await.expect("every worker finishes");
         }
         // Release the extra participants that arrived after their generation had already completed.
         let shown = async || self.nodes[0].get(&self.path).expect(200).await.json()["waiting"].as_u64();
@@ -200,7 +200,7 @@ impl Barrier {
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         for other in others {
-            other.await.expect("another that is not left behind");
+            other.await.expect("every extra participant finishes");
         }
     }
 }
@@ -284,9 +284,14 @@ async fn leader_crash_releases_no_party_early_and_strands_none() {
         let wrong = history.violations();
         assert!(wrong.is_empty(), "{}: {} violations:\n{}", barrier.kind, wrong.len(), wrong.join("\n"));
         let whole = history.generations.values().filter(|passed| passed.len() == PARTIES).count();
-        assert!(whole >= 20, "{}: {whole} generations of which all is known", barrier.kind);
-        assert!(history.unknown.len() >= 10, "{}: {} have died", barrier.kind, history.unknown.len());
-        assert!(barrier.kind == "double" || history.broken > 0, "nobody was told of those who died");
+        assert!(whole >= 20, "{}: only {whole} generations were fully observed", barrier.kind);
+        assert!(
+            history.unknown.len() >= 10,
+            "{}: only {} participants died",
+            barrier.kind,
+            history.unknown.len()
+        );
+        assert!(barrier.kind == "double" || history.broken > 0, "no participant was notified of a death");
         let generations = history.generations.len();
         println!("{}: generations={generations} whole={whole} broken={}", barrier.kind, history.broken);
     }

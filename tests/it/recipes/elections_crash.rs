@@ -25,6 +25,6 @@ async fn raft_leader_crash_never_elects_two_leaders() {
     assert!(history.stale_writes >= 20, "{}", history.summary());
     assert!(history.observers.iter().all(|seen| seen.len() >= 30), "{}", history.summary());
     let of = |op: &str| log.events("elections").filter(|(_, event)| event.op == op).count();
-    assert!(of("expired") >= 3 && of("resigned") >= 10, "some were lost, some resigned");
+    assert!(of("expired") >= 3 && of("resigned") >= 10, "expected both lost terms and resignations");
     cluster.converged().await;
 }

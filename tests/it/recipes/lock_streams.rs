@@ -31,7 +31,7 @@ async fn a_stream_holds_the_lock_as_long_as_it_lives() {
     let lost = second.until("lost", TIMEOUT).await;
     assert_eq!(lost["reason"], "broken", "{lost}");
     assert_eq!(second.next().await, None);
-    wait::until("nobody holds it", Duration::from_secs(10), || async {
+    wait::until("the lock is free", Duration::from_secs(10), || async {
         let reply = one.get("/v1/locks/build").send().await?;
         anyhow::ensure!(reply.status == 404, "{reply:?}");
         anyhow::Ok(())

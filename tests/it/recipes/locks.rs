@@ -22,7 +22,7 @@ async fn lock(http: &HttpClient, name: &str) -> Value {
 
 /// Waits until the lock has this many waiters.
 async fn waiters(http: &HttpClient, name: &str, count: usize) {
-    wait::until(&format!("{count} in line for {name}"), Duration::from_secs(15), || async {
+    wait::until(&format!("{count} waiters for {name}"), Duration::from_secs(15), || async {
         let lock = lock(http, name).await;
         let found = lock["waiters"].as_array().map_or(0, Vec::len);
         if found == count { Ok(()) } else { Err(lock.to_string()) }
@@ -120,7 +120,7 @@ async fn lock_passes_on_when_the_holder_dies() {
     let granted = wait_for(&other, "l", &next).await.expect("no panic").expect("an answer");
     let waited = start.elapsed();
     assert_eq!(granted.status, 200, "{granted:?}");
-    assert!(waited >= ttl, "while the other was sure to hold: {waited:?}");
+    assert!(waited >= ttl, "granted while the previous hold was still valid: {waited:?}");
     assert!(waited < ttl + SLACK, "{waited:?}");
     // A late write from the expired holder is rejected because of its stale token.
     let stale = format!("locks/l; token={}", held.number("token"));
@@ -183,7 +183,7 @@ async fn kept_position_is_resumed_on_another_node() {
     assert_eq!(again.number("position"), 1);
     cluster.nodes[(leader + 1) % 3].restart().await;
     cluster.nodes[leader].kill9();
-    let waiting = wait::until("in line again", Duration::from_secs(20), || async {
+    let waiting = wait::until("the waiter is queued again", Duration::from_secs(20), || async {
         let reply = two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").send().await?;
         anyhow::ensure!(reply.status == 202, "{reply:?}");
         anyhow::Ok(reply)
@@ -210,7 +210,11 @@ async fn locks_are_mutually_exclusive() {
                 for _ in 0..8 {
                     let path = format!("/v1/locks/busy/acquire?session={session}&wait=1m");
                     let granted = http.post(&path, "").timeout(Duration::from_mins(1)).expect(200).await;
-                    assert_eq!(inside.fetch_add(1, std::sync::atomic::Ordering::SeqCst), 0, "two are inside");
+                    assert_eq!(
+                        inside.fetch_add(1, std::sync::atomic::Ordering::SeqCst),
+                        0,
+                        "two clients hold the lock at once"
+                    );
                     tokens.push(granted.number("token"));
                     inside.fetch_sub(1, std::sync::atomic::Ordering::SeqCst);
                     http.post(&format!("/v1/locks/busy/release?session={session}"), "").expect(200).await;

@@ -23,7 +23,11 @@ async fn leader_crash_loses_no_message() {
     wrong.extend(history.log_mismatches(&log, QUEUE));
     assert!(wrong.is_empty(), "{} violations:\n{}", wrong.len(), wrong.join("\n"));
     assert!(history.count(SettleKind::Ack, Some(true)) >= 300, "{}", history.summary());
-    assert!(history.lengths.len() >= 100, "it was looked at {} times", history.lengths.len());
+    assert!(
+        history.lengths.len() >= 100,
+        "the queue's length was sampled only {} times",
+        history.lengths.len()
+    );
     assert!(history.count(SettleKind::Nack, Some(true)) >= 10, "{}", history.summary());
     assert!(history.deliveries.iter().any(|delivery| delivery.number > 1), "{}", history.summary());
     cluster.converged().await;

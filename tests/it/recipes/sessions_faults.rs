@@ -123,5 +123,5 @@ async fn sessions_expire_on_time_under_leader_faults() {
     );
     let log = cluster.agreed_event_log().await;
     let expired = log.events("sessions").filter(|(_, event)| event.op == "expired").count();
-    assert_eq!(expired, SESSIONS, "each ends once");
+    assert_eq!(expired, SESSIONS, "each session ends once");
 }

@@ -39,7 +39,7 @@ fn writer(
             }
             let (topic, body) = (TOPICS[i % 2], format!("{number}/{i}"));
             // The client retries with one idempotency key until the outcome is known.
-            let done = client.topic(topic).publish(body.as_str()).await.expect("a publish that came through");
+            let done = client.topic(topic).publish(body.as_str()).await.expect("the publish succeeds");
             acknowledged.push((topic.to_owned(), done.seq, done.revision, body));
             published.fetch_add(1, Ordering::Relaxed);
         }
@@ -53,7 +53,7 @@ fn reader(client: &Coracle, subject: &str, last: &'static str) -> JoinHandle<Vec
     tokio::spawn(async move {
         let mut all = Vec::new();
         while let Some(update) = messages.next().await {
-            match update.expect("a stream that goes on") {
+            match update.expect("the stream continues") {
                 MessageUpdate::Messages { messages, .. } => all.extend(messages.iter().map(seen)),
                 MessageUpdate::Gap { from, to } => panic!("a gap from={from} to={to}"),
                 MessageUpdate::Lagged => panic!("lagged"),
@@ -74,7 +74,7 @@ fn consumer(client: &Coracle, stop: Arc<AtomicBool>) -> JoinHandle<Vec<(String, 
         let mut acknowledged = Vec::new();
         loop {
             let receive = subscription.receive().max(10).wait(Duration::from_millis(500));
-            let received = receive.await.expect("a receive that came through");
+            let received = receive.await.expect("the receive succeeds");
             if received.items.is_empty() && stop.load(Ordering::Relaxed) {
                 return acknowledged;
             }
@@ -95,7 +95,7 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
     // Each client starts with a different node.
     let client = async |first: usize| {
         let endpoints = (0..3).map(|i| urls[(first + i) % 3].clone());
-        Coracle::connect(endpoints).await.expect("a node that answers")
+        Coracle::connect(endpoints).await.expect("a node responds")
     };
     let operator = client(0).await;
     let config = SubscriptionConfig {
@@ -120,7 +120,7 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
         [consumer(&client(0).await, Arc::clone(&drained)), consumer(&client(1).await, Arc::clone(&drained))];
     let goes_on = async |count: u64| {
         let goal = published.load(Ordering::Relaxed) + count;
-        wait::until("publishing goes on", Duration::from_secs(30), || async {
+        wait::until("publishing continues", Duration::from_secs(30), || async {
             let now = published.load(Ordering::Relaxed);
             anyhow::ensure!(now >= goal, "{now} of {goal}");
             anyhow::Ok(())
@@ -148,7 +148,10 @@ async fn leaders_die_and_every_reader_sees_the_same_once_and_in_order() {
                 newest.insert(topic.clone(), seq).is_none_or(|before| before < seq),
                 "out of order: {message:?}"
             );
-            assert!(acknowledged.insert((topic, seq), message).is_none(), "a seq is given twice");
+            assert!(
+                acknowledged.insert((topic, seq), message).is_none(),
+                "a sequence number was assigned twice"
+            );
         }
     }
     for topic in TOPICS {
@@ -187,7 +190,10 @@ fn all_see_the_same(streams: &[Vec<Seen>], mut acknowledged: Vec<Seen>) {
     for (stream, topic) in streams.iter().zip(TOPICS) {
         let (last, messages) = stream.split_last().expect("a message");
         assert_eq!(last.3, "last");
-        assert!(messages.iter().map(|message| message.1).eq(1..=messages.len() as u64), "{topic} has a hole");
+        assert!(
+            messages.iter().map(|message| message.1).eq(1..=messages.len() as u64),
+            "{topic} has a gap in its sequence numbers"
+        );
         let of_topic: Vec<_> = acknowledged.iter().filter(|message| message.0 == topic).cloned().collect();
         assert_eq!(messages, of_topic, "{topic}");
     }

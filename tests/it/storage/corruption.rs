@@ -81,7 +81,7 @@ async fn truncated_log_prevents_startup() {
     let cut = files::used_length(&segment);
     http.put("/v1/kv/late", "x").expect(201).await;
     let before = fs::read(&mark).expect("a mark");
-    wait::until("the mark is raised", Duration::from_secs(10), || async {
+    wait::until("the high-water mark advances", Duration::from_secs(10), || async {
         http.put("/v1/kv/later", "x").send().await?;
         anyhow::ensure!(fs::read(&mark)? != before, "not yet");
         anyhow::Ok(())
@@ -112,7 +112,7 @@ async fn damaged_checkpoint_prevents_startup() {
     let needle = b"value 123";
     let places: Vec<usize> =
         intact.windows(needle.len()).enumerate().filter(|(_, w)| w == needle).map(|(at, _)| at).collect();
-    assert!(!places.is_empty(), "the value is not in the checkpoint as it is");
+    assert!(!places.is_empty(), "the value does not appear verbatim in the checkpoint");
     let mut damaged = intact.clone();
     for place in &places {
         damaged[place + 6] ^= 1;
@@ -159,7 +159,7 @@ async fn no_flipped_byte_is_served() {
             }
         })
         .await
-        .expect("it serves or ends");
+        .expect("the node becomes ready or exits");
         assert!(!cluster.nodes[0].log().contains("panicked"), "a panic");
         if served {
             has_all(&mut cluster).await;

@@ -44,7 +44,7 @@ async fn full_disk_rejects_growth_and_accepts_deletes() {
     http.delete("/v1/kv/a").expect(200).await;
     http.delete(&format!("/v1/sessions/{session}")).expect(200).await;
     disk.free();
-    wait::until("it takes writes again", Duration::from_secs(20), || async {
+    wait::until("the node accepts writes again", Duration::from_secs(20), || async {
         let reply = http.put("/v1/kv/again", "x").send().await?;
         anyhow::ensure!(reply.status == 201, "{reply:?}");
         anyhow::Ok(())

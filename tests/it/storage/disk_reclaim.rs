@@ -33,7 +33,7 @@ async fn fill(http: &HttpClient, prefix: &str) -> usize {
 /// steps, as history and checkpoints release it, so the first rejection does not show how much space there is.
 async fn fill_with_at_least(values: usize, http: &HttpClient, prefix: &str) {
     for n in 0..values {
-        wait::until(&format!("value {n} of {prefix} has room"), Duration::from_secs(90), || async {
+        wait::until(&format!("value {n} of {prefix} is accepted"), Duration::from_secs(90), || async {
             let reply = http.put(&format!("/v1/kv/{prefix}/first/{n}"), vec![7; 100_000]).send().await?;
             anyhow::ensure!(reply.status < 300, "{reply:?}");
             Ok(())
@@ -49,7 +49,7 @@ fn gauge(metrics: &str, name: &str) -> u64 {
 }
 
 async fn takes_writes(http: &HttpClient) {
-    wait::until("there is room again", Duration::from_secs(90), || async {
+    wait::until("disk space is available again", Duration::from_secs(90), || async {
         let reply = http.put("/v1/kv/again", vec![1; 100_000]).send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         http.get("/readyz").send().await.and_then(|ready| {
@@ -72,7 +72,7 @@ async fn deletes_free_space_on_a_disk_full_of_own_data() {
     for (round, killed) in [false, true, false].into_iter().enumerate() {
         let prefix = format!("f{round}");
         fill_with_at_least(30, &http, &prefix).await;
-        wait::until("it says that it is full", Duration::from_secs(90), || async {
+        wait::until("the node reports a full disk", Duration::from_secs(90), || async {
             http.post(&format!("/v1/kv/{prefix}/more/"), vec![7; 100_000]).send().await?;
             let ready = http.get("/readyz?verbose").send().await?;
             anyhow::ensure!(ready.status == 503 && ready.text().contains("[-]space failed"), "{ready:?}");
@@ -171,7 +171,7 @@ async fn snapshot_waits_for_disk_space() {
         }
         http.put(&format!("/v1/kv/s/{n}"), value.clone()).expect(201).await;
     }
-    wait::until("whoever is new needs a snapshot", Duration::from_secs(40), || async {
+    wait::until("a new member would need a snapshot", Duration::from_secs(40), || async {
         let metrics = http.get("/metrics").send().await?.text();
         // Wait until the checkpoint has nearly all values. An older one would give a snapshot small enough to fit.
         anyhow::ensure!(gauge(&metrics, "raft_purged_index") > 90, "{metrics}");
@@ -184,12 +184,12 @@ async fn snapshot_waits_for_disk_space() {
     // The disk fits the downloaded snapshot, but not the checkpoint that is built from it.
     let Some(disk) = SmallDisk::in_memory(new.data(), 28) else { return };
     new.start();
-    wait::until("it finds no room", Duration::from_secs(40), || async {
+    wait::until("the new node runs out of disk space", Duration::from_secs(40), || async {
         anyhow::ensure!(new.log().contains("not enough disk space to install a snapshot"), "not yet");
         anyhow::Ok(())
     })
     .await;
-    assert!(new.is_running(), "a full disk ends nobody");
+    assert!(new.is_running(), "a full disk must not stop the node");
     disk.resize(200);
     new.ready().await;
     cluster.nodes.push(new);

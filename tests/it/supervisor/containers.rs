@@ -63,7 +63,7 @@ async fn the_first_process_collects_orphans() {
     let (mut container, _) = scene.start_job(&format!("{CONTAINER} coracle queue work q -- ./daemon")).await;
     let worker = first(&container).await;
     scene.queue_has("length", 0).await;
-    let orphan = *children(worker).first().expect("what has left the group lives on");
+    let orphan = *children(worker).first().expect("a process that left the group survives");
     scene.run("touch go").await;
     eventually("no zombie is left", || parent(orphan).is_none()).await;
     send(worker, Signal::TERM);

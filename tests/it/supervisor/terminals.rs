@@ -65,7 +65,7 @@ async fn ctrl_z_suspends_all_and_ctrl_c_ends_all() {
         shell.shows("Stopped").await;
         eventually("the step is stopped", || is_stopped(step)).await;
         shell.keys("fg; echo code=$?\n");
-        eventually("the step goes on", || !is_stopped(step)).await;
+        eventually("the step resumes", || !is_stopped(step)).await;
         shell.keys(CTRL_C);
         shell.shows("code=130").await;
         scene.run("coracle lock x --wait 0 -- true").await;

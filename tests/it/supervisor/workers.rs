@@ -38,7 +38,7 @@ async fn a_restart_is_no_failure_of_the_message() {
         assert_eq!((scene.queue("ready").await, scene.queue("dead").await), (1, 0), "{job} {to}");
     }
     assert_eq!(scene.start("coracle queue work q --once -- sh -c 'exit 7'").code().await, Some(7));
-    assert_eq!(scene.queue("dead").await, 1, "a failure of its own counts");
+    assert_eq!(scene.queue("dead").await, 1, "a failure of the command itself is counted");
 }
 
 #[tokio::test]

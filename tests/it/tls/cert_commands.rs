@@ -127,7 +127,7 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
     assert_eq!(shell(&as_ann).unwrap(), "ok\n");
     // The second revocation must keep the first on the list.
     shell(&format!("coracle cert revoke dev --dir {certs}; coracle cert revoke ann --dir {certs}")).unwrap();
-    until("ann is refused", TIMEOUT, || async { shell(&as_ann).err().ok_or("she is let in") }).await;
+    until("ann is rejected", TIMEOUT, || async { shell(&as_ann).err().ok_or("ann is still accepted") }).await;
     let said = shell("CORACLE_URL=$C coracle kv get app/color").unwrap_err();
     assert!(said.contains("which is revoked"), "{said}");
 }

@@ -10,7 +10,7 @@ use coracle_tests::node::Node;
 use coracle_tests::{program, raw, wait};
 
 fn text(path: &std::path::Path) -> &str {
-    path.to_str().expect("a path of text")
+    path.to_str().expect("a UTF-8 path")
 }
 
 /// Returns the flags that enable TLS on the client port.

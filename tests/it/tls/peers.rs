@@ -31,7 +31,7 @@ async fn restart(cluster: &mut Cluster, load: &Workload, index: usize, change: i
 
 async fn all_meet(cluster: &Cluster) {
     for node in &cluster.nodes {
-        wait::until(&format!("{} reaches all", node.name), TIMEOUT, || async {
+        wait::until(&format!("{} reaches all its peers", node.name), TIMEOUT, || async {
             let metrics = node.http().get("/metrics").send().await?.text();
             let up = metrics.lines().filter(|line| line.starts_with("coracle_member_up{"));
             let up: Vec<_> = up.collect();
@@ -268,7 +268,7 @@ async fn a_revoked_member_is_cut_off_while_it_runs() {
     }
     let node = &cluster.nodes[2];
     wait_for_log(node, 0, &["cannot be reached", "our certificate, which is revoked"]).await;
-    wait::until("the others go on", TIMEOUT, || async {
+    wait::until("the other nodes keep serving", TIMEOUT, || async {
         let reply = cluster.nodes[0].http().put("/v1/kv/unheard", "x").send().await?;
         anyhow::ensure!(reply.status < 300, "{reply:?}");
         Ok(())

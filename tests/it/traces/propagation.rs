@@ -86,7 +86,7 @@ async fn each_request_has_one_line_and_a_problem_names_its_trace() {
     let waits = tokio::spawn(waits.timeout(TIMEOUT).send());
     super::spans::somebody_waits(http).await;
     waits.abort();
-    let left = wait::until("the line of a caller that left", TIMEOUT, || async {
+    let left = wait::until("the log line for a disconnected client", TIMEOUT, || async {
         let lines = lines_with(node, "traceparent", &traceparent(3));
         ensure!(lines.len() == 1, "{lines:?}");
         Ok(lines[0].clone())

@@ -199,7 +199,7 @@ async fn sampling_follows_the_caller_or_else_the_ratio() {
         let spans = collector.seen().spans.clone();
         assert!(spans.iter().all(|span| span.parent_span_id.is_empty()), "{spans:?}");
         let told = spans.iter().map(|span| format!("00-{}-{}-01", hex(&span.trace_id), hex(&span.span_id)));
-        assert_eq!(told.collect::<BTreeSet<_>>(), drawn, "and none of /readyz");
+        assert_eq!(told.collect::<BTreeSet<_>>(), drawn, "/readyz must produce no span");
     }
 }
 

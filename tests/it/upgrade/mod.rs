@@ -77,7 +77,7 @@ impl Version<'_> {
 async fn stop(node: &mut Node) {
     node.signal(Signal::TERM);
     let status = node.wait_for_exit(3 * TIMEOUT).await;
-    assert!(status.success(), "{} ended with {status}", node.name);
+    assert!(status.success(), "{} exited with {status}", node.name);
 }
 
 async fn found(versions: &[Version<'_>], arguments: &[&str]) -> Cluster {
@@ -155,7 +155,7 @@ async fn level_rises(node: &Node) {
 /// Waits until the node has logged this text since its last start.
 async fn wait_for_log(node: &Node, words: &str) {
     wait::until(&format!("{} says {words:?}", node.name), TIMEOUT, || async {
-        if node.log_since_start().contains(words) { Ok(()) } else { Err("it has not") }
+        if node.log_since_start().contains(words) { Ok(()) } else { Err("not logged yet") }
     })
     .await;
 }

@@ -81,7 +81,8 @@ impl ElectionReplay {
             match (event.op.as_str(), event.token) {
                 ("resigned" | "expired", Some(token)) => {
                     if self.leader.take() != Some(token) {
-                        self.violations.push(format!("E1: {token} ended at {at} and did not lead"));
+                        self.violations
+                            .push(format!("E1: token {token} ended at revision {at} but was not the leader"));
                     }
                     if let Some(led) = self.terms.get_mut(&token) {
                         led.until = Some(at);
@@ -98,11 +99,15 @@ impl ElectionReplay {
                 ("waiting", _) => drop(self.candidates.insert(session)),
                 ("leading", Some(token)) => {
                     if let Some(other) = self.leader.replace(token) {
-                        self.violations.push(format!("E1: {token} leads at {at} beside {other}"));
+                        self.violations.push(format!(
+                            "E1: token {token} was elected at revision {at} while {other} was leader"
+                        ));
                     }
                     let newest = self.terms.last_key_value().map_or(0, |(token, _)| *token);
                     if token != at || token <= newest {
-                        self.violations.push(format!("E1: token {token} at {at} after {newest}"));
+                        self.violations.push(format!(
+                            "E1: token {token} at revision {at} must equal the revision and exceed {newest}"
+                        ));
                     }
                     self.terms.insert(token, LoggedTerm { session, until: None });
                 }
@@ -116,8 +121,10 @@ impl ElectionReplay {
                 _ => continue,
             };
             if told != self.leader {
-                self.violations
-                    .push(format!("E2: {} of {told:?} at {at}, and {:?} leads", event.op, self.leader));
+                self.violations.push(format!(
+                    "E2: {} event for {told:?} at revision {at}, but the leader is {:?}",
+                    event.op, self.leader
+                ));
             }
             self.news.push((at, event.op.clone(), told));
         }
@@ -129,17 +136,21 @@ impl ElectionReplay {
         let ended =
             events.iter().any(|event| event.token.is_some() && matches!(&*event.op, "resigned" | "expired"));
         if ended && self.leader.is_none() && !told("vacant") {
-            self.violations.push(format!("E2: nobody leads from {at}, and nobody was told"));
+            self.violations.push(format!("E2: no vacant event at revision {at}"));
         }
         if was_vacant && self.leader.is_some() && !told("elected") && told("leading") {
-            self.violations.push(format!("E2: {:?} leads from {at}, and nobody was told", self.leader));
+            self.violations.push(format!("E2: no elected event for {:?} at revision {at}", self.leader));
         }
         if self.leader.is_none() && !self.candidates.is_empty() {
-            self.violations.push(format!("E3: {:?} would lead at {at}, and nobody does", self.candidates));
+            self.violations.push(format!(
+                "E3: candidates {:?} are waiting at revision {at}, but there is no leader",
+                self.candidates
+            ));
         }
         let leader = self.leader.and_then(|token| self.terms.get(&token)).map(|led| &led.session);
         for dead in self.candidates.iter().chain(leader).filter(|session| self.dead.contains(*session)) {
-            self.violations.push(format!("E1: {dead} is dead and there at {at}"));
+            self.violations
+                .push(format!("E1: ended session {dead} is a leader or candidate at revision {at}"));
         }
     }
 }
@@ -156,7 +167,7 @@ impl ElectionHistory {
     #[must_use]
     pub fn summary(&self) -> String {
         let (terms, spoke, late) = (self.terms.len(), self.guarded_writes.len(), self.stale_writes);
-        format!("{terms} terms, {spoke} words of leaders, {late} too late")
+        format!("{terms} terms, {spoke} guarded writes, {late} rejected as stale")
     }
 
     /// Returns all violations. The log must begin with the first revision.
@@ -167,7 +178,7 @@ impl ElectionHistory {
         wrong.extend(self.wrongly_rejected.iter().map(|what| format!("E1: {what}")));
         for term in &self.terms {
             if replay.terms.get(&term.token).is_none_or(|led| led.session != term.session) {
-                wrong.push(format!("E1: never won: {term:?}"));
+                wrong.push(format!("E1: an observed term is not in the log: {term:?}"));
             }
         }
         for spoke in &self.guarded_writes {
@@ -175,7 +186,10 @@ impl ElectionHistory {
                 spoke.token < spoke.revision && led.until.is_none_or(|end| spoke.revision < end)
             };
             if !replay.terms.get(&spoke.token).is_some_and(fits) {
-                wrong.push(format!("E3: with an old token: {spoke:?} {:?}", replay.terms.get(&spoke.token)));
+                wrong.push(format!(
+                    "E3: a write with a stale token was accepted: {spoke:?} {:?}",
+                    replay.terms.get(&spoke.token)
+                ));
             }
         }
         self.disjoint(&mut wrong);
@@ -185,7 +199,9 @@ impl ElectionHistory {
             let all: Vec<&LeadershipEvent> =
                 replay.news.iter().filter(|(revision, ..)| (from..=to).contains(revision)).collect();
             if all != seen.iter().collect::<Vec<_>>() {
-                wrong.push(format!("E2: an observer was told something else from {from} to {to}"));
+                wrong.push(format!(
+                    "E2: an observer's events differ from the log between revisions {from} and {to}"
+                ));
             }
         }
         wrong
@@ -199,10 +215,13 @@ impl ElectionHistory {
         for (position, term) in terms.iter().enumerate() {
             for later in &terms[position + 1..] {
                 if later.ret < term.call {
-                    wrong.push(format!("E1: {} was won before {} was asked for", later.token, term.token));
+                    wrong.push(format!(
+                        "E1: token {} was granted before {} was requested",
+                        later.token, term.token
+                    ));
                 }
                 if later.ret < term.guaranteed_until && term.ret < later.guaranteed_until {
-                    wrong.push(format!("E1: both are sure to lead: {term:?} {later:?}"));
+                    wrong.push(format!("E1: guaranteed terms overlap: {term:?} {later:?}"));
                 }
             }
         }
@@ -272,30 +291,34 @@ mod tests {
     fn each_violation_is_detected() {
         type Break = fn(&mut ElectionHistory, &mut EventLog);
         let cases: [(&str, Break); 13] = [
-            ("E1: 8 leads at 8 beside", |_, log| drop(log.changes[2].events.remove(3))),
-            ("E1: token", |_, log| log.changes[2].revision = 7),
-            ("E1: ann is dead", |_, log| {
+            ("E1: token 8 was elected at revision 8 while", |_, log| drop(log.changes[2].events.remove(3))),
+            ("must equal the revision and exceed", |_, log| log.changes[2].revision = 7),
+            ("E1: ended session ann is", |_, log| {
                 log.changes[1].events.push(event("sessions", "closed", "ann", None));
             }),
-            ("E1: bob is dead", |_, log| {
+            ("E1: ended session bob is", |_, log| {
                 log.changes[0].events.push(event("sessions", "closed", "bob", None));
             }),
-            ("E1: never won", |history, _| history.terms[0].session = "cid".into()),
-            ("E1: both are sure", |history, _| {
+            ("E1: an observed term is not in the log", |history, _| history.terms[0].session = "cid".into()),
+            ("E1: guaranteed terms overlap", |history, _| {
                 history.terms[0].guaranteed_until = Duration::from_millis(170)
             }),
-            ("E1: 8 was won before 5", |history, _| history.terms[0].call = Duration::from_millis(160)),
-            ("E2: nobody leads from 10", |_, log| drop(log.changes[4].events.pop())),
-            ("E2: Some(8) leads from 8", |_, log| drop(log.changes[2].events.remove(2))),
+            ("E1: token 8 was granted before 5", |history, _| {
+                history.terms[0].call = Duration::from_millis(160)
+            }),
+            ("E2: no vacant event at revision 10", |_, log| drop(log.changes[4].events.pop())),
+            ("E2: no elected event for Some(8) at revision 8", |_, log| {
+                drop(log.changes[2].events.remove(2))
+            }),
             ("E2: an observer", |history, _| {
                 // The observer saw Ann's term, but missed the start of Bob's.
                 history.observers[0][0] = (5, "elected".into(), Some(5));
             }),
-            ("E2: proclaimed of Some(5)", |_, log| log.changes[3].events[0].token = Some(5)),
-            ("E3: {\"bob\"} would lead", |_, log| {
+            ("E2: proclaimed event for Some(5)", |_, log| log.changes[3].events[0].token = Some(5)),
+            ("E3: candidates {\"bob\"} are waiting", |_, log| {
                 log.changes[2].events = vec![of("expired", "ann", Some(5)), of("vacant", "", None)];
             }),
-            ("E3: with an old token", |history, _| {
+            ("E3: a write with a stale token", |history, _| {
                 history.guarded_writes[0] = GuardedWrite { token: 5, revision: 9 }
             }),
         ];

@@ -83,14 +83,14 @@ pub fn check(history: &History, log: &EventLog, wrong: &mut Vec<String>) {
             (Action::Acquire { lock, session }, ActionResult::Granted { token }) => {
                 let grant = grants.get(&(lock.as_str(), *token));
                 if grant.is_none_or(|grant| grant.session != *session || grant.from > *revision) {
-                    wrong.push(format!("L4: never granted so: {op:?}"));
+                    wrong.push(format!("L4: an acknowledged grant is not in the log: {op:?}"));
                 }
                 certain.entry(lock).or_default().push((*token, op.call, op.ret));
             }
             (Action::Release { lock, token, .. }, ActionResult::Released) => {
                 let grant = grants.get(&(lock.as_str(), *token));
                 if grant.is_none_or(|grant| grant.until.is_none_or(|until| until > *revision)) {
-                    wrong.push(format!("L4: not released so: {op:?}"));
+                    wrong.push(format!("L4: an acknowledged release is not in the log: {op:?}"));
                 }
             }
             _ => {}
@@ -101,7 +101,7 @@ pub fn check(history: &History, log: &EventLog, wrong: &mut Vec<String>) {
         for pair in acquired.windows(2) {
             let ((before, _, returned), (after, called, _)) = (pair[0], pair[1]);
             if returned < called && before >= after {
-                wrong.push(format!("L1: {lock} token {after} was asked for after {before} was given"));
+                wrong.push(format!("L1: {lock} token {after} was requested after {before} was granted"));
             }
         }
         check_disjoint_holds(lock, &mut acquired, history, wrong);
@@ -130,7 +130,7 @@ fn check_disjoint_holds(
         let Some(until) = given_up.get(token) else { continue };
         if let Some((other, end)) = last.filter(|(other, end)| other != token && *end > *from) {
             wrong.push(format!(
-                "L3: {lock} surely held by {other} until {end:?} and by {token} from {from:?}"
+                "L3: {lock} was guaranteed to {other} until {end:?} and to {token} from {from:?}"
             ));
         }
         if last.is_none_or(|(_, end)| end < *until) {

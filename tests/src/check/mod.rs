@@ -51,5 +51,9 @@ pub fn assert_enough_work(history: &History, each: usize) {
     for kind in ["put", "cas", "delete", "txn", "get", "stale", "list", "acquire", "release"] {
         assert!(history.ok(kind) >= each, "only {} of {kind}: {}", history.ok(kind), history.summary());
     }
-    assert!(history.unknown() * 4 <= history.ops.len(), "too much is unknown: {}", history.summary());
+    assert!(
+        history.unknown() * 4 <= history.ops.len(),
+        "too many outcomes are unknown: {}",
+        history.summary()
+    );
 }

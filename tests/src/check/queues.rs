@@ -94,7 +94,10 @@ impl QueueHistory {
             received.sort_unstable();
             for id in received.into_iter().filter(|id| seen.insert(*id)) {
                 if id < newest {
-                    wrong.push(format!("Q6: {id:?} first at {} after {newest:?}", change.revision));
+                    wrong.push(format!(
+                        "Q6: {id:?} was first delivered at revision {}, after {newest:?}",
+                        change.revision
+                    ));
                 }
                 newest = newest.max(id);
             }
@@ -103,7 +106,7 @@ impl QueueHistory {
         for (revision, output) in &self.lengths {
             let length = lengths.range(..=revision).next_back().map_or(0, |(_, length)| *length);
             if length != *output {
-                wrong.push(format!("Q8: {output} messages at {revision}, and {length} in the log"));
+                wrong.push(format!("Q8: the length at revision {revision} was reported as {output}, but is {length} in the log"));
             }
         }
         let known = self.sends.iter().filter_map(|sent| Some((sent, number(sent.id.as_deref()?)?)));
@@ -118,7 +121,7 @@ impl QueueHistory {
                 last = last.max(earlier);
             }
             if id < last {
-                wrong.push(format!("Q6: {sent:?} was sent after {last:?} was there"));
+                wrong.push(format!("Q6: {sent:?} has a lower ID than the earlier message {last:?}"));
             }
         }
         wrong
@@ -133,7 +136,7 @@ impl QueueHistory {
     #[must_use]
     pub fn summary(&self) -> String {
         format!(
-            "{} sent ({} in doubt), {} deliveries ({} not the first), acks {} good, {} stale, {} in doubt, nacks {} good",
+            "{} sent ({} unknown), {} deliveries ({} repeated), acks {} accepted, {} stale, {} unknown, nacks {} accepted",
             self.sends.len(),
             self.sends.iter().filter(|sent| sent.id.is_none()).count(),
             self.deliveries.len(),
@@ -188,9 +191,9 @@ impl QueueHistory {
         for (id, deliveries) in by_message {
             for delivery in deliveries {
                 match sent.get(&*delivery.value) {
-                    None => wrong.push(format!("Q2: nobody sent {delivery:?}")),
+                    None => wrong.push(format!("Q2: delivered but never sent: {delivery:?}")),
                     Some(sent) if sent.id.as_ref().is_some_and(|known| known != id) => {
-                        wrong.push(format!("Q2: {sent:?} is not {delivery:?}"));
+                        wrong.push(format!("Q2: {sent:?} was delivered with a different ID: {delivery:?}"));
                     }
                     Some(sent) if delivery.ret < sent.call => {
                         wrong.push(format!("Q2: {delivery:?} before {sent:?}"));
@@ -198,7 +201,7 @@ impl QueueHistory {
                     Some(_) => {}
                 }
                 if messages.insert(&delivery.value, id).is_some_and(|other| other != *id) {
-                    wrong.push(format!("Q1: sent once, there twice: {delivery:?}"));
+                    wrong.push(format!("Q1: one send created two messages: {delivery:?}"));
                 }
             }
         }
@@ -230,7 +233,9 @@ impl QueueHistory {
                 // A retry of the same receive returns the same delivery.
                 if later.receipt == delivery.receipt {
                     if later.number != delivery.number {
-                        wrong.push(format!("Q5: one receipt, two numbers: {delivery:?} {later:?}"));
+                        wrong.push(format!(
+                            "Q5: one receipt has two delivery numbers: {delivery:?} {later:?}"
+                        ));
                     }
                     continue;
                 }
@@ -248,7 +253,7 @@ impl QueueHistory {
                 let surely = delivery.call + self.visibility;
                 if later.number == delivery.number + 1 && !given_back && later.ret + EPSILON < surely {
                     wrong.push(format!(
-                        "Q4: {id} is somebody else's until {surely:?}: {delivery:?} {later:?}"
+                        "Q4: {id} was redelivered while in flight until {surely:?}: {delivery:?} {later:?}"
                     ));
                 }
             }
@@ -299,11 +304,15 @@ mod tests {
         };
         assert_eq!(history().log_mismatches(&log(), "q"), Vec::<String>::new());
         let counted = QueueHistory { lengths: vec![(12, 1)], ..history() };
-        assert!(counted.log_mismatches(&log(), "q")[0].contains("Q8: 1 messages at 12, and 2"));
+        assert!(
+            counted.log_mismatches(&log(), "q")[0]
+                .contains("Q8: the length at revision 12 was reported as 1, but is 2")
+        );
         let mut overtaken = log();
         overtaken.changes[2..4].reverse();
         assert!(
-            history().log_mismatches(&overtaken, "q")[0].contains("Q6: (9, 0) first at 11 after (10, 0)")
+            history().log_mismatches(&overtaken, "q")[0]
+                .contains("Q6: (9, 0) was first delivered at revision 11, after (10, 0)")
         );
         let late = QueueHistory { sends: vec![sent("b", "10-0", 0), sent("a", "9-0", 20)], ..history() };
         assert!(late.log_mismatches(&log(), "q")[0].contains("Q6: "));
@@ -346,10 +355,14 @@ mod tests {
     #[test]
     fn valid_history_has_no_violations() {
         assert_eq!(found(|_| {}), "");
-        assert_eq!(found(|it| it.sends[0].id = None), "", "it was taken after all");
-        assert_eq!(found(|it| it.settled[1].accepted = None), "", "an answer was lost");
-        assert_eq!(found(|it| it.deliveries.push(delivery(3, 2310))), "", "a retry is told the same");
-        assert_eq!(found(|it| drop(it.deliveries.remove(0))), "", "nobody was told of the first");
+        assert_eq!(found(|it| it.sends[0].id = None), "", "a send with an unknown outcome was accepted");
+        assert_eq!(found(|it| it.settled[1].accepted = None), "", "a response was lost");
+        assert_eq!(
+            found(|it| it.deliveries.push(delivery(3, 2310))),
+            "",
+            "a retry returns the same delivery"
+        );
+        assert_eq!(found(|it| drop(it.deliveries.remove(0))), "", "the first delivery never arrived");
     }
 
     #[test]

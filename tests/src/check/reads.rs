@@ -9,23 +9,23 @@ pub fn check(history: &History, replay: &Replay, wrong: &mut Vec<String>) {
         match (&op.action, answer) {
             (Action::Get { key, min_revision, .. }, ActionResult::Item(item)) => {
                 if item.as_ref() != replay.at(key, *revision) {
-                    wrong.push(format!("C4: the log says {:?}: {op:?}", replay.at(key, *revision)));
+                    wrong.push(format!("C4: the log has {:?}: {op:?}", replay.at(key, *revision)));
                 }
                 if revision < min_revision {
-                    wrong.push(format!("C7: older than asked for: {op:?}"));
+                    wrong.push(format!("C7: older than the requested revision: {op:?}"));
                 }
                 if *revision > replay.revision() {
-                    wrong.push(format!("C7: from the future: {op:?}"));
+                    wrong.push(format!("C7: newer than the log: {op:?}"));
                 }
             }
             (Action::List { prefix }, ActionResult::Items(items)) => {
                 let expected = replay.list(prefix, *revision);
                 if *items != expected {
-                    wrong.push(format!("C4: the log says {expected:?}: {op:?}"));
+                    wrong.push(format!("C4: the log has {expected:?}: {op:?}"));
                 }
             }
             (Action::Get { .. } | Action::List { .. }, _) => {
-                wrong.push(format!("a read answered {answer:?}"));
+                wrong.push(format!("unexpected result of a read: {answer:?}"));
             }
             _ => {}
         }

@@ -23,9 +23,9 @@ pub fn check(log: &EventLog, wrong: &mut Vec<String>) {
         }
         if change.events.iter().any(|event| event.family == "sessions" || event.op == "put") {
             let ghosts = attached.iter().filter(|(_, session)| dead.contains(*session));
-            wrong.extend(
-                ghosts.map(|(key, session)| format!("S3: {key} of the dead {session} is there at {at}")),
-            );
+            wrong.extend(ghosts.map(|(key, session)| {
+                format!("S3: {key} is attached to ended session {session} at revision {at}")
+            }));
             attached.retain(|_, session| !dead.contains(session));
         }
     }

@@ -215,19 +215,19 @@ fn wrongly_evaluated_guard_is_detected() {
             guard.1 = 2;
         }
     });
-    assert!(found.contains("C6: the guard saw 3"), "{found}");
+    assert!(found.contains("C6: the guard key was at revision 3"), "{found}");
 }
 
 #[test]
 fn unapplied_delete_is_detected() {
-    assert!(after(|_, log| drop(log.remove(3))).contains("C1: not deleted"));
+    assert!(after(|_, log| drop(log.remove(3))).contains("C1: an acknowledged delete is not in the log"));
     assert!(
         after(|ops, _| {
             if let Action::Delete { key, .. } = &mut ops[5].action {
                 *key = "a".into();
             }
         })
-        .contains("C1: not deleted")
+        .contains("C1: an acknowledged delete is not in the log")
     );
 }
 
@@ -296,7 +296,7 @@ fn a_grant_of_another_session_is_found() {
 
 #[test]
 fn unapplied_release_is_detected() {
-    assert!(after(|_, log| drop(log.pop())).contains("L4: not released"));
+    assert!(after(|_, log| drop(log.pop())).contains("L4: an acknowledged release is not in the log"));
 }
 
 #[test]
@@ -342,9 +342,9 @@ fn session_key_violations(change: fn(&mut Vec<Change>)) -> String {
 fn a_key_that_outlives_its_session_is_found() {
     assert_eq!(session_key_violations(|_| {}), "");
     let lives_on = session_key_violations(|changes| drop(changes[1].events.remove(0)));
-    assert!(lives_on.contains("S3: k of the dead s1 is there at 2"), "{lives_on}");
+    assert!(lives_on.contains("S3: k is attached to ended session s1 at revision 2"), "{lives_on}");
     let late = session_key_violations(|changes| changes[2].events[0].session = Some("s1".into()));
-    assert!(late.contains("S3: k of the dead s1 is there at 3"), "{late}");
+    assert!(late.contains("S3: k is attached to ended session s1 at revision 3"), "{late}");
     let twice = session_key_violations(|changes| {
         let again = changes[1].events[1].clone();
         changes[2].events.push(again);

@@ -42,7 +42,7 @@ pub fn check(history: &History, log: &EventLog, replay: &Replay, wrong: &mut Vec
             wrong.push(format!("C10: {value} was written {} times: {at:?}", at.len()));
         }
         if !asked.contains_key(value) {
-            wrong.push(format!("phantom: nobody wrote {value}: {at:?}"));
+            wrong.push(format!("phantom: no client wrote {value}: {at:?}"));
         }
     }
 }
@@ -65,13 +65,13 @@ fn put(
                     && event.session.as_deref() == session
             };
             if !at.iter().any(fits) {
-                wrong.push(format!("C1: acknowledged but not in the log so: {op:?}, found {at:?}"));
+                wrong.push(format!("C1: an acknowledged put does not match the log: {op:?}, found {at:?}"));
             }
         }
         Outcome::Rejected { .. } if !at.is_empty() => {
-            wrong.push(format!("C5: refused but in the log: {op:?}, found {at:?}"));
+            wrong.push(format!("C5: a rejected put is in the log: {op:?}, found {at:?}"));
         }
-        Outcome::Ok { answer, .. } => wrong.push(format!("a put answered {answer:?}")),
+        Outcome::Ok { answer, .. } => wrong.push(format!("unexpected result of a put: {answer:?}")),
         Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
     }
 }
@@ -92,7 +92,7 @@ fn matched(op: &Op, replay: &Replay, key: &str, if_match: Option<u64>, wrong: &m
             if code == "revision_mismatch" =>
         {
             if revision_of(*at) != *current || *current == expected {
-                wrong.push(format!("C5: the key was at {} then: {op:?}", revision_of(*at)));
+                wrong.push(format!("C5: the key was actually at revision {}: {op:?}", revision_of(*at)));
             }
         }
         Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
@@ -110,7 +110,7 @@ fn delete(op: &Op, replay: &Replay, key: &str, wrong: &mut Vec<String>) {
         _ => false,
     };
     if !fits {
-        wrong.push(format!("C1: not deleted so: {op:?}"));
+        wrong.push(format!("C1: an acknowledged delete is not in the log: {op:?}"));
     }
 }
 
@@ -142,12 +142,15 @@ fn txn(
             let expected = if *succeeded { &then[0] } else { &other };
             if expected != &[*revision] {
                 wrong.push(format!(
-                    "C1: acknowledged but not in the log so: {op:?}, then at {then:?}, else at {other:?}"
+                    "C1: an acknowledged transaction does not match the log: {op:?}, then at {then:?}, else at {other:?}"
                 ));
             }
             let found = replay.at(&guard.0, revision - 1).map_or(0, |item| item.mod_revision);
             if (found == guard.1) != *succeeded {
-                wrong.push(format!("C6: the guard saw {found} at {}: {op:?}", revision - 1));
+                wrong.push(format!(
+                    "C6: the guard key was at revision {found} as of {}: {op:?}",
+                    revision - 1
+                ));
             }
             if let Some(key) = deleted
                 && *succeeded
@@ -157,9 +160,11 @@ fn txn(
             }
         }
         Outcome::Rejected { .. } if !other.is_empty() || !then.iter().all(Vec::is_empty) => {
-            wrong.push(format!("C5: refused but in the log: {op:?}, then at {then:?}, else at {other:?}"));
+            wrong.push(format!(
+                "C5: a rejected transaction is in the log: {op:?}, then at {then:?}, else at {other:?}"
+            ));
         }
-        Outcome::Ok { answer, .. } => wrong.push(format!("a transaction answered {answer:?}")),
+        Outcome::Ok { answer, .. } => wrong.push(format!("unexpected result of a transaction: {answer:?}")),
         Outcome::Rejected { .. } | Outcome::Unknown { .. } => {}
     }
 }

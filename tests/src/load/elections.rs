@@ -70,7 +70,7 @@ impl ElectionLoad {
     pub async fn wait_for_terms(&self, terms: u64) {
         let begun = || self.shared.terms.load(Ordering::Relaxed);
         let goal = begun() + terms;
-        crate::wait::until("leaders follow each other", Duration::from_mins(1), || async {
+        crate::wait::until("more terms begin", Duration::from_mins(1), || async {
             if begun() >= goal { Ok(()) } else { Err(format!("{} of {goal} terms", begun())) }
         })
         .await;
@@ -84,10 +84,10 @@ impl ElectionLoad {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut history = ElectionHistory::default();
         for candidate in self.candidates {
-            history.extend(candidate.await.expect("a candidate that does not panic"));
+            history.extend(candidate.await.expect("no candidate panics"));
         }
         for observer in self.observers {
-            history.observers.push(observer.await.expect("an observer that does not panic"));
+            history.observers.push(observer.await.expect("no observer panics"));
         }
         eprintln!("election load: {}", history.summary());
         history

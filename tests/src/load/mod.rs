@@ -81,7 +81,7 @@ impl Workload {
     /// Waits until the given number of additional writes are acknowledged.
     pub async fn wait_for_writes(&self, writes: u64) {
         let goal = self.written() + writes;
-        crate::wait::until("the load goes on", Duration::from_secs(40), || async {
+        crate::wait::until("more writes are acknowledged", Duration::from_secs(40), || async {
             let written = self.written();
             if written >= goal { Ok(()) } else { Err(format!("{written} of {goal} writes")) }
         })
@@ -96,10 +96,10 @@ impl Workload {
         self.shared.stop.store(true, Ordering::Relaxed);
         let mut history = History::default();
         for actor in self.actors {
-            history.ops.extend(actor.await.expect("a client that does not panic"));
+            history.ops.extend(actor.await.expect("no client panics"));
         }
         for sampler in self.samplers {
-            history.samples.extend(sampler.await.expect("a sampler that does not panic"));
+            history.samples.extend(sampler.await.expect("no sampler panics"));
         }
         eprintln!("load: {} actions: {}", history.ops.len(), history.summary());
         history

@@ -86,7 +86,7 @@ impl QueueLoad {
     pub async fn wait_for_acks(&self, messages: u64) {
         let done = || self.shared.settled.load(Ordering::Relaxed);
         let goal = done() + messages;
-        crate::wait::until("the queue moves", Duration::from_secs(40), || async {
+        crate::wait::until("more messages are acknowledged", Duration::from_secs(40), || async {
             if done() >= goal { Ok(()) } else { Err(format!("{} of {goal} acknowledged", done())) }
         })
         .await;
@@ -100,7 +100,7 @@ impl QueueLoad {
         self.shared.sending.store(false, Ordering::Relaxed);
         let mut history = QueueHistory { visibility: VISIBILITY, ..QueueHistory::default() };
         for sender in self.senders {
-            history.extend(sender.await.expect("a sender that does not panic"));
+            history.extend(sender.await.expect("no sender panics"));
         }
         let node = &self.shared.nodes[0];
         crate::wait::until("the queue is empty", Duration::from_mins(3), || async {
@@ -111,9 +111,9 @@ impl QueueLoad {
         .await;
         self.shared.working.store(false, Ordering::Relaxed);
         for worker in self.workers {
-            history.extend(worker.await.expect("a worker that does not panic"));
+            history.extend(worker.await.expect("no worker panics"));
         }
-        history.extend(self.length_sampler.await.expect("a looker that does not panic"));
+        history.extend(self.length_sampler.await.expect("the length sampler does not panic"));
         eprintln!("queue load: {}", history.summary());
         history
     }
@@ -187,7 +187,7 @@ impl Client {
             let most = self.random.random_range(1..4);
             let path = format!("/v1/queues/{QUEUE}/receive?max={most}&wait=500ms");
             let Some(reply) = self.caller.post(&path, "").await else {
-                assert!(!self.shared.insists, "no answer to {path}");
+                assert!(!self.shared.insists, "no response to {path}");
                 continue;
             };
             assert_eq!(reply.status, 200, "{reply:?}");
@@ -231,7 +231,7 @@ impl Client {
 }
 
 fn deliveries(json: &Value, call: Duration, ret: Duration) -> Vec<Delivery> {
-    let text = |item: &Value, member: &str| item[member].as_str().expect("a member of text").to_owned();
+    let text = |item: &Value, member: &str| item[member].as_str().expect("a string field").to_owned();
     let items = json["items"].as_array().expect("items").iter();
     let delivery = |item: &Value| Delivery {
         id: text(item, "id"),

@@ -40,7 +40,7 @@ pub async fn send(node: &HttpClient, action: &Action, key: Option<&str>) -> Atte
     }
     let problem = reply.json();
     let code = problem["code"].as_str().unwrap_or_default().to_owned();
-    assert!(!code.is_empty() && reply.status >= 400, "neither a good answer nor a problem: {reply:?}");
+    assert!(!code.is_empty() && reply.status >= 400, "neither a valid response nor an error: {reply:?}");
     if problem["effect"] != "none" {
         return AttemptResult::Unknown(code);
     }

@@ -98,7 +98,7 @@ impl ConnectionKind {
             open.push(connection);
         }
         if matches!(self, Self::Waiter) {
-            wait::until("all stand in line", TIMEOUT, || async {
+            wait::until("all waiters are queued", TIMEOUT, || async {
                 let revision = node.state().await?.0;
                 ensure!(revision >= first + u64::from(count), "revision {revision}");
                 Ok(())

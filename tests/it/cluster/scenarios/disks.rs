@@ -42,7 +42,7 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
     let (id, old) =
         (status["member_id"].as_str().expect("an id"), status["applied_index"].as_u64().expect("an index"));
     // Members exchange their log positions once a second, and persist them.
-    wait::until("the others know that it has more than the copy", TIMEOUT, || async {
+    wait::until("the peers know that the node is ahead of the copy", TIMEOUT, || async {
         for other in
             operator.members.iter().enumerate().filter(|(other, _)| *other != index).map(|(_, node)| node)
         {
@@ -67,7 +67,7 @@ pub async fn bring_back_an_old_copy(operator: &mut Operator) {
 pub async fn clone_a_machine(operator: &mut Operator) {
     let index = operator.any();
     let data = operator.members[index].data().to_owned();
-    let mut copy = Node::new("copy", data.parent().expect("the folder of all"));
+    let mut copy = Node::new("copy", data.parent().expect("the parent directory"));
     operator.stop(index).await;
     operator.copies(&data, copy.data());
     operator.start(index);
@@ -138,7 +138,7 @@ async fn replace(operator: &mut Operator, index: usize) {
     if votes && operator.random.random() {
         let replaced = operator.begins(&format!("replace {name}"));
         operator.start(index);
-        replaced.await.expect("no panic").expect("it has another in its place");
+        replaced.await.expect("no panic").expect("the member has been replaced");
     } else {
         operator.asks(&format!("remove {name}")).await;
         operator.start(index);

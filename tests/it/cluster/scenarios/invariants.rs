@@ -29,7 +29,7 @@ pub async fn at_all(operator: &mut Operator) {
 /// Waits until a node is ready. On a busy machine, catching up can take a while.
 pub async fn serves(node: &mut Node) {
     wait::until(&format!("{} is ready", node.name), LONG, || {
-        assert!(node.is_running(), "{} has ended: {}", node.name, node.log_since_start());
+        assert!(node.is_running(), "{} exited: {}", node.name, node.log_since_start());
         let ready = node.http().get("/readyz").timeout(Duration::from_secs(5)).send();
         async {
             let reply = ready.await?;
@@ -58,7 +58,7 @@ async fn has_all(node: &Node, written: u64, gone: &[Range<u64>]) {
     let lost: Vec<u64> = lost.collect();
     assert!(lost.is_empty(), "{name} lacks {} of {written} acknowledged writes: {lost:?}", lost.len());
     let more: Vec<_> = found.iter().filter(|(number, times)| **number >= written || **times > 1).collect();
-    assert!(more.is_empty(), "{name} has more than {written} writes once: {more:?}");
+    assert!(more.is_empty(), "{name} has unexpected writes beyond the {written} acknowledged ones: {more:?}");
 }
 
 /// Returns the items of all pages of a list.
@@ -66,7 +66,7 @@ async fn all(http: &HttpClient, path: &str) -> Vec<Value> {
     let (mut items, mut cursor) = (Vec::new(), String::new());
     loop {
         // Retry, because a busy machine may cause an election.
-        let mut page = wait::until("a page of all that was written", LONG, || async {
+        let mut page = wait::until("a page of the written data", LONG, || async {
             let reply = http.get(&format!("{path}&limit=1000{cursor}")).send().await?;
             ensure!(reply.status == 200, "{reply:?}");
             Ok(reply.json())
@@ -89,7 +89,7 @@ async fn one_state(operator: &Operator) {
         for node in &operator.members {
             let (revision, hash) = node.state().await?;
             let other = states.entry(revision).or_insert_with(|| hash.clone());
-            assert_eq!(*other, hash, "{} has another state at revision {revision}", node.name);
+            assert_eq!(*other, hash, "{} has a different state at revision {revision}", node.name);
         }
         ensure!(states.len() == 1, "{states:?}");
         Ok(())
@@ -105,14 +105,14 @@ async fn as_wanted(operator: &Operator) {
         let there = items.filter(|item| item["state"] == "up" && item["role"] == role);
         there.filter_map(|item| Some(item["name"].as_str()?.to_owned())).collect::<BTreeSet<String>>()
     };
-    wait::until("the cluster has the members it was given", LONG, || async {
+    wait::until("the cluster has the expected members", LONG, || async {
         for node in &operator.members {
             let listed = node.http().get("/v1/members").send().await?.json();
             let (voters, learners) = (of(&listed, "voter"), of(&listed, "learner"));
             let count = listed["items"].as_array().map_or(0, Vec::len);
             let is_wanted =
                 learners == operator.learners && &voters | &learners == wanted && count == wanted.len();
-            ensure!(is_wanted, "{wanted:?} with learners {:?}, and not {listed}", operator.learners);
+            ensure!(is_wanted, "expected {wanted:?} with learners {:?}, found {listed}", operator.learners);
             let settings = node.status().await?["settings"].clone();
             let quota = operator.quota_gib.map(|gib| gib << 30);
             ensure!(quota.is_none_or(|bytes| settings["quota_bytes"] == bytes), "{quota:?}: {settings}");
@@ -135,7 +135,7 @@ const CAUSES: &[&str] = &[
 
 /// Waits until a node that cannot serve has named a cause.
 pub async fn wait_for_cause(node: &mut Node) {
-    wait::until(&format!("{} says why it does not serve", node.name), LONG, || async {
+    wait::until(&format!("{} reports why it is not ready", node.name), LONG, || async {
         let ready = node.http().get("/readyz?verbose").timeout(Duration::from_secs(4)).send().await;
         assert!(!ready.as_ref().is_ok_and(|reply| reply.status == 200), "{} must not serve", node.name);
         let output = node.log_since_start() + &ready.map(|reply| reply.text()).unwrap_or_default();

@@ -4,7 +4,7 @@
 //! Each step is something that an operator could type, and is chosen only if the guarantees let it succeed. After each
 //! step, every ready member has every acknowledged write exactly once, and all have the same state.
 //!
-//! `LONG=50 SEED=7 tests/slow life::` runs fifty times as many scenarios, starting at that seed. A failed scenario
+//! `LONG=50 SEED=7 tests/slow scenarios::` runs fifty times as many scenarios, starting at that seed. A failed scenario
 //! prints the command to reproduce it.
 
 mod addresses;

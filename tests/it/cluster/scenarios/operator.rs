@@ -117,7 +117,7 @@ impl Operator {
     /// Deletes a directory.
     pub fn empties(&mut self, folder: &Path) {
         self.types(&format!("rm -r {}", folder.display()));
-        std::fs::remove_dir_all(folder).expect("a folder of ours");
+        std::fs::remove_dir_all(folder).expect("the directory can be deleted");
     }
 
     pub fn copies(&mut self, from: &Path, to: &Path) {

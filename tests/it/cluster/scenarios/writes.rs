@@ -50,7 +50,10 @@ impl Writes {
         let held = timeout(2 * TIMEOUT, self.shared.gate.write())
             .await
             .expect("all writes are acknowledged in time");
-        assert!(!self.writers.iter().any(JoinHandle::is_finished), "a writer was refused: see above");
+        assert!(
+            !self.writers.iter().any(JoinHandle::is_finished),
+            "a write was rejected; see the panic above"
+        );
         (self.shared.next.load(Ordering::SeqCst), held)
     }
 }

@@ -17,7 +17,8 @@ async fn rate_limited_caller_can_still_release() {
     for (path, body) in [("/v3/kv/range", &key), ("/v3/kv/txn", &reads), ("/v2/keys/a", &key)] {
         let calls = (0..20).map(|_| team.post(path, body.to_string()).send());
         let replies = futures::future::try_join_all(calls).await.unwrap();
-        let limited = replies.iter().find(|reply| reply.status == 429).expect("one beyond the rate");
+        let limited =
+            replies.iter().find(|reply| reply.status == 429).expect("a request exceeds the rate limit");
         assert_eq!(limited.header("retry-after"), "1");
         assert!(limited.text().contains(if path.starts_with("/v3") { TOO_MANY } else { "limit=rate" }));
     }

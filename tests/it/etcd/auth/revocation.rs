@@ -60,7 +60,7 @@ async fn a_stream_ends_when_its_token_expires() {
             return ends_with(&mut frames, 14, BAD_TOKEN).await;
         }
     }
-    panic!("no watch has begun");
+    panic!("no watch started before its token expired");
 }
 
 /// Starts a watch, an observer, a lock wait and a v2 stream, all on `a`, and checks that `end` terminates them.

@@ -86,7 +86,7 @@ async fn etcd_snapshot_is_consistent_under_writes() {
             } else {
                 assert_eq!((leased.len(), found.deleted.len() % 2), (0, 0));
             }
-            assert!(round < 200, "no snapshot has met a lease");
+            assert!(round < 200, "no snapshot contained a lease");
             if with_a_lease == 3 {
                 break;
             }
@@ -124,5 +124,5 @@ async fn concurrent_etcd_snapshots_are_limited() {
     let refused = node.http().post(PATH, "{}").timeout(wait::TIMEOUT).send().await.unwrap();
     assert!(refused.status >= 400, "{}", refused.status);
     stalled.pop();
-    wait::until("a place is free", wait::TIMEOUT, begin).await;
+    wait::until("a slot is free", wait::TIMEOUT, begin).await;
 }

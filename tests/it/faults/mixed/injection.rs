@@ -135,7 +135,7 @@ impl Victims {
 
     fn kill(&mut self, node: usize) {
         let victim = &mut self.cluster.nodes[node];
-        assert!(victim.is_running(), "{} has ended by itself", victim.name);
+        assert!(victim.is_running(), "{} exited unexpectedly", victim.name);
         victim.kill9();
         self.states[node] = State::Down;
     }
