@@ -44,7 +44,10 @@ impl Access {
 
     pub fn token(token: &str) -> Result<Self> {
         let token = token.trim();
-        ensure!(token.bytes().all(|byte| byte.is_ascii_graphic()), "the token is not one word of ASCII");
+        ensure!(
+            token.bytes().all(|byte| byte.is_ascii_graphic()),
+            "the token must be printable ASCII without spaces"
+        );
         Ok(Self { authorization: format!("authorization: Bearer {token}\r\n"), tls: None })
     }
 
@@ -110,7 +113,7 @@ async fn make(host: &str, method: &'static str, path: &str, body: &Value) -> Res
         body: body.as_bytes(),
     };
     let status = connection.call(request).await?.status;
-    ensure!(status == 201, "{method} /v1/auth/{path} answers {status}");
+    ensure!(status == 201, "{method} /v1/auth/{path} returned status {status}");
     Ok(())
 }
 

@@ -91,7 +91,7 @@ pub async fn run(options: AsEtcd) -> Result<()> {
     println!("\n{heading}\n\n{}", targets::render(&options.rows, &records, stored));
     options.programs.kept(directory.path());
     let errors: u64 = records.iter().map(Record::error_count).sum();
-    ensure!(errors == 0, "calls failed or were answered wrongly count={errors}");
+    ensure!(errors == 0, "calls failed or returned wrong results count={errors}");
     Ok(())
 }
 
@@ -132,7 +132,8 @@ impl AsEtcd {
             load::prepare(&service, InitialData::Keys, shape).await
         };
         let patience = FILLING_TIME_MIN + Duration::from_secs((keys / FILLING_PER_SECOND_MIN).into());
-        let filled = timeout(patience, filling).await.with_context(|| format!("no end within {patience:?}"));
+        let filled =
+            timeout(patience, filling).await.with_context(|| format!("timed out after {patience:?}"));
         filled.flatten().with_context(|| format!("write {keys} keys to {} by gRPC", program.title))?;
         Ok(cluster)
     }
@@ -142,7 +143,7 @@ impl AsEtcd {
         let cluster = self.filled(program, self.stored, directory).await?;
         let peaks = Watched { servers: cluster.pids(), ..Watched::default() }.peak_rss_mib()?;
         eprintln!("{:<19} {} keys written and read back, rss {peaks:?} MiB", program.title, self.stored);
-        peaks.into_iter().max().context("no node")
+        peaks.into_iter().max().context("the cluster has no nodes")
     }
 
     async fn loads(

@@ -133,7 +133,7 @@ impl Program {
             .await
             .with_context(|| format!("start {} nodes of {}", nodes, self.title))?;
         if self.door == SecurityMode::Authenticated {
-            access::close(&cluster.hosts()).await.context("close the cluster")?;
+            access::close(&cluster.hosts()).await.context("enable authentication")?;
         }
         Ok(cluster)
     }
@@ -176,7 +176,7 @@ impl Cluster {
             let request =
                 Request { method, path: format_args!("{path}"), headers: format_args!(""), body: b"" };
             let response = connection.call(request).await?;
-            anyhow::ensure!(response.status == 200, "{method} {path} answers {}", response.status);
+            anyhow::ensure!(response.status == 200, "{method} {path} returned status {}", response.status);
             Ok(serde_json::from_slice(response.body)?)
         };
         let name = format!("n{}", self.nodes.len() + 1);
@@ -192,7 +192,7 @@ impl Cluster {
     /// Sends a signal to one node.
     pub fn signal(&self, number: usize, signal: Signal) -> Result<()> {
         let pid = i32::try_from(self.nodes[number].process.id()).ok().and_then(Pid::from_raw);
-        kill_process(pid.context("no process")?, signal)?;
+        kill_process(pid.context("the node has no process ID")?, signal)?;
         Ok(())
     }
 
@@ -207,10 +207,10 @@ impl Cluster {
                     Err(failure) => failure,
                 };
                 if let Some(status) = node.process.try_wait()? {
-                    bail!("node ended with {status}:\n{}", last_lines(&node.log));
+                    bail!("node exited with {status}:\n{}", last_lines(&node.log));
                 }
                 if Instant::now() > deadline {
-                    bail!("node does not serve: {failure:#}\n{}", last_lines(&node.log));
+                    bail!("node did not become ready: {failure:#}\n{}", last_lines(&node.log));
                 }
                 sleep(PAUSE).await;
             }
@@ -251,7 +251,7 @@ async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
                 body: b"",
             };
             let status = connection.call(ready).await?.status;
-            anyhow::ensure!(status == 200, "/readyz answers {status}");
+            anyhow::ensure!(status == 200, "/readyz returned status {status}");
         }
         let hosts = [host.to_owned()];
         match kind {
@@ -261,7 +261,7 @@ async fn serves(kind: ServiceKind, host: &str, of: usize) -> Result<()> {
             ServiceKind::Nats => write_once(&nats::Nats::new(&hosts, of, shape)).await,
         }
     };
-    tokio::time::timeout(Duration::from_secs(2), attempt).await.context("no answer within 2 s")?
+    tokio::time::timeout(Duration::from_secs(2), attempt).await.context("no response within 2 s")?
 }
 
 async fn write_once(service: &impl Service) -> Result<()> {
@@ -326,14 +326,15 @@ fn zookeeper_arguments(
     );
     if peers.len() > 1 {
         for (number, (peer, voter)) in (1..).zip(peers.iter().zip(voters)) {
-            writeln!(settings, "server.{number}=127.0.0.1:{peer}:{voter}").expect("a string takes any text");
+            writeln!(settings, "server.{number}=127.0.0.1:{peer}:{voter}")
+                .expect("writing to a String cannot fail");
         }
     }
     let file = data.join("zoo.cfg");
     fs::write(&file, settings)?;
     fs::write(data.join("myid"), (number + 1).to_string())?;
     // Its dependencies are in the same directory.
-    let jars = jar.parent().context("a jar in no directory")?.join("*");
+    let jars = jar.parent().context("the jar path has no parent directory")?.join("*");
     command.arg("-Xmx1g").arg("-cp").arg(jars);
     command.arg("org.apache.zookeeper.server.quorum.QuorumPeerMain").arg(file);
     Ok(())

@@ -57,7 +57,7 @@ pub async fn alternate(
 pub fn warn_of_memory(machine: &Machine) {
     if matches!(machine.filesystem.as_str(), "tmpfs" | "ramfs") {
         eprintln!(
-            "warning: the data lies in memory ({}), where fsync costs nothing; choose --dir on a disk",
+            "warning: the data directory is in memory ({}), where fsync is free; set --dir to a disk",
             machine.filesystem
         );
     }

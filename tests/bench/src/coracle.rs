@@ -178,14 +178,14 @@ impl service::Client for Client {
                 self.receive(BATCH).await?;
                 self.acknowledge().await
             }
-            Workload::Update => bail!("this is a call of etcd"),
+            Workload::Update => bail!("this workload requires the etcd API"),
             Workload::Pick => self.pick().await,
             Workload::Publish => {
                 fill_value(&mut self.value, QUEUE, self.shape.value_bytes);
                 let path = format_args!("/v1/topics/{QUEUE}/messages");
                 let request = Request { method: "POST", path, headers: format_args!(""), body: &self.value };
                 let body = succeeded(&self.connection.call(request).await?, "POST", path)?;
-                ensure!(number_member(body, "seq").is_some(), "publish answered without a number");
+                ensure!(number_member(body, "seq").is_some(), "publish response has no sequence number");
                 Ok(())
             }
         }
@@ -231,7 +231,7 @@ impl Client {
         let path = format_args!("/v1/kv/{}", self.key);
         let request = Request { method: "PUT", path, headers, body: &self.value };
         let body = succeeded(&self.connection.call(request).await?, "PUT", path)?;
-        number_member(body, "revision").ok_or_else(|| anyhow!("PUT answered without a revision"))
+        number_member(body, "revision").ok_or_else(|| anyhow!("PUT response has no revision"))
     }
 
     async fn write(&mut self, key: u32) -> Result<()> {
@@ -245,7 +245,7 @@ impl Client {
         let path = format_args!("/v1/kv/{}{query}", self.key);
         let request = Request { method: "GET", path, headers: format_args!(""), body: b"" };
         let body = succeeded(&self.connection.call(request).await?, "GET", path)?;
-        ensure!(is_value_of(body, &self.key, self.shape.value_bytes), "GET answered another value");
+        ensure!(is_value_of(body, &self.key, self.shape.value_bytes), "GET returned the wrong value");
         Ok(())
     }
 
@@ -253,7 +253,7 @@ impl Client {
         let body = format!("{{\"ttl\":\"{}s\"}}", ttl.as_secs());
         let answer = post(&mut self.connection, format_args!("/v1/sessions"), body.as_bytes()).await?;
         let answer: serde_json::Value = serde_json::from_slice(answer)?;
-        answer["id"].as_str().context("a session without an id")?.clone_into(&mut self.session);
+        answer["id"].as_str().context("session response has no id")?.clone_into(&mut self.session);
         Ok(())
     }
 
@@ -324,14 +324,14 @@ impl Client {
         let path = format_args!("/v1/services/{QUEUE}/pick");
         let request = Request { method: "GET", path, headers: format_args!(""), body: b"" };
         let body = succeeded(&self.connection.call(request).await?, "GET", path)?;
-        text_member(body, "address").map(drop).context("nothing was picked")
+        text_member(body, "address").map(drop).context("pick response has no address")
     }
 
     async fn acquire(&mut self) -> Result<()> {
         let wait = if self.workload == Workload::LockContended { "&wait=60s" } else { "" };
         let path = format_args!("/v1/locks/{}/acquire?session={}{wait}", self.lock, self.session);
         let body = post(&mut self.connection, path, b"").await?;
-        ensure!(number_member(body, "token").is_some(), "acquire answered without a token");
+        ensure!(number_member(body, "token").is_some(), "acquire response has no token");
         Ok(())
     }
 
@@ -359,7 +359,7 @@ impl Client {
             let body = post(&mut self.connection, path, b"").await?;
             let before = self.receipts.len();
             self.receipts.extend(text_members(body, "receipt").map(str::to_owned));
-            ensure!(self.receipts.len() > before, "nothing was received");
+            ensure!(self.receipts.len() > before, "receive returned no message");
         }
         Ok(())
     }
@@ -370,10 +370,10 @@ impl Client {
         let path = format_args!("/v1/queues/{}/receive?wait=10s&max=1{acks}", self.queue);
         let body = post(&mut self.connection, path, b"").await?;
         let refused = b"\"ok\":false";
-        ensure!(!body.windows(refused.len()).any(|text| text == refused), "an ack was refused");
+        ensure!(!body.windows(refused.len()).any(|text| text == refused), "an ack was rejected");
         // The items precede the ack results.
         let items = body.windows(8).position(|text| text == b"\"acks\":[").map_or(body, |acks| &body[..acks]);
-        let receipt = text_member(items, "receipt").context("nothing was received")?.to_owned();
+        let receipt = text_member(items, "receipt").context("receive returned no message")?.to_owned();
         self.receipts = vec![receipt];
         Ok(())
     }

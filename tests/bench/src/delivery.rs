@@ -30,7 +30,8 @@ impl Mark {
     /// Parses the mark at the start of a value. A colon separates it from the rest.
     pub fn parse(value: &str) -> Result<Self> {
         let mut numbers = value.splitn(4, ':').map(str::parse::<u64>);
-        let mut number = || numbers.next().context("told something else")?.context("told something else");
+        let mut number =
+            || numbers.next().context("event has an incomplete mark")?.context("event has an invalid mark");
         let (writer, turn, due) = (number()?, number()?, number()?);
         Ok(Self { writer: usize::try_from(writer)?, turn, due: *BEGIN + Duration::from_micros(due) })
     }
@@ -56,8 +57,8 @@ impl Deliveries {
     /// Consumes the next event, or returns false if there is none. Each writer's events must arrive once and in order.
     pub fn take(&mut self) -> Result<bool> {
         let Some(mark) = self.pending.pop_front() else { return Ok(false) };
-        let newest = self.newest.get_mut(mark.writer).context("told of a writer that is not there")?;
-        ensure!(*newest == 0 || mark.turn == *newest + 1, "a write was told twice or not at all");
+        let newest = self.newest.get_mut(mark.writer).context("event names an unknown writer")?;
+        ensure!(*newest == 0 || mark.turn == *newest + 1, "an event was duplicated or missed");
         *newest = mark.turn;
         self.due = Some(mark.due);
         Ok(true)

@@ -224,7 +224,9 @@ impl service::Client for Client {
                 self.send().await?;
                 self.take().await
             }
-            Workload::QueueBatch | Workload::Pick | Workload::Publish => bail!("etcd does not do this"),
+            Workload::QueueBatch | Workload::Pick | Workload::Publish => {
+                bail!("etcd does not support this workload")
+            }
         }
     }
 
@@ -261,7 +263,7 @@ impl Client {
         let grant = Message::default().number(1, self.ttl);
         let answer = self.channel.unary(&self.methods.lease_grant, grant.as_bytes()).await?;
         self.lease = protobuf::number(&answer, 2)?;
-        ensure!(self.lease != 0, "lease grant answered without an id");
+        ensure!(self.lease != 0, "lease grant response has no id");
         Ok(())
     }
 
@@ -280,7 +282,7 @@ impl Client {
         let request = Message::default().message(1, &create);
         let pending = self.channel.stream(&self.methods.watch).await?;
         let (stream, answer) = pending.begin(request.as_bytes()).await?;
-        ensure!(protobuf::number(&answer, 3)? == 1, "watch was not made");
+        ensure!(protobuf::number(&answer, 3)? == 1, "watch was not created");
         self.stream = Some(stream);
         Ok(())
     }
@@ -314,12 +316,12 @@ impl Client {
             for event in protobuf::each(&answer, 11) {
                 let entry = protobuf::bytes(event?, 2)?;
                 let (revision, value) = (protobuf::number(entry, 3)?, protobuf::bytes(entry, 5)?);
-                ensure!(revision > self.revision, "a watch told revisions out of order");
+                ensure!(revision > self.revision, "a watch delivered revisions out of order");
                 self.revision = revision;
                 let mark = self.deliveries.add(std::str::from_utf8(value)?)?;
                 let whole = is_value_of(value, &mark.text(), self.shape.value_bytes);
                 let own = protobuf::bytes(entry, 1)? == watched_key(mark.writer).as_bytes();
-                ensure!(whole && own, "a watch told what was not written");
+                ensure!(whole && own, "a watch delivered an event that was never written");
             }
         }
         Ok(())
@@ -329,7 +331,7 @@ impl Client {
         let lock = Message::default().bytes(1, self.lock.as_bytes()).number(2, self.lease);
         let answer = self.channel.unary(&self.methods.lock, lock.as_bytes()).await?;
         self.ownership = protobuf::bytes(&answer, 2)?.to_vec();
-        ensure!(!self.ownership.is_empty(), "lock answered without a key");
+        ensure!(!self.ownership.is_empty(), "lock response has no key");
         Ok(())
     }
 
@@ -370,7 +372,7 @@ impl Client {
                 return Ok(());
             }
         }
-        bail!("nothing could be taken")
+        bail!("no queue item could be claimed")
     }
 
     async fn renew(&mut self) -> Result<()> {
@@ -384,8 +386,8 @@ impl Client {
             answer
         };
         let (lease, ttl) = (protobuf::number(&answer, 2)?, protobuf::number(&answer, 3)?);
-        ensure!(ttl > 0, "lease is gone");
-        ensure!((lease, ttl) == (self.lease, self.ttl), "keep-alive answered another lease or TTL");
+        ensure!(ttl > 0, "the lease has expired");
+        ensure!((lease, ttl) == (self.lease, self.ttl), "keep-alive returned the wrong lease or TTL");
         Ok(())
     }
 }

@@ -100,7 +100,7 @@ async fn send(host: &str, access: &Access, pause: Duration, answers: &FloodCount
         {
             200 | 201 => &answers.taken,
             429 => &answers.refused,
-            status => bail!("a put of who floods answers {status}"),
+            status => bail!("a put by the flooding client returned status {status}"),
         };
         count.update(|count| count + 1);
     }

@@ -87,7 +87,7 @@ impl service::Client for Client {
                 _ => self.read(false).await,
             },
             Workload::Cas => self.compare_and_set().await,
-            _ => bail!("the gateway is not asked for this"),
+            _ => bail!("this workload is not supported through the JSON gateway"),
         }
     }
 
@@ -114,7 +114,7 @@ impl Client {
         let answer = self.call("range", &range).await?;
         let value = answer["kvs"][0]["value"].as_str().context("range found no key")?;
         let value = BASE64_STANDARD.decode(value)?;
-        ensure!(is_value_of(&value, &self.key, self.shape.value_bytes), "range answered another value");
+        ensure!(is_value_of(&value, &self.key, self.shape.value_bytes), "range returned the wrong value");
         Ok(())
     }
 
@@ -124,13 +124,13 @@ impl Client {
             json!({ "key": key, "target": "MOD", "result": "EQUAL", "mod_revision": self.revision });
         let put = json!({ "requestPut": { "key": key, "value": encoded(&self.value) } });
         let answer = self.call("txn", &json!({ "compare": [compare], "success": [put] })).await?;
-        ensure!(answer["succeeded"] == true, "compare-and-set was refused");
+        ensure!(answer["succeeded"] == true, "compare-and-set was rejected");
         self.note_revision(&answer)
     }
 
     /// Records the response's revision. The gateway encodes 64-bit numbers as JSON strings.
     fn note_revision(&mut self, answer: &Value) -> Result<()> {
-        let revision = answer["header"]["revision"].as_str().context("answer without a revision")?;
+        let revision = answer["header"]["revision"].as_str().context("response has no revision")?;
         revision.clone_into(&mut self.revision);
         Ok(())
     }

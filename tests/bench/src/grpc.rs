@@ -53,7 +53,7 @@ impl Channel {
         let (response, mut sender) = requests.send_request(request(method), false)?;
         sender.send_data(framed(message), true)?;
         let response = response.await?;
-        ensure!(response.status() == 200, "not an answer of grpc status={}", response.status().as_u16());
+        ensure!(response.status() == 200, "not a gRPC response status={}", response.status().as_u16());
         check_status(response.headers(), false)?;
         let mut body = response.into_body();
         let mut received = BytesMut::new();
@@ -68,7 +68,7 @@ impl Channel {
         }
         let trailers = body.trailers().await?.unwrap_or_default();
         check_status(&trailers, true)?;
-        answer.ok_or_else(|| anyhow!("grpc answer without a message"))
+        answer.ok_or_else(|| anyhow!("gRPC response has no message"))
     }
 
     pub async fn stream(&self, method: &Uri) -> Result<PendingStream> {
@@ -140,7 +140,7 @@ fn framed(message: &[u8]) -> Bytes {
 /// Takes one whole message off the front; `None` until it is there.
 pub fn take_message(received: &mut BytesMut) -> Result<Option<Bytes>> {
     let Some(prefix) = received.first_chunk::<PREFIX_BYTES>() else { return Ok(None) };
-    ensure!(prefix[0] == 0, "compressed grpc answer");
+    ensure!(prefix[0] == 0, "compressed gRPC responses are not supported");
     let length = usize::try_from(u32::from_be_bytes([prefix[1], prefix[2], prefix[3], prefix[4]]))?;
     if received.len() < PREFIX_BYTES + length {
         return Ok(None);
@@ -154,7 +154,7 @@ fn check_status(headers: &HeaderMap, required: bool) -> Result<()> {
     match headers.get("grpc-status").map(HeaderValue::as_bytes) {
         Some(b"0") => Ok(()),
         None if !required => Ok(()),
-        None => bail!("grpc answer without a status"),
+        None => bail!("gRPC response has no status"),
         Some(status) => {
             let reason = headers.get("grpc-message").map_or(&b""[..], HeaderValue::as_bytes);
             bail!("grpc status {}: {}", String::from_utf8_lossy(status), String::from_utf8_lossy(reason))

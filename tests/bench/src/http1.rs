@@ -114,15 +114,18 @@ impl Connection {
         let request = format!("GET {path} HTTP/1.1\r\n{}\r\n", self.always);
         stream.write_all(request.as_bytes()).await?;
         let end = loop {
-            ensure!(stream.read_buf(&mut incoming).await? > 0, "connection closed before the answer");
+            ensure!(stream.read_buf(&mut incoming).await? > 0, "connection closed before the response");
             if let Some(end) = incoming.windows(4).position(|window| window == b"\r\n\r\n") {
                 break end;
             }
         };
         let head = incoming.split_to(end + 4).to_ascii_lowercase();
-        ensure!(head.starts_with(b"http/1.1 200 "), "GET {path} was refused");
+        ensure!(head.starts_with(b"http/1.1 200 "), "GET {path} did not return status 200");
         let chunked = b"transfer-encoding: chunked";
-        ensure!(head.windows(chunked.len()).any(|line| line == chunked), "GET {path} answered no stream");
+        ensure!(
+            head.windows(chunked.len()).any(|line| line == chunked),
+            "GET {path} did not return a stream"
+        );
         Ok(Lines { stream, incoming, text: BytesMut::new(), chunk: 0 })
     }
 
@@ -142,7 +145,7 @@ impl Connection {
         let head = loop {
             ensure!(
                 self.stream.read_buf(&mut self.incoming).await? > 0,
-                "connection closed before the answer"
+                "connection closed before the response"
             );
             if let Some(head) = parse_head(&self.incoming)? {
                 break head;
@@ -153,10 +156,14 @@ impl Connection {
         while self.incoming.len() < whole {
             ensure!(
                 self.stream.read_buf(&mut self.incoming).await? > 0,
-                "connection closed inside the answer"
+                "connection closed in the middle of the response"
             );
         }
-        ensure!(self.incoming.len() == whole, "bytes after the answer count={}", self.incoming.len() - whole);
+        ensure!(
+            self.incoming.len() == whole,
+            "unexpected bytes after the response count={}",
+            self.incoming.len() - whole
+        );
         let (lines, body) = self.incoming.split_at(head.head);
         Ok(Response { status: head.status, head: lines, body })
     }
@@ -193,8 +200,8 @@ impl Lines {
         if self.chunk == 0 {
             let Some(end) = self.incoming.windows(2).position(|two| two == b"\r\n") else { return Ok(false) };
             let head = self.incoming.split_to(end + 2);
-            let size =
-                usize::from_str_radix(std::str::from_utf8(&head[..end])?, 16).context("size of a chunk")?;
+            let size = usize::from_str_radix(std::str::from_utf8(&head[..end])?, 16)
+                .context("parse the chunk size")?;
             ensure!(size > 0, "the stream ended");
             self.chunk = size + 2;
         }
@@ -211,7 +218,7 @@ impl Lines {
 /// Reads the status line and the length; `None` until the head is complete.
 pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
     let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") else {
-        ensure!(bytes.len() <= HEAD_BYTES_MAX, "head of the answer is too long");
+        ensure!(bytes.len() <= HEAD_BYTES_MAX, "response headers are too long");
         return Ok(None);
     };
     let status = match bytes {
@@ -230,7 +237,7 @@ pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
             c @ b'0'..=b'9',
             ..,
         ] => u16::from(a - b'0') * 100 + u16::from(b - b'0') * 10 + u16::from(c - b'0'),
-        _ => bail!("not an HTTP/1.1 answer"),
+        _ => bail!("not an HTTP/1.1 response"),
     };
     let mut body = None;
     for line in bytes[..end].split(|&byte| byte == b'\n').skip(1) {
@@ -240,13 +247,13 @@ pub fn parse_head(bytes: &[u8]) -> Result<Option<Extent>> {
             let text = std::str::from_utf8(&line[15..])?.trim();
             body = Some(text.parse().with_context(|| format!("content-length {text}"))?);
         } else if line.get(17) == Some(&b':') && line[..17].eq_ignore_ascii_case(b"transfer-encoding") {
-            bail!("a streamed answer has no place in a measurement");
+            bail!("expected a complete response, but got a stream");
         }
     }
     let body = match (status, body) {
         (204 | 304, _) => 0,
         (_, Some(length)) => length,
-        (_, None) => bail!("answer without a content-length status={status}"),
+        (_, None) => bail!("response has no content-length status={status}"),
     };
     Ok(Some(Extent { status, head: end + 4, body }))
 }

@@ -120,7 +120,7 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
         scene.count(format!("{} clients were not answered within {DRAIN_TIMEOUT:?}", loops.len()));
     }
     drop(timeout(CLEANUP_TIMEOUT, leaving.join_all()).await);
-    if let Err(error) = timeout(CLEANUP_TIMEOUT, service.audit()).await.context("no answer").flatten() {
+    if let Err(error) = timeout(CLEANUP_TIMEOUT, service.audit()).await.context("timed out").flatten() {
         scene.count(format!("afterwards: {error:#}"));
     }
     let latencies = scene.latencies.borrow().clone();
@@ -142,9 +142,9 @@ pub async fn prepare<S: Service>(service: &S, found: InitialData, shape: Shape) 
         });
     }
     while let Some(written) = writers.join_next().await {
-        written?.context("make what the measurement finds")?;
+        written?.context("write the initial data")?;
     }
-    service.audit().await.context("read back what was made")
+    service.audit().await.context("verify the initial data")
 }
 
 async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<LoadState>) -> C {
@@ -239,7 +239,11 @@ impl Pace {
 pub fn check(plan: &Plan) -> Result<()> {
     ensure!(plan.shape.clients > 0, "at least one client is needed");
     let pairs = plan.workload == Workload::QueuePairs;
-    ensure!(!pairs || plan.shape.clients > 1, "one client is no pair work={}", plan.workload.name());
+    ensure!(
+        !pairs || plan.shape.clients > 1,
+        "this workload needs at least two clients work={}",
+        plan.workload.name()
+    );
     ensure!(plan.shape.sessions > 0, "at least one session is needed");
     ensure!(plan.shape.keys > 0, "at least one key is needed");
     ensure!(!plan.window.is_zero(), "the measurement needs a duration");

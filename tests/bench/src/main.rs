@@ -417,15 +417,17 @@ impl ProgramOptions {
     fn program(&self, service: ServiceName, connections: &[Connections]) -> Result<Program> {
         let path = match service {
             ServiceName::Coracle | ServiceName::Closed | ServiceName::Tls => {
-                existing(&self.coracle).context("build it with cargo build --release")?
+                existing(&self.coracle).context("build Coracle with `cargo build --release`")?
             }
             ServiceName::Etcd => {
                 let fetched = || peers::etcd_in(&peers::cache());
                 existing(&self.etcd.clone().unwrap_or_else(fetched))
-                    .context("get it with coracle-bench fetch-peers")?
+                    .context("install etcd with `coracle-bench fetch-peers`")?
             }
-            ServiceName::ZooKeeper => existing(&self.zookeeper).context("Debian's package is zookeeper")?,
-            ServiceName::Nats => existing(&self.nats).context("Debian's package is nats-server")?,
+            ServiceName::ZooKeeper => {
+                existing(&self.zookeeper).context("install the Debian package zookeeper")?
+            }
+            ServiceName::Nats => existing(&self.nats).context("install the Debian package nats-server")?,
         };
         let arguments =
             if service.kind() == ServiceKind::Coracle { self.coracle_arguments.clone() } else { Vec::new() };

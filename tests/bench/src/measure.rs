@@ -127,11 +127,11 @@ fn summary(record: &Record) -> String {
         record.noise.bystander,
     );
     for (error, count) in &record.errors {
-        writeln!(text, "  {count} × {error}").expect("a string takes any text");
+        writeln!(text, "  {count} × {error}").expect("writing to a String cannot fail");
     }
     if !record.threads.is_empty() {
         writeln!(text, "  {:<18} {:>8}  sleeps/op  µs/op by node", "thread", "µs/op")
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
     }
     for thread in &record.threads {
         let nodes: Vec<String> = thread.cpu_us.iter().map(|us| format!("{us:.2}")).collect();
@@ -143,7 +143,7 @@ fn summary(record: &Record) -> String {
             thread.sleeps,
             nodes.join("  ")
         )
-        .expect("a string takes any text");
+        .expect("writing to a String cannot fail");
     }
     text
 }

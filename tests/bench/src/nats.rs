@@ -181,8 +181,8 @@ impl Client {
     async fn collect(&mut self, count: usize) -> Result<()> {
         for _ in 0..count {
             let message = self.link.receive(CONSUMER).await?;
-            self.receipts.push(message.reply.context("nothing was received")?);
-            ensure!(message.payload.len() == self.shape.value_bytes, "another message was received");
+            self.receipts.push(message.reply.context("receive returned no message")?);
+            ensure!(message.payload.len() == self.shape.value_bytes, "received the wrong message");
         }
         Ok(())
     }
@@ -207,7 +207,7 @@ fn wanted(count: usize) -> String {
 
 fn published(answer: &Message) -> Result<()> {
     let taken = answer.payload.windows(6).any(|text| text == b"\"seq\":");
-    ensure!(taken, "publish answered {}", String::from_utf8_lossy(&answer.payload));
+    ensure!(taken, "publish returned {}", String::from_utf8_lossy(&answer.payload));
     Ok(())
 }
 

@@ -112,7 +112,7 @@ pub async fn metrics(connection: &mut Connection) -> Result<BTreeMap<String, f64
     let request =
         Request { method: "GET", path: format_args!("/metrics"), headers: format_args!(""), body: b"" };
     let response = connection.call(request).await?;
-    ensure!(response.status == 200, "/metrics answers {}", response.status);
+    ensure!(response.status == 200, "/metrics returned status {}", response.status);
     Ok(parse(std::str::from_utf8(response.body)?))
 }
 

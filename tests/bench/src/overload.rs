@@ -96,7 +96,7 @@ pub async fn run(options: Overload) -> Result<()> {
     }
     println!("peak memory of the nodes so far {:?} MiB", watched.peak_rss_mib()?);
     if options.nice != 0 {
-        rustix::process::setpriority_process(None, options.nice).context("change the own priority")?;
+        rustix::process::setpriority_process(None, options.nice).context("change this process's priority")?;
     }
     let scene = Rc::<OverloadState>::default();
     let mut tasks = JoinSet::new();
@@ -225,9 +225,9 @@ async fn renew_and_release(
     scene: Rc<OverloadState>,
 ) -> Result<()> {
     let answer = connection.call(post(format_args!("/v1/sessions?ttl=60s"))).await?;
-    ensure!(answer.status == 201, "POST /v1/sessions answers {}", answer.status);
+    ensure!(answer.status == 201, "POST /v1/sessions returned status {}", answer.status);
     let session: serde_json::Value = serde_json::from_slice(answer.body)?;
-    let session = session["id"].as_str().context("a session without an id")?.to_owned();
+    let session = session["id"].as_str().context("session response has no id")?.to_owned();
     let mut held = false;
     let others = RefCell::default();
     while !scene.ended.get() {

@@ -27,19 +27,19 @@ pub fn fetch(cache: &Path, mut go: impl FnMut(&Path, &[&str]) -> Result<()>) -> 
         return Ok(etcd);
     }
     eprintln!("building etcd {ETCD_VERSION} from {ETCD_MODULE}; that takes some minutes");
-    fs::create_dir_all(cache).with_context(|| format!("make {}", cache.display()))?;
+    fs::create_dir_all(cache).with_context(|| format!("create {}", cache.display()))?;
     // `go install` refuses a module with `replace` lines; as a dependency of an empty one they do not count.
     let work = tempfile::tempdir_in(cache)?;
     go(work.path(), &["mod", "init", "peer"])?;
     go(work.path(), &["get", &format!("{ETCD_MODULE}@v{ETCD_VERSION}")])?;
     go(work.path(), &["build", "-o", "etcd", ETCD_MODULE])?;
-    fs::rename(work.path().join("etcd"), &etcd).context("keep what go has built")?;
+    fs::rename(work.path().join("etcd"), &etcd).context("move the built etcd into the cache")?;
     Ok(etcd)
 }
 
 pub fn go(directory: &Path, arguments: &[&str]) -> Result<()> {
     let status = Command::new("go").args(arguments).current_dir(directory).env("GOWORK", "off").status();
     let status = status.context("run go: etcd is built with Go 1.26 or newer")?;
-    ensure!(status.success(), "go {} ended with {status}", arguments.join(" "));
+    ensure!(status.success(), "go {} exited with {status}", arguments.join(" "));
     Ok(())
 }

@@ -52,8 +52,8 @@ pub struct Change {
 impl Steady {
     /// Measures the peak, then samples memory under half that load. Prints both as it runs.
     pub async fn measure(&self, cluster: &Cluster) -> Result<String> {
-        ensure!(!self.every.is_zero(), "the time between two looks is zero");
-        ensure!(self.length >= self.every * 8, "a run needs two looks in each quarter");
+        ensure!(!self.every.is_zero(), "the sampling interval must not be zero");
+        ensure!(self.length >= self.every * 8, "the run must last at least eight sampling intervals");
         let mut peak = Vec::new();
         let mut running = self.begin(cluster, PEAK, &[None; MIX.len()])?;
         while let Some(done) = running.join_next().await {
@@ -96,7 +96,9 @@ impl Steady {
         for (part, ((workload, clients), rate)) in MIX.into_iter().zip(rates).enumerate() {
             let shape = Shape { clients, keys: self.keys, value_bytes: self.value_bytes, sessions: 1 };
             let plan = Plan { workload, shape, warmup: WARMUP, window, rate: *rate };
-            check(&plan).with_context(|| format!("nothing was done at the peak work={}", workload.name()))?;
+            check(&plan).with_context(|| {
+                format!("no operation completed while measuring peak throughput work={}", workload.name())
+            })?;
             let hosts = cluster.hosts();
             running.spawn_local(async move {
                 let service = Coracle::new(&hosts, shape);
@@ -136,7 +138,7 @@ impl Curve {
     pub fn changes(&self) -> Result<Vec<Change>> {
         let count = self.samples.len();
         let quarter = count / 4;
-        ensure!(quarter > 0, "too few looks at the memory count={count}");
+        ensure!(quarter > 0, "too few memory samples count={count}");
         let nodes = self.samples[0].1.len();
         let middle = |node: usize, range: std::ops::Range<usize>| {
             let held: Vec<f64> = self.samples[range].iter().map(|(_, held)| held[node].to_f64()).collect();
@@ -162,9 +164,9 @@ fn parts(tallies: &[(usize, LoadResults)]) -> String {
         let rate = tally.latencies.len().to_f64() / tally.window.as_secs_f64();
         let (name, rate) = (MIX[*part].0.name(), grouped(rate));
         write!(text, "\n  {name:<8} {rate:>7}/s, p50 {:.1} ms, p99 {:.1} ms", at(0.5), at(0.99))
-            .expect("a string takes any text");
+            .expect("writing to a String cannot fail");
         for (error, count) in &tally.errors {
-            write!(text, "\n    {count} × {error}").expect("a string takes any text");
+            write!(text, "\n    {count} × {error}").expect("writing to a String cannot fail");
         }
     }
     text

@@ -60,7 +60,7 @@ struct Sample {
 }
 
 pub async fn run(options: Tail) -> Result<()> {
-    ensure!(options.programs.nodes >= 3, "a follower can only stand still beside two other nodes");
+    ensure!(options.programs.nodes >= 3, "pausing a follower requires at least three nodes");
     ensure!(options.share.is_finite() && options.share > 0.0, "the share must be positive");
     let program = options.programs.program(crate::ServiceName::Coracle, &[])?;
     let directory = options.programs.directory()?;
@@ -92,7 +92,7 @@ pub async fn peak(hosts: &[String], clients: usize, shape: Shape) -> Result<f64>
     let (warmup, window) = (Duration::from_secs(2), Duration::from_secs(6));
     let plan = Plan { workload: Workload::Put, shape, warmup, window, rate: None };
     let tally = load::offer(&Coracle::new(hosts, shape), plan, || {}).await?;
-    ensure!(tally.errors.is_empty(), "errors at the peak: {:?}", tally.errors);
+    ensure!(tally.errors.is_empty(), "errors while measuring peak throughput: {:?}", tally.errors);
     Ok(tally.latencies.len().to_f64() / tally.window.as_secs_f64())
 }
 
@@ -119,9 +119,7 @@ async fn measure_background_work(
     if figures.get("coracle_snapshots_installed_total").is_some_and(|count| *count > 0.0) {
         observer.add(Span { what: BackgroundWork::Snapshot, from, to });
     } else {
-        println!(
-            "the new member needed no snapshot: the log reached back to its beginning; take more --seconds"
-        );
+        println!("the new member needed no snapshot because the log was still complete; increase --seconds");
     }
     cluster.remove_last().await?;
     let gone = load.began.elapsed();
@@ -153,7 +151,7 @@ async fn measure_paused_follower(options: &Tail, cluster: &Cluster, rate: f64) -
             follower = Some(number);
         }
     }
-    let follower = follower.context("no node says that it follows")?;
+    let follower = follower.context("no node reports that it is a follower")?;
     let others: Vec<String> = hosts
         .iter()
         .enumerate()

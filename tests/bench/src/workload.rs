@@ -204,8 +204,8 @@ impl FromStr for Work {
     fn from_str(text: &str) -> Result<Self> {
         let number = |of: &str, digits: Option<&str>| {
             let number = digits.map(str::parse::<usize>).transpose();
-            let number = number.with_context(|| format!("number of {of} in {text}"))?;
-            ensure!(number != Some(0), "no {of} work={text}");
+            let number = number.with_context(|| format!("parse the number of {of} in {text}"))?;
+            ensure!(number != Some(0), "the number of {of} must not be zero work={text}");
             Ok(number)
         };
         let (rest, nodes) = text.split_once('/').map_or((text, None), |(rest, nodes)| (rest, Some(nodes)));
@@ -265,7 +265,7 @@ impl FromStr for Connections {
             Ok(per_node) => Ok(Self::Shared(per_node)),
             Err(_) if text == "each" => Ok(Self::Each),
             Err(_) if text == "gateway" => Ok(Self::Gateway),
-            Err(_) => bail!("neither a number nor each nor gateway connections={text}"),
+            Err(_) => bail!("expected a number, `each` or `gateway` connections={text}"),
         }
     }
 }

@@ -123,7 +123,7 @@ impl service::Client for Client {
             Workload::Renew => {
                 self.link.call(PING, |_| ()).await?.map(drop).map_err(|code| anyhow::anyhow!("ping: {code}"))
             }
-            _ => bail!("ZooKeeper is not asked for this"),
+            _ => bail!("this workload is not supported for ZooKeeper"),
         }
     }
 
@@ -174,7 +174,10 @@ impl Client {
         match self.link.call(GET_DATA, get).await? {
             Ok(mut answer) => {
                 let value = take_text(&mut answer)?;
-                ensure!(is_value_of(&value, &self.key, self.shape.value_bytes), "get answered another value");
+                ensure!(
+                    is_value_of(&value, &self.key, self.shape.value_bytes),
+                    "get returned the wrong value"
+                );
                 Ok(())
             }
             Err(code) => bail!("get: {code}"),
@@ -195,7 +198,7 @@ impl Client {
             out.put_u8(0);
         };
         match self.link.call(GET_CHILDREN, list).await? {
-            Ok(mut answer) => ensure!(answer.get_i32() == 1, "somebody else is in line"),
+            Ok(mut answer) => ensure!(answer.get_i32() == 1, "another client is waiting for the lock"),
             Err(code) => bail!("list: {code}"),
         }
         Ok(())
@@ -240,9 +243,9 @@ impl Link {
         })
         .await?;
         let mut opened = link.receive().await?;
-        ensure!(opened.remaining() >= 16, "no session");
+        ensure!(opened.remaining() >= 16, "the server did not open a session");
         opened.advance(8);
-        ensure!(opened.get_i64() != 0, "no session");
+        ensure!(opened.get_i64() != 0, "the server did not open a session");
         Ok(link)
     }
 
@@ -257,12 +260,12 @@ impl Link {
         .await?;
         loop {
             let mut answer = self.receive().await?;
-            ensure!(answer.remaining() >= 16, "an answer without a head");
+            ensure!(answer.remaining() >= 16, "response header is truncated");
             let (answered, _, code) = (answer.get_i32(), answer.get_i64(), answer.get_i32());
             if answered == EVENT {
                 continue;
             }
-            ensure!(answered == number, "an answer to something else");
+            ensure!(answered == number, "response belongs to a different request");
             return Ok(if code == 0 { Ok(answer) } else { Err(code) });
         }
     }
@@ -297,7 +300,7 @@ impl Link {
         };
         Ok(match self.call(SET_DATA, set).await? {
             Ok(mut answer) => {
-                ensure!(answer.remaining() >= STAT_BEFORE_VERSION + 4, "set answered too little");
+                ensure!(answer.remaining() >= STAT_BEFORE_VERSION + 4, "set response is truncated");
                 answer.advance(STAT_BEFORE_VERSION);
                 Ok(answer.get_i32())
             }
@@ -339,8 +342,8 @@ fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
 }
 
 fn take_text(answer: &mut BytesMut) -> Result<BytesMut> {
-    ensure!(answer.remaining() >= 4, "answer is cut");
+    ensure!(answer.remaining() >= 4, "response is truncated");
     let length = usize::try_from(answer.get_u32())?;
-    ensure!(answer.remaining() >= length, "answer is cut");
+    ensure!(answer.remaining() >= length, "response is truncated");
     Ok(answer.split_to(length))
 }

@@ -30,7 +30,7 @@ impl Client {
         let range = Message::default().bytes(1, self.key.as_bytes()).number(7, u64::from(serializable));
         let answer = self.channel.unary(&self.methods.range, range.as_bytes()).await?;
         let value = protobuf::bytes(self.own_entry(&answer)?, 5)?;
-        ensure!(is_value_of(value, &self.key, self.shape.value_bytes), "range answered another value");
+        ensure!(is_value_of(value, &self.key, self.shape.value_bytes), "range returned the wrong value");
         if serializable { Ok(()) } else { self.ledger.borrow_mut().read(floor, header_revision(&answer)?) }
     }
 
@@ -38,7 +38,7 @@ impl Client {
         let floor = self.ledger.borrow().newest;
         let txn = self.put_if(self.revision, &self.value);
         let answer = self.channel.unary(&self.methods.txn, txn.as_bytes()).await?;
-        ensure!(protobuf::number(&answer, 2)? == 1, "compare-and-set was refused");
+        ensure!(protobuf::number(&answer, 2)? == 1, "compare-and-set was rejected");
         self.revision = self.wrote(floor, &answer)?;
         Ok(())
     }
@@ -56,14 +56,17 @@ impl Client {
         let answer = self.channel.unary(&self.methods.txn, txn.as_bytes()).await?;
         let (succeeded, response) = (protobuf::number(&answer, 2)? == 1, protobuf::bytes(&answer, 3)?);
         if outdated {
-            ensure!(!succeeded, "an update from an outdated revision was taken");
+            ensure!(!succeeded, "an update from an outdated revision was accepted");
             let entry = self.own_entry(protobuf::bytes(response, 1)?)?;
             let found = (protobuf::number(entry, 3)?, protobuf::bytes(entry, 5)?);
-            ensure!(found == (self.revision, &self.value[..]), "a refused update did not find the last one");
+            ensure!(
+                found == (self.revision, &self.value[..]),
+                "a rejected update did not return the latest value"
+            );
             return self.ledger.borrow_mut().read(floor, header_revision(&answer)?);
         }
-        ensure!(succeeded, "an update from the newest revision was refused");
-        ensure!(protobuf::field(response, 2)?.is_some(), "an update answered without its put");
+        ensure!(succeeded, "an update from the newest revision was rejected");
+        ensure!(protobuf::field(response, 2)?.is_some(), "update response has no put result");
         (self.revision, self.value) = (self.wrote(floor, &answer)?, value);
         Ok(())
     }
@@ -93,6 +96,6 @@ impl Client {
 
 fn header_revision(answer: &[u8]) -> Result<u64> {
     let revision = protobuf::number(protobuf::bytes(answer, 1)?, 3)?;
-    ensure!(revision > 0, "answer without a revision");
+    ensure!(revision > 0, "response has no revision");
     Ok(revision)
 }

@@ -24,7 +24,7 @@ pub struct Ledger {
 impl Ledger {
     /// A write that began when `floor` was the newest revision.
     pub fn wrote(&mut self, floor: u64, revision: u64) -> Result<()> {
-        ensure!(revision > floor, "a write answered a revision that was told before it began");
+        ensure!(revision > floor, "a write returned a revision that existed before it began");
         self.newest = self.newest.max(revision);
         self.revisions.push(revision);
         Ok(())
@@ -32,7 +32,7 @@ impl Ledger {
 
     /// A linearizable read that began when `floor` was the newest revision.
     pub fn read(&mut self, floor: u64, revision: u64) -> Result<()> {
-        ensure!(revision >= floor, "a linearizable read answered from the past");
+        ensure!(revision >= floor, "a linearizable read returned a stale revision");
         self.newest = self.newest.max(revision);
         Ok(())
     }
@@ -49,7 +49,10 @@ impl Ledger {
     /// write.
     pub async fn audit(mut self, channel: &Channel, value_bytes: usize) -> Result<()> {
         self.revisions.sort_unstable();
-        ensure!(self.revisions.windows(2).all(|two| two[0] != two[1]), "two writes answered one revision");
+        ensure!(
+            self.revisions.windows(2).all(|two| two[0] != two[1]),
+            "two writes returned the same revision"
+        );
         let (Some(first), Some(last)) = (self.keys.keys().min(), self.keys.keys().max()) else {
             return Ok(());
         };
@@ -63,15 +66,18 @@ impl Ledger {
             for entry in protobuf::each(&answer, 2) {
                 let entry = entry?;
                 let key = protobuf::bytes(entry, 1)?;
-                ensure!(*key >= *from, "a range answered keys out of order");
+                ensure!(*key >= *from, "a range returned keys out of order");
                 (from, empty) = (after(key), false);
                 let Some(revision) = self.keys.remove(key) else { continue };
-                ensure!(protobuf::number(entry, 3)? == revision, "a key is not as its last write left it");
+                ensure!(
+                    protobuf::number(entry, 3)? == revision,
+                    "a key's revision differs from its last write"
+                );
                 let whole = is_value_of(protobuf::bytes(entry, 5)?, std::str::from_utf8(key)?, value_bytes);
-                ensure!(whole, "a key has another value than was written");
+                ensure!(whole, "a key's value differs from what was written");
             }
             if empty || protobuf::number(&answer, 3)? == 0 {
-                ensure!(self.keys.is_empty(), "keys that were written are gone count={}", self.keys.len());
+                ensure!(self.keys.is_empty(), "written keys are missing count={}", self.keys.len());
                 return Ok(());
             }
         }

@@ -105,22 +105,22 @@ fn correct_responses_pass() {
 #[test]
 fn incorrect_responses_are_reported() {
     for (workload, fault, told) in [
-        (Workload::Put, Fault::RevisionStands, "a revision that was told before"),
-        (Workload::Put, Fault::KeepsNothing, "keys that were written are gone"),
-        (Workload::Put, Fault::KeepsTheFirst, "not as its last write left it"),
-        (Workload::Put, Fault::CutsValues, "another value than was written"),
+        (Workload::Put, Fault::RevisionStands, "a revision that existed before"),
+        (Workload::Put, Fault::KeepsNothing, "written keys are missing"),
+        (Workload::Put, Fault::KeepsTheFirst, "differs from its last write"),
+        (Workload::Put, Fault::CutsValues, "differs from what was written"),
         (Workload::Get, Fault::KeepsNothing, "did not find its key"),
-        (Workload::Get, Fault::CutsValues, "range answered another value"),
-        (Workload::Get, Fault::ReadsThePast, "answered from the past"),
-        (Workload::Update, Fault::ComparesTrue, "outdated revision was taken"),
-        (Workload::Update, Fault::ComparesFalse, "newest revision was refused"),
-        (Workload::Update, Fault::PutsWhenRefused, "did not find the last one"),
-        (Workload::Update, Fault::CutsValues, "did not find the last one"),
-        (Workload::Renew, Fault::RenewsAnother, "another lease or TTL"),
-        (Workload::Renew, Fault::RenewsShorter, "another lease or TTL"),
+        (Workload::Get, Fault::CutsValues, "range returned the wrong value"),
+        (Workload::Get, Fault::ReadsThePast, "returned a stale revision"),
+        (Workload::Update, Fault::ComparesTrue, "outdated revision was accepted"),
+        (Workload::Update, Fault::ComparesFalse, "newest revision was rejected"),
+        (Workload::Update, Fault::PutsWhenRefused, "did not return the latest value"),
+        (Workload::Update, Fault::CutsValues, "did not return the latest value"),
+        (Workload::Renew, Fault::RenewsAnother, "wrong lease or TTL"),
+        (Workload::Renew, Fault::RenewsShorter, "wrong lease or TTL"),
         (Workload::WatchRate, Fault::TellsTwice, "revisions out of order"),
-        (Workload::WatchRate, Fault::SkipsEvents, "twice or not at all"),
-        (Workload::WatchRate, Fault::CutsValues, "what was not written"),
+        (Workload::WatchRate, Fault::SkipsEvents, "duplicated or missed"),
+        (Workload::WatchRate, Fault::CutsValues, "was never written"),
     ] {
         let outcome = format!("{:?}", steps(workload, &faulty(Some(fault))));
         assert!(outcome.contains(told), "{workload:?}, {fault:?}: {outcome}");
@@ -135,7 +135,7 @@ fn concurrent_writes_must_have_distinct_revisions() {
         tokio::try_join!(one.prepare(0), other.prepare(1)).unwrap();
         service.audit().await.unwrap_err()
     });
-    assert_eq!(failure.to_string(), "two writes answered one revision");
+    assert_eq!(failure.to_string(), "two writes returned the same revision");
 }
 
 /// Regression: an etcd follower sent a new watch the last write of the previous load, which counted as an error.
@@ -180,8 +180,5 @@ fn a_load_ends_with_the_audit() {
         let plan = Plan { workload: Workload::Renew, shape: SHAPE, warmup, window, rate: None };
         offer(&service, plan, || {}).await.unwrap()
     });
-    assert_eq!(
-        tally.errors.keys().collect::<Vec<_>>(),
-        ["afterwards: keys that were written are gone count=1"]
-    );
+    assert_eq!(tally.errors.keys().collect::<Vec<_>>(), ["afterwards: written keys are missing count=1"]);
 }

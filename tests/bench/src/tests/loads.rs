@@ -76,7 +76,7 @@ fn wrong_value_counts_as_error() {
     state.borrow_mut().corrupt = "!";
     let tally = load(Workload::Get, &state, None);
     assert_eq!(tally.latencies.len(), 0);
-    assert_eq!(tally.errors.keys().collect::<Vec<_>>(), ["GET answered another value"]);
+    assert_eq!(tally.errors.keys().collect::<Vec<_>>(), ["GET returned the wrong value"]);
 }
 
 #[test]
@@ -179,7 +179,7 @@ fn missing_or_duplicate_event_is_reported() {
         state.borrow_mut().copies = Some((40, skip));
         let tally = load(Workload::WatchRate, &state, Some(400.0));
         let errors: Vec<_> = tally.errors.keys().collect();
-        assert_eq!(errors, ["a write was told twice or not at all"], "{skip} times");
+        assert_eq!(errors, ["an event was duplicated or missed"], "{skip} times");
     }
 }
 
