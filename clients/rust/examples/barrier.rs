@@ -31,7 +31,7 @@ async fn work(coracle: &Coracle, me: &str) -> anyhow::Result<()> {
     for step in 1..=3 {
         // Your work goes here.
         println!("{me} is through with step {step}");
-        // If one of them dies or gives up, this is the error `barrier_broken` for the others.
+        // If one worker dies or gives up, the others get the error `barrier_broken` here.
         let arrival = coracle.barrier("step").enter(me).ttl(Duration::from_secs(15));
         arrival.wait(Duration::from_mins(1)).wait_for_all().await?;
     }

@@ -17,7 +17,7 @@ async fn main() -> anyhow::Result<()> {
     let mut updates = coracle.kv().watch_prefix("config/web/").from_snapshot();
     while let Some(update) = updates.next().await {
         match update? {
-            // All there is: at the start, and again if we were away for too long.
+            // A full snapshot arrives at the start, and again after a long disconnect.
             Update::Snapshot { items, first, more, .. } => {
                 if first {
                     settings.clear();
@@ -27,7 +27,7 @@ async fn main() -> anyhow::Result<()> {
                     continue;
                 }
             }
-            // Several keys that were changed in one transaction come together.
+            // Keys that were changed in one transaction arrive together.
             Update::Change { events, .. } => {
                 settings.extend(events.into_iter().filter_map(|event| Some((event.key?, event.value))));
                 settings.retain(|_, value| value.is_some());

@@ -17,7 +17,7 @@ async fn main() -> anyhow::Result<()> {
         let term = cron.wait(Duration::MAX).acquire().await?;
         println!("{me} leads, token {}", term.token());
 
-        // Cancelled where it stands if this one no longer leads. Then it stands again.
+        // If leadership is lost, the job is cancelled immediately and this process campaigns again.
         if let Err(error) = term.run(|fence| work(&coracle, fence)).await {
             eprintln!("{me} leads no more: {error}");
         }

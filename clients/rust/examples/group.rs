@@ -13,7 +13,7 @@ async fn main() -> anyhow::Result<()> {
 
     let workers = coracle.group("workers");
 
-    // Renewed in the background. While we are cut off `joined()` is `None`, and others have our slots.
+    // Renewed in the background. During a partition, `joined()` is `None` and other members take our slots.
     let _membership = workers.join(&me).start().await?;
 
     let mut changes = workers.watch().from_snapshot();

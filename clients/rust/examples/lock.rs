@@ -11,11 +11,11 @@ async fn main() -> anyhow::Result<()> {
     let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
     let coracle = Coracle::connect([url]).await?;
 
-    // Wait in line for a minute at most. The lock is renewed in the background.
+    // Wait up to a minute for the lock. It is renewed in the background.
     let lock = coracle.lock("deploy").owner("ci-7").wait(Duration::from_mins(1)).acquire().await?;
     println!("the lock is ours, token {}", lock.token());
 
-    // If the lock is lost, the block is cancelled where it stands.
+    // If the lock is lost, the block is cancelled immediately.
     lock.run(|fence| deploy(&coracle, fence)).await?;
     lock.release().await?;
     println!("deployed");

@@ -11,12 +11,12 @@ async fn main() -> anyhow::Result<()> {
     let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
     let coracle = Coracle::connect([url]).await?;
 
-    // Whoever comes first makes the semaphore; all say the same limit.
+    // The first client creates the semaphore. All clients must pass the same limit.
     let gpu = coracle.semaphore("gpu").limit(4).permits(1);
     let permit = gpu.wait(Duration::from_mins(1)).acquire().await?;
     println!("a permit is ours, token {}", permit.token());
 
-    // If the permit is lost, the block is cancelled where it stands.
+    // If the permit is lost, the block is cancelled immediately.
     permit.run(|_| train()).await?;
     permit.release().await?;
     println!("done");

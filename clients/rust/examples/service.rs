@@ -10,11 +10,11 @@ async fn main() -> anyhow::Result<()> {
     let coracle = Coracle::connect([url]).await?;
     let web = coracle.service("web");
 
-    // Renewed in the background, and registered again if it was lost.
+    // The instance is renewed in the background, and registered again if it expires.
     let registration = web.register(Instance::new("10.0.0.7", 8080).id("web-1").zone("east")).await?;
     println!("registered as {}", registration.id());
 
-    // What a caller does before each call, or each new connection.
+    // A client picks an instance before each call or each new connection.
     let instance = web.pick().zone("east").await?;
     println!("call http://{}", instance.authority());
     web.report(&instance.id, true).await?;

@@ -13,7 +13,7 @@ async fn main() -> anyhow::Result<()> {
 
     loop {
         for job in mail.receive().wait(Duration::MAX).await? {
-            // The delivery is renewed while we work. If that fails for too long, somebody else gets it.
+            // The delivery is renewed during the work. If renewal fails for too long, another worker gets it.
             let settled = tokio::select! {
                 _ = job.lost() => continue,
                 done = deliver(job.bytes()) => match done {
