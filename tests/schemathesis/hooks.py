@@ -1,21 +1,21 @@
-"""What Schemathesis cannot know from the document: which parameters go together, and which answers do not end."""
+"""Tells Schemathesis what OpenAPI cannot express: which parameters go together, and which responses never end."""
 
 import re
 
 import schemathesis
 
-# Streams do not end; they have tests of their own, which read them frame by frame.
+# Streams never end. Separate tests read them frame by frame.
 STREAMS = ("watch=true", "hold=true")
 
 
 def streams(parameter):
-    """Whether a parameter asks for a stream, or goes with one. `Prefer` is a wait that could be long."""
+    """Whether a parameter requests a stream or applies only to one. `Prefer` could request a long wait."""
     name = parameter["name"]
     return f"{name}=true" in STREAMS or parameter.get("x-with") in STREAMS or name in ("Prefer", "Last-Event-ID")
 
 
 def without_streams(parameter):
-    """The parameter without the words that ask for a stream."""
+    """Returns the parameter without the values that request a stream."""
     if parameter["name"] != "format":
         return parameter
     words = [word for word in parameter["schema"]["enum"] if word not in ("ndjson", "sse")]
@@ -48,11 +48,11 @@ def map_query(context, query):
         needed = parameter.definition.get("x-with")
         if needed and parameter.name in query:
             query.setdefault(*pair(needed))
-    # One of several is required: complete the request, unless one is there.
+    # One of several parameters is required, so add one if none is present.
     needed = context.operation.definition.raw.get("x-needs")
     if needed and "session" not in query and "key" not in query:
         query.setdefault(*pair(needed))
-    # No request waits long for what does not come. What is not well formed stays as it is.
+    # Shorten long waits, but leave malformed values unchanged.
     duration = context.operation.schema.raw_schema["components"]["parameters"]["wait"]["schema"]["pattern"]
     if re.fullmatch(duration, str(query.get("wait"))):
         query["wait"] = "50ms"
@@ -69,7 +69,7 @@ def map_headers(context, headers):
 
 @schemathesis.check
 def no_server_error_but_the_answer(ctx, response, case):
-    """A node of one that is well never answers 5xx, unless that is the answer: nobody is there to be picked."""
+    """A healthy single node never returns 5xx, except to report that there is no instance to pick."""
     if response.status_code >= 500:
         code = response.json().get("code") if case.method.upper() != "HEAD" else None
         assert code == "no_healthy_instance", f"{response.status_code} {response.text}"

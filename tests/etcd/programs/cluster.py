@@ -1,6 +1,6 @@
 """Three nodes on loopback, whose leader can be killed.
 
-They are those of CORACLE_BIN. With SUBJECT=etcd they are etcd's, which shows whether a test expects the right thing.
+They run CORACLE_BIN. With SUBJECT=etcd they run etcd, which shows whether a test's expectations are correct.
 """
 
 import fcntl
@@ -18,12 +18,12 @@ import requests
 
 T = TypeVar("T")
 
-# Seconds for anything that must happen. Only a test that fails waits so long.
+# The timeout in seconds for any expected event. Only a failing test waits this long.
 PATIENCE = 240
 
 
 def soon(what: str, look: Callable[[], T | None], despite: type[Exception] = OSError) -> T:
-    """The first true thing that `look` gives."""
+    """Polls `look` and returns its first truthy result."""
     began = time.monotonic()
     last: object = None
     while time.monotonic() < began + PATIENCE:
@@ -39,7 +39,7 @@ def soon(what: str, look: Callable[[], T | None], despite: type[Exception] = OSE
 
 
 def reserve_port() -> int:
-    """A port that is this process's until it ends, by the rules of tests/src/ports.rs."""
+    """Reserves a port until this process exits, using the scheme of tests/src/ports.rs."""
     folder = Path(tempfile.gettempdir(), "coracle-test-ports")
     folder.mkdir(exist_ok=True)
     for port in random.sample(range(20_000, 30_000), 10_000):
@@ -86,7 +86,7 @@ class Node:
             self.process = None
 
     def ids(self) -> tuple[str, str | None]:
-        """Its own id and that of its leader, once it answers a linearizable read."""
+        """Returns the node's ID and its leader's ID, once it serves a linearizable read."""
         assert self.process and self.process.poll() is None, f"{self.name} has ended"
         requests.post(f"{self.url}/v3/kv/range", json={"key": "AA=="}, timeout=5).raise_for_status()
         answer = requests.post(f"{self.url}/v3/maintenance/status", json={}, timeout=5)
@@ -99,7 +99,7 @@ class Cluster:
         self.nodes = [Node(f"n{number}", folder) for number in (1, 2, 3)]
 
     def start(self) -> None:
-        """Starts those that are down. The leader is then the first of `nodes`, where most clients begin."""
+        """Starts the stopped nodes, and puts the leader first in `nodes`, where most clients connect."""
         for node in self.nodes:
             if not node.process:
                 node.start(self.nodes)
@@ -107,7 +107,7 @@ class Cluster:
         self.nodes.sort(key=lambda node: node is not leader)
 
     def leader(self) -> Node:
-        """The one on whom all that run agree."""
+        """Returns the leader that all running nodes agree on."""
 
         def agreed() -> Node | None:
             told = {node: node.ids() for node in self.nodes if node.process}
@@ -117,7 +117,7 @@ class Cluster:
         return soon("the nodes agree on a leader", agreed)
 
     def kill_leader(self) -> None:
-        """`kill -9`. Returns when the two others have a new one."""
+        """Kills the leader with `kill -9`, and returns when the other two have elected a new one."""
         self.leader().kill()
         self.leader()
 

@@ -1,4 +1,4 @@
-"""A cluster and a folder for each file of tests; of a test that fails, the end of each log in that folder."""
+"""Provides a cluster and a directory per test file, and prints the end of each log when a test fails."""
 
 import tempfile
 from collections.abc import Generator, Iterator
@@ -11,7 +11,7 @@ from cluster import Cluster
 
 @pytest.fixture(scope="module")
 def folder() -> Iterator[Path]:
-    # Not below pytest's own, which only its owner may enter: PostgreSQL does not run as root.
+    # Avoid pytest's directory, which only its owner may enter, because PostgreSQL does not run as root.
     with tempfile.TemporaryDirectory(prefix="coracle-programs-") as name:
         Path(name).chmod(0o711)
         yield Path(name)
@@ -26,7 +26,7 @@ def nodes(folder: Path) -> Iterator[Cluster]:
 
 @pytest.fixture
 def cluster(nodes: Cluster) -> Cluster:
-    """The tests of a file share their cluster. Each finds all three nodes up."""
+    """The tests of a file share a cluster. Each test starts with all three nodes running."""
     nodes.start()
     return nodes
 

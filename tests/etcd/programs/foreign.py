@@ -1,7 +1,7 @@
-"""Tests in other languages.
+"""Runs tests written in other languages.
 
-They find the nodes in ENDPOINTS, the leader first. One that prints the line "kill the leader" reads a line
-when there is a new one.
+They find the nodes in ENDPOINTS, with the leader first. A test can print the line "kill the leader", and then
+receives a line on standard input once a new leader is elected.
 """
 
 import os
@@ -14,7 +14,7 @@ INSTALLED = Path(os.environ["INSTALLED"])
 
 
 def run(cluster: Cluster, *line: str | Path) -> int:
-    """Runs a program that must end well, and says how many leaders it has had killed."""
+    """Runs a program that must succeed, and returns how many leader kills it requested."""
     killed = 0
     variables = os.environ | {"ENDPOINTS": cluster.urls()}
     with subprocess.Popen(line, env=variables, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as program:

@@ -1,4 +1,4 @@
-"""etcd3gw, OpenStack's client: v3 as JSON, to one node."""
+"""Tests etcd3gw, OpenStack's client, which uses the v3 JSON API of one node."""
 
 from base64 import b64encode
 from itertools import islice
@@ -12,7 +12,7 @@ from cluster import PATIENCE, Cluster, soon
 
 @pytest.fixture
 def etcd(cluster: Cluster) -> Etcd3Client:
-    # Without `api_path` it asks /version which one to take.
+    # Without `api_path`, the client derives the path from /version.
     return Etcd3Client("127.0.0.1", cluster.nodes[1].port, timeout=PATIENCE)
 
 

@@ -41,7 +41,7 @@ class ApiServer:
             f"--secure-port={self.port}",
             "--bind-address=127.0.0.1",
             "--advertise-address=127.0.0.1",
-            # The others refuse an address on loopback.
+            # The other options reject a loopback address.
             "--endpoint-reconciler-type=none",
             "--service-cluster-ip-range=10.0.0.0/24",
             "--cert-dir=.",
@@ -129,7 +129,7 @@ def test_custom_resources(cluster: Cluster, start: Callable[..., ApiServer]) -> 
     modified, (kind, last_state) = told(events, 2)
     assert modified == ("MODIFIED", updated)
     assert (kind, last_state["metadata"]["uid"]) == ("DELETED", boats[29]["metadata"]["uid"])
-    # The pages that follow are of the moment of the first.
+    # Later pages are read at the revision of the first.
     assert cached.rest(page) == boats
     boats = [*boats[:20], updated, *boats[21:29]]
 
@@ -144,7 +144,7 @@ def test_custom_resources(cluster: Cluster, start: Callable[..., ApiServer]) -> 
 
     boats.append(direct.expect(201, "POST", BOATS, boat("boat-30")))
     assert told(events, 1) == [("ADDED", boats[-1])]
-    # After a write of another kind, the cache knows that it is fresh only by the progress that the store tells.
+    # After a write to another resource type, only a progress notification tells the cache that it is fresh.
     direct.expect(201, "POST", "/api/v1/namespaces/default/configmaps", {"metadata": {"name": "other"}})
     before = lists_from_the_cache(cached)
     soon("the cache serves a list", lambda: cached.ask("GET", BOATS).ok and lists_from_the_cache(cached) > before)

@@ -1,4 +1,4 @@
-"""Each client that can have a password, in a closed cluster. Its user `team` has the keys under /team/."""
+"""Tests each client that supports passwords, with authentication enabled. The user `team` owns /team/."""
 
 import os
 from base64 import b64encode
@@ -51,7 +51,7 @@ def with_v2(closed: Cluster) -> Cluster:
 
 def test_python_etcd3(closed: Cluster) -> None:
     with etcd3.client("127.0.0.1", closed.nodes[1].port, timeout=PATIENCE, user="team", password="secret") as client:
-        # It sends its token twice: as metadata, and as credentials, which gRPC gives only to TLS.
+        # The client sends its token twice: as metadata, and as call credentials, which gRPC sends only over TLS.
         client.call_credentials = None
         client.put("/team/etcd3", "1", lease=client.lease(600))
         assert client.get("/team/etcd3")[0] == b"1"
@@ -88,7 +88,7 @@ def patroni(request: pytest.FixtureRequest, closed: Cluster, folder: Path) -> It
 def test_patroni(closed: Cluster, patroni: Patroni) -> None:
     patroni.start()
     soon("it is the primary", lambda: patroni.answers("primary"))
-    # That ends its login, and leaves its password.
+    # This ends the user's login without changing the password.
     ask(closed, "user/changepw", TEAM, ask(closed, "authenticate", ROOT)["token"])
     patroni.ctl("edit-config", "--force", "--quiet", "--pg", "work_mem=7MB")
     soon("it has the setting", lambda: patroni.sql("show work_mem") == "7MB")

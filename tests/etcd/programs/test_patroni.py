@@ -24,7 +24,7 @@ class Patroni:
     def __init__(
         self, name: str, store: str, cluster: Cluster, folder: Path, login: tuple[str, str] | None = None
     ) -> None:
-        """With a login, its keys lie under the name of that user."""
+        """With a login, the keys are stored under the user's name."""
         self.name = name
         self.home = folder / f"{store}-{name}"
         self.home.mkdir()
@@ -69,7 +69,7 @@ class Patroni:
             self.process = subprocess.Popen(line, cwd=self.home, user=USER, stdout=log, stderr=log)
 
     def crash(self) -> None:
-        """As if its machine were lost: nobody gives the leader's key back."""
+        """Simulates the loss of the machine, so the leader key is not released."""
         if self.process:
             self.process.kill()
             self.process.wait()
@@ -83,7 +83,7 @@ class Patroni:
         return requests.get(f"http://{self.api}/{probe}", timeout=PATIENCE).ok
 
     def renews_its_key(self) -> None:
-        """Waits until it has gone through its loop at least once more."""
+        """Waits until Patroni has completed at least one more iteration of its loop."""
 
         def last_seen() -> int:
             return int(requests.get(f"http://{self.api}/patroni", timeout=PATIENCE).json()["dcs_last_seen"])
@@ -92,7 +92,7 @@ class Patroni:
         soon("the key is renewed", lambda: last_seen() > now + 2)
 
     def sql(self, statement: str) -> str:
-        """The rows; nothing if it fails."""
+        """Returns the rows, or an empty string if the statement fails."""
         line = [str(self.programs / "psql"), f"postgresql://postgres@127.0.0.1:{self.port}", "-XAtc", statement]
         return subprocess.run(line, stdout=subprocess.PIPE, text=True, check=False).stdout.strip()
 
@@ -122,7 +122,7 @@ def test_failover(cluster: Cluster, pair: list[Patroni]) -> None:
 
     cluster.kill_leader()
 
-    # The primary stays what it is, and a setting reaches the replica through the store.
+    # The primary does not change, and a setting reaches the replica through the store.
     one.renews_its_key()
     one.ctl("edit-config", "--force", "--quiet", "--pg", "work_mem=7MB")
     soon("two has the setting", lambda: two.sql("show work_mem") == "7MB")
@@ -131,7 +131,7 @@ def test_failover(cluster: Cluster, pair: list[Patroni]) -> None:
     assert {row["Member"]: row["Role"] for row in two.table("list")} == {"one": "Leader", "two": "Replica"}
     assert two.table("history") == []
 
-    # So far the times were long enough for a loaded machine. These are the shortest that Patroni takes.
+    # The timeouts so far were long enough for a busy machine. These are the shortest that Patroni accepts.
     one.ctl("edit-config", "--force", "--quiet", "--set", "ttl=20", "--set", "retry_timeout=9", "--pg", "work_mem=8MB")
     soon("both have the times", lambda: one.sql("show work_mem") == two.sql("show work_mem") == "8MB")
     one.renews_its_key()

@@ -1,4 +1,4 @@
-"""python-etcd: v2, with options in forms, to whichever node answers."""
+"""Tests python-etcd, which uses the v2 API with form-encoded options on any available node."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -9,7 +9,7 @@ from cluster import PATIENCE, Cluster, soon
 
 
 def connect(cluster: Cluster) -> etcd.Client:
-    """Knows the leader, and learns of the others from /v2/machines."""
+    """Connects to the leader, and discovers the other nodes through /v2/machines."""
     return etcd.Client("127.0.0.1", cluster.nodes[0].port, allow_reconnect=True, read_timeout=PATIENCE)
 
 

@@ -86,7 +86,7 @@ def test_watch_from_the_past_and_compaction(etcd: etcd3.Etcd3Client) -> None:
 def test_a_lock_guards_a_counter(etcd: etcd3.Etcd3Client) -> None:
     def count(_: int) -> None:
         lock = etcd.lock("counter", ttl=600)
-        # It looks again by itself: the client misses a release between its try and its watch.
+        # Poll, because the client misses a release that happens between its attempt and its watch.
         soon("the lock is taken", lambda: lock.acquire(timeout=1))
         etcd.put("/counter", str(int(etcd.get("/counter")[0] or 0) + 1))
         assert lock.release()

@@ -15,13 +15,13 @@ import (
 	"time"
 )
 
-// Certificates are the files of an authority and of one certificate for 127.0.0.1, which nodes and clients both show.
+// Certificates are the files of a CA and of one certificate for 127.0.0.1, which both nodes and clients present.
 type Certificates struct {
 	Authority, Cert, Key string
 	Client               *tls.Config
 }
 
-// NewCertificates makes them.
+// NewCertificates generates a CA and a certificate.
 func NewCertificates(t testing.TB) *Certificates {
 	folder := t.TempDir()
 	write := func(name, kind string, der []byte, err error) string {

@@ -13,7 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-// Cluster is nodes that were founded together.
+// Cluster is a set of nodes that were bootstrapped together.
 type Cluster struct {
 	Nodes []*Node
 
@@ -21,7 +21,7 @@ type Cluster struct {
 	clients []*clientv3.Client
 }
 
-// Subject starts so many nodes of what is tested, with TLS if there are certificates, and waits until all serve.
+// Subject starts count nodes of the server under test, with TLS if there are certificates, and waits until all serve.
 func Subject(t testing.TB, count int, certificates *Certificates) *Cluster {
 	if SubjectIsEtcd() {
 		return found(t, "n", count, certificates, etcd)
@@ -29,8 +29,8 @@ func Subject(t testing.TB, count int, certificates *Certificates) *Cluster {
 	return found(t, "n", count, certificates, coracle)
 }
 
-// Etcd starts one node of real etcd, and waits until it knows its own version. It serves before that, now and then
-// for four seconds, and says meanwhile that its storage is of 3.5.
+// Etcd starts one real etcd node, and waits until it knows its own version. It can serve up to four seconds before
+// that, and reports storage version 3.5 in the meantime.
 func Etcd(t testing.TB) *Node {
 	c := found(t, "etcd", 1, nil, etcd)
 	Until(t, "etcd knows its version", func(ctx context.Context) error {
@@ -107,7 +107,7 @@ func found(
 	return c
 }
 
-// URLs are those of all nodes, dead ones too.
+// URLs returns the URLs of all nodes, including stopped ones.
 func (c *Cluster) URLs() []string {
 	var urls []string
 	for _, n := range c.Nodes {
@@ -116,10 +116,10 @@ func (c *Cluster) URLs() []string {
 	return urls
 }
 
-// Client speaks to all nodes.
+// Client returns a client of all nodes.
 func (c *Cluster) Client() *clientv3.Client { return connect(c.t, c.Nodes[0].tls, c.URLs()...) }
 
-// Leader waits until all running nodes serve and call one of them leader.
+// Leader waits until all running nodes serve and agree on a running leader.
 func (c *Cluster) Leader() (leader *Node) {
 	c.t.Helper()
 	Until(c.t, "all agree on a leader", func(ctx context.Context) error {
@@ -149,7 +149,7 @@ func (c *Cluster) Leader() (leader *Node) {
 	return leader
 }
 
-// Followers are the running nodes that do not lead.
+// Followers returns the running nodes other than the leader.
 func (c *Cluster) Followers() (followers []*Node) {
 	leader := c.Leader()
 	for _, n := range c.Nodes {
@@ -160,14 +160,14 @@ func (c *Cluster) Followers() (followers []*Node) {
 	return followers
 }
 
-// KillLeader kills it, and waits for the next.
+// KillLeader kills the leader and waits until a new one is elected.
 func (c *Cluster) KillLeader() {
 	c.t.Helper()
 	c.Leader().Kill()
 	c.Leader()
 }
 
-// Revive starts all that were killed, and waits until they serve.
+// Revive restarts all killed nodes and waits until they serve.
 func (c *Cluster) Revive() {
 	c.t.Helper()
 	for _, n := range c.Nodes {
@@ -182,7 +182,7 @@ func (c *Cluster) Revive() {
 	c.Leader()
 }
 
-// listens waits for the port, because a client that finds it closed waits a second and more.
+// listens waits until the port is open, because a client that finds it closed backs off for a second or more.
 func (n *Node) listens() {
 	n.t.Helper()
 	Until(n.t, n.Name+" listens", func(ctx context.Context) error {

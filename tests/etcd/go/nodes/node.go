@@ -1,7 +1,7 @@
 // Package nodes runs Coracle and etcd as processes on loopback, for as long as a test lasts.
 //
-// CORACLE_BIN names the program, ETCD_BIN the folder with etcd and etcdctl. With SUBJECT=etcd real etcd stands in
-// Coracle's place: what fails then is a fault of the test.
+// CORACLE_BIN is the Coracle binary, and ETCD_BIN the directory with etcd and etcdctl. With SUBJECT=etcd, real etcd
+// replaces Coracle, so any failure is a bug in the test.
 package nodes
 
 import (
@@ -23,7 +23,7 @@ type Node struct {
 	Name string
 	// Address is HOST:PORT for clients.
 	Address string
-	// EtcdAddress is that of --etcd-listen.
+	// EtcdAddress is the value of --etcd-listen.
 	EtcdAddress string
 
 	t       testing.TB
@@ -34,7 +34,7 @@ type Node struct {
 	process *exec.Cmd
 }
 
-// SubjectIsEtcd says whether real etcd stands in Coracle's place.
+// SubjectIsEtcd reports whether real etcd replaces Coracle.
 func SubjectIsEtcd() bool { return os.Getenv("SUBJECT") == "etcd" }
 
 // Tool is the path of one of etcd's programs.
@@ -58,7 +58,7 @@ func (n *Node) scheme() string {
 	return "http://"
 }
 
-// Start runs the process, on the data it had before.
+// Start starts the process with its existing data.
 func (n *Node) Start() {
 	n.t.Helper()
 	log, err := os.OpenFile(filepath.Join(n.folder, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
@@ -70,7 +70,7 @@ func (n *Node) Start() {
 	n.process = process
 }
 
-// Kill is kill -9.
+// Kill kills the process with SIGKILL.
 func (n *Node) Kill() {
 	if n.Runs() {
 		_ = n.process.Process.Kill()
@@ -79,7 +79,7 @@ func (n *Node) Kill() {
 	}
 }
 
-// Stop is a graceful stop.
+// Stop shuts the process down gracefully.
 func (n *Node) Stop() {
 	n.Signal(syscall.SIGTERM)
 	_ = n.process.Wait()
@@ -89,10 +89,10 @@ func (n *Node) Stop() {
 // Signal sends a signal to the running process.
 func (n *Node) Signal(signal os.Signal) { Must(n.t, n.process.Process.Signal(signal)) }
 
-// Runs says whether it was started and not killed.
+// Runs reports whether the node was started and not killed.
 func (n *Node) Runs() bool { return n.process != nil }
 
-// Client speaks to this node alone.
+// Client returns a client of only this node.
 func (n *Node) Client() *clientv3.Client { return connect(n.t, n.tls, n.URL()) }
 
 func (n *Node) end() {
@@ -111,7 +111,7 @@ func connect(t testing.TB, secure *tls.Config, endpoints ...string) *clientv3.Cl
 	return client
 }
 
-// Command is a process that takes no settings from our environment and does not outlive us.
+// Command creates a process that takes no settings from the test's environment and does not outlive the test.
 func Command(ctx context.Context, program string, arguments ...string) *exec.Cmd {
 	command := exec.CommandContext(ctx, program, arguments...)
 	command.Env = []string{"PATH=" + os.Getenv("PATH"), "RUST_BACKTRACE=1"}

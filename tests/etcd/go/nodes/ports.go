@@ -10,8 +10,8 @@ import (
 	"testing"
 )
 
-// reserve gives an address that is this test's, by the rule of tests/src/ports.rs: below the ports of outgoing
-// connections, and owned by whoever has locked its file.
+// reserve reserves an address for this test, using the scheme of tests/src/ports.rs. The port is below the ephemeral
+// range, and belongs to the process that has locked its file.
 func reserve(t testing.TB) string {
 	folder := filepath.Join(os.TempDir(), "coracle-test-ports")
 	Must(t, os.MkdirAll(folder, 0o777))

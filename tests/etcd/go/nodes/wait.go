@@ -6,10 +6,10 @@ import (
 	"time"
 )
 
-// Patience is how long anything may take, on a loaded machine.
+// Patience is the timeout for any operation. It allows for a busy machine.
 const Patience = 60 * time.Second
 
-// Must ends the test at an error.
+// Must fails the test if err is not nil.
 func Must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
@@ -17,7 +17,7 @@ func Must(t testing.TB, err error) {
 	}
 }
 
-// Until tries again until there is no error.
+// Until retries try until it succeeds.
 func Until(t testing.TB, what string, try func(context.Context) error) {
 	t.Helper()
 	for deadline := time.Now().Add(Patience); ; time.Sleep(20 * time.Millisecond) {
@@ -33,7 +33,7 @@ func Until(t testing.TB, what string, try func(context.Context) error) {
 	}
 }
 
-// Next is what comes next from a channel.
+// Next waits for the next value from a channel.
 func Next[T any](t testing.TB, what string, from <-chan T) T {
 	t.Helper()
 	select {

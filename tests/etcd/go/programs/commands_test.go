@@ -92,7 +92,7 @@ func TestEtcdctlForOperators(t *testing.T) {
 	ids := map[string]uint64{}
 	for _, member := range listed.Members {
 		ids[member.Name] = member.ID
-		// Clients go on at these addresses.
+		// Clients connect to these addresses next.
 		var status []struct {
 			Status struct {
 				Header struct {

@@ -36,7 +36,7 @@ func awaitKeys(t *testing.T, client *clientv3.Client, prefix string, count int64
 }
 
 // across lets workers repeat a step while the leader is killed, until each has succeeded often before and after.
-// A step may fail: what was on its way to the dead leader has no answer.
+// A step may fail, because requests to the killed leader get no response.
 func across(t *testing.T, cluster *nodes.Cluster, steps ...func(context.Context) error) {
 	ctx, stop := context.WithCancel(t.Context())
 	var workers sync.WaitGroup
@@ -104,7 +104,7 @@ func TestMutexAndTheServersLockExcludeEachOther(t *testing.T) {
 				}
 			}
 			inside.Add(-1)
-			// Whoever does not know whether it has unlocked tries again.
+			// Retry while the outcome of the unlock is unknown.
 			for ctx.Err() == nil {
 				if _, err := v3lockpb.NewLockClient(client.ActiveConnection()).Unlock(ctx, &v3lockpb.UnlockRequest{Key: []byte(key)}); err == nil {
 					break

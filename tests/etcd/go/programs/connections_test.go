@@ -22,7 +22,7 @@ func TestWatchesResumeWithoutGapOrRepeat(t *testing.T) {
 	t.Parallel()
 	cluster, ctx := nodes.Subject(t, 3, nil), within(t)
 	var watches []clientv3.WatchChan
-	// One at each node, so that one loses its node for a while; and one that may move.
+	// One client per node, so that one loses its node for a while, and one client that can fail over.
 	for _, client := range []*clientv3.Client{cluster.Nodes[0].Client(), cluster.Nodes[1].Client(), cluster.Nodes[2].Client(), cluster.Client()} {
 		watch := client.Watch(ctx, "k/", clientv3.WithPrefix(), clientv3.WithPrevKV(), clientv3.WithCreatedNotify())
 		equal(t, nodes.Next(t, "the watch", watch).Created, true)
@@ -166,7 +166,7 @@ func TestHundredsOfStreamsOnOneConnection(t *testing.T) {
 	}
 }
 
-// As the clients of etcd 3.4 and 3.5.0 name a server. The time-outs push that name out of the table of fields now and then.
+// Uses the authority format of etcd 3.4 and 3.5.0 clients. Timeout headers sometimes evict it from the HPACK table.
 func TestOddAuthoritiesAndGzip(t *testing.T) {
 	t.Parallel()
 	address, ctx := nodes.Subject(t, 1, nil).Nodes[0].EtcdAddress, within(t)

@@ -31,7 +31,7 @@ func contains(t *testing.T, got, want string) {
 	}
 }
 
-// within is for calls that would else wait for ever.
+// within returns a context with a deadline, for calls that would otherwise wait forever.
 func within(t *testing.T) context.Context {
 	ctx, cancel := context.WithTimeout(t.Context(), 3*nodes.Patience)
 	t.Cleanup(cancel)
@@ -98,7 +98,7 @@ func (e etcdctl) awaitKeys(prefix string, count int) {
 	})
 }
 
-// running is an etcdctl that goes on.
+// running is a long-running etcdctl process.
 type running struct {
 	t       *testing.T
 	process *os.Process

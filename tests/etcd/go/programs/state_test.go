@@ -23,7 +23,7 @@ func send(t *testing.T, verb, url, body string) *http.Response {
 	return response
 }
 
-// curl gives the status and the body.
+// curl returns the status and the body of a response.
 func curl(t *testing.T, verb, url, body string) string {
 	t.Helper()
 	response := send(t, verb, url, body)
@@ -70,7 +70,7 @@ func TestOneStateBehindBothDoors(t *testing.T) {
 	lineWith(`"app/c"`)
 	equal(t, nodes.Next(t, "the put by curl", watch).Events[0].Kv.Lease, int64(lease.ID))
 
-	// What recipes keep is no key for etcd's clients, and their revisions do not stop a watch.
+	// etcd clients do not see the state of recipes as keys, and recipe revisions do not stall a watch.
 	contains(t, curl(t, "POST", v1+"/locks/deploy/acquire?session="+id, ""), `"token"`)
 	all, err := client.Get(ctx, "", clientv3.WithPrefix())
 	must(t, err)

@@ -19,7 +19,7 @@ import (
 	"google.golang.org/grpc/backoff"
 )
 
-// eager is a client of one node that reconnects at once, and so meets the node while it stops and starts.
+// eager returns a client that reconnects immediately, and so reaches its node during shutdown and startup.
 func eager(t *testing.T, node *nodes.Node) *clientv3.Client {
 	pause := backoff.Config{BaseDelay: 5 * time.Millisecond, Multiplier: 1, MaxDelay: 5 * time.Millisecond}
 	client, err := clientv3.New(clientv3.Config{
@@ -31,7 +31,7 @@ func eager(t *testing.T, node *nodes.Node) *clientv3.Client {
 	return client
 }
 
-// concurrently makes count calls from so many goroutines, and fails the test if one fails.
+// concurrently makes count calls from the given number of goroutines, and fails the test if any call fails.
 func concurrently(t *testing.T, count, goroutines int, call func(i int) error) {
 	t.Helper()
 	var group sync.WaitGroup
@@ -78,7 +78,7 @@ func TestTenThousandLeasesOnOneClient(t *testing.T) {
 	must(t, err)
 }
 
-// More puts than a node works on at once. They pile up while the node is paused.
+// Sends more puts than a node processes at once. They pile up while the node is paused.
 func TestABurstOfPutsIsAcceptedAndEndsNoWatch(t *testing.T) {
 	const puts = 6_000
 	node, ctx := nodes.Subject(t, 1, nil).Nodes[0], within(t)

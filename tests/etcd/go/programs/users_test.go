@@ -10,7 +10,7 @@ import (
 	"go.uber.org/zap"
 )
 
-// The commands of etcd's guide to authentication; then a program whose login ends while it watches and holds a lock.
+// Runs the commands of etcd's authentication guide, then a client whose login ends while it watches and holds a lock.
 func TestUsers(t *testing.T) {
 	t.Parallel()
 	cluster := nodes.Subject(t, 3, nil)
@@ -57,7 +57,7 @@ func TestUsers(t *testing.T) {
 	must(t, concurrency.NewMutex(session, "/team/mutex").Lock(ctx))
 	events := client.Watch(ctx, "/team/w", clientv3.WithCreatedNotify())
 	nodes.Next(t, "the watch", events)
-	// That ends its logins, and leaves its password.
+	// This ends the user's logins without changing the password.
 	ctl.fed("user passwd ann --interactive=false"+root, "first\n")
 	ctl.run("put /team/w resumed" + root)
 	told := nodes.Next(t, "an event", events)

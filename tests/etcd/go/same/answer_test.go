@@ -1,5 +1,5 @@
-// Package same sends the same raw requests to a new etcd and a new Coracle, by gRPC and by JSON, and compares all
-// that they answer. What may differ is in wanted_test.go.
+// Package same sends the same raw requests to a new etcd and a new Coracle, over gRPC and JSON, and compares all
+// responses. wanted_test.go lists the allowed differences.
 package same
 
 import (
@@ -16,7 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// answer is a message or an error as JSON has it, so that both doors are compared in one way.
+// answer is a response or an error in JSON form, so that both protocols are compared in the same way.
 type answer map[string]any
 
 func spell(message proto.Message) []byte {
@@ -44,7 +44,7 @@ func answerOf(message proto.Message, err error) answer {
 	return parse(spell(message))
 }
 
-// at is what stands at a path such as header.revision, or nil.
+// at returns the value at a path such as header.revision, or nil.
 func (a answer) at(path string) any {
 	var here any = map[string]any(a)
 	for name := range strings.SplitSeq(path, ".") {
@@ -83,7 +83,7 @@ func short(text string) string {
 	return text
 }
 
-// fields are all leaves by their paths, such as kvs.0.key, with their types as JSON spells them.
+// fields returns all leaf values as JSON, by paths such as kvs.0.key.
 func (a answer) fields() map[string]string {
 	fields := map[string]string{}
 	flatten(fields, "", "", map[string]any(a))
@@ -102,7 +102,7 @@ func flatten(fields map[string]string, path, name string, value any) {
 		}
 	case []any:
 		fields[path] = "[]"
-		// etcd keeps these in maps.
+		// etcd keeps these in maps, so their order is arbitrary.
 		if name == "leases" || name == "keys" {
 			value = slices.SortedFunc(slices.Values(value), func(a, b any) int {
 				return strings.Compare(fmt.Sprint(a), fmt.Sprint(b))
@@ -120,7 +120,7 @@ func flatten(fields map[string]string, path, name string, value any) {
 	}
 }
 
-// differing are the paths at which two answers differ.
+// differing returns the paths at which two responses differ.
 func differing(one, other map[string]string) (paths []string) {
 	both := maps.Clone(one)
 	maps.Copy(both, other)

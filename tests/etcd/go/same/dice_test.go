@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// fewKeys are twelve, because up to so many etcd's sort leaves equals in the order of their keys.
+// fewKeys has twelve keys, because up to that many, etcd's sort leaves equal items in key order.
 var fewKeys = []string{"\x00", "a", "a\x00", "a/", "a/1", "a/2", "a0", "b", "b/é", "c", "\xff", "\xff\xff"}
 
 func manyKeys() (keys []string) {
@@ -22,7 +22,7 @@ func manyKeys() (keys []string) {
 
 var leases = []int64{1, 2, 0xabc, 0x694d7a5c3e0f1b02, math.MaxInt64}
 
-// dice draw requests that meet: few keys, values and leases, and revisions around those that matter.
+// dice generates conflicting requests, with few keys, values and leases, and revisions near the significant ones.
 type dice struct {
 	*rand.Rand
 	p    *pair
@@ -32,7 +32,7 @@ type dice struct {
 func newDice(p *pair, keys []string) *dice {
 	seed := uint64(setting(p.t, "SEED", 1))
 	p.t.Logf("SEED=%d", seed)
-	// Each test and door has a sequence of its own.
+	// Each test and protocol has its own random sequence.
 	return &dice{Rand: rand.New(rand.NewPCG(seed, uint64(crc32.ChecksumIEEE([]byte(p.t.Name()))))), p: p, keys: keys}
 }
 
@@ -40,7 +40,7 @@ func pick[T any](d *dice, from ...T) T { return from[d.IntN(len(from))] }
 
 func (d *dice) oneIn(n int) bool { return d.IntN(n) == 0 }
 
-// seldom is the value one time in n, and else zero.
+// seldom returns value with probability 1/n, and otherwise the zero value.
 func seldom[T any](d *dice, n int, value T) (otherwise T) {
 	if d.oneIn(n) {
 		return value
@@ -110,7 +110,7 @@ func (d *dice) compare() *pb.Compare {
 	}
 	given := c.Target
 	if d.oneIn(15) {
-		// One of another target, or none.
+		// Use the value for a different compare target, or none.
 		given = pb.Compare_CompareTarget(d.IntN(6))
 	}
 	switch given {

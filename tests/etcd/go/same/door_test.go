@@ -22,17 +22,17 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 )
 
-// door is one way into one server. The type of a request says which method is meant.
+// door is a connection to one server over one protocol. A request's type selects the method.
 type door interface {
 	call(ctx context.Context, request proto.Message) answer
 	// open begins a stream with these requests.
 	open(ctx context.Context, requests ...proto.Message) *stream
 }
 
-// stream ends with an answer that has "end", and with its context.
+// stream is a response stream. It ends with a response that has "end", or with its context.
 type stream struct {
 	answers chan answer
-	// more is nil where all requests go before the first answer.
+	// more is nil if all requests must be sent before the first response.
 	more grpc.ClientStream
 }
 
@@ -83,7 +83,7 @@ func (d grpcDoor) open(ctx context.Context, requests ...proto.Message) *stream {
 	s := &stream{answers: make(chan answer, 4096), more: more}
 	for _, request := range requests {
 		if err == nil {
-			// If this fails, receiving says why.
+			// If this fails, the next receive returns the error.
 			_ = more.SendMsg(request)
 		}
 	}
@@ -124,7 +124,7 @@ func (d jsonDoor) send(ctx context.Context, verb, path string, body []byte) (*ht
 	if err != nil {
 		return nil, err
 	}
-	// As curl -d says it.
+	// This is the content type that curl -d sends.
 	request.Header.Set("Content-Type", "application/x-www-form-urlencoded")
 	if sent, _ := metadata.FromOutgoingContext(ctx); len(sent["token"]) > 0 {
 		request.Header.Set("Authorization", sent["token"][0])
@@ -168,7 +168,7 @@ func (d jsonDoor) open(ctx context.Context, requests ...proto.Message) *stream {
 			return
 		}
 		defer response.Body.Close()
-		// Clients count on one message a line.
+		// Clients rely on one message per line.
 		lines := bufio.NewScanner(response.Body)
 		for lines.Buffer(nil, math.MaxInt32); lines.Scan(); {
 			line := parse(lines.Bytes())

@@ -15,7 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// waiter is a Lock or Campaign at both that has its key in the line.
+// waiter is a Lock or Campaign call, on both servers, whose key is in the wait queue.
 type waiter struct {
 	request  proto.Message
 	key      string
@@ -26,7 +26,7 @@ type waiter struct {
 	answered bool
 }
 
-// await waits until a key is there, or is gone, at both.
+// await waits until a key exists, or is gone, on both servers.
 func (p *pair) await(key string, count int64) {
 	p.t.Helper()
 	nodes.Until(p.t, fmt.Sprintf("%s is there %d times", key, count), func(context.Context) error {
@@ -59,7 +59,7 @@ func (p *pair) served(w *waiter) {
 	w.answered = true
 }
 
-// Locks and campaigns in one line, with keys that clients put there themselves.
+// Mixes locks, campaigns and directly written keys in one wait queue.
 func TestRandomLines(t *testing.T) {
 	byBothDoors(t, func(p *pair) {
 		d, name := newDice(p, fewKeys), []byte("line")
@@ -106,7 +106,7 @@ func joinLine(d *dice, lease int64) *waiter {
 	}
 }
 
-// actInLine says whether the waiter has left.
+// actInLine performs a random action for a waiter, and reports whether it has left the wait queue.
 func actInLine(d *dice, w *waiter) bool {
 	p := d.p
 	leader := &election.LeaderKey{Name: []byte("line"), Key: []byte(w.key), Lease: w.lease, Rev: w.revision}

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// pair is etcd and Coracle, which are told the same. Whatever is there twice has etcd's first.
+// pair is an etcd and a Coracle that receive the same requests. In every two-element array, etcd comes first.
 type pair struct {
 	t     *testing.T
 	doors [2]door
-	// revision is the newest that etcd has told, compacted that of its last compaction.
+	// revision is the latest revision that etcd has reported, and compacted is that of its last compaction.
 	revision, compacted int64
 	// story names the directed case that is running.
 	story    string
@@ -29,7 +29,7 @@ type pair struct {
 	reported map[string]bool
 }
 
-// byBothDoors runs a test twice, each time with new servers.
+// byBothDoors runs a test over gRPC and over JSON, each time with new servers.
 func byBothDoors(t *testing.T, test func(*pair)) {
 	t.Parallel()
 	t.Run("grpc", func(t *testing.T) { test(newPair(t, byGRPC)) })
@@ -68,7 +68,7 @@ func (p *pair) ask(request proto.Message) (answers [2]answer) {
 	return answers
 }
 
-// same sends a request to both, compares, and gives etcd's answer.
+// same sends a request to both servers, compares the responses, and returns etcd's.
 func (p *pair) same(request proto.Message) answer {
 	p.t.Helper()
 	answers := p.ask(request)
@@ -87,7 +87,7 @@ func (p *pair) revisions() [2]int64 {
 
 var positions = regexp.MustCompile(`\.\d+|responses\.\d+\.response_txn\.`)
 
-// compare reports what differs and is not wanted, each kind of difference once.
+// compare reports unexpected differences, once per kind.
 func (p *pair) compare(method string, request proto.Message, answers [2]answer) bool {
 	p.t.Helper()
 	fields := [2]map[string]string{answers[0].fields(), answers[1].fields()}
@@ -111,7 +111,7 @@ func (p *pair) compare(method string, request proto.Message, answers [2]answer) 
 	return false
 }
 
-// tell runs a directed case, and leaves both without keys and at one revision, however it went.
+// tell runs a directed case. Whatever the result, it leaves both servers without keys and at the same revision.
 func (p *pair) tell(story string, run func()) {
 	p.t.Helper()
 	p.story = story
@@ -123,14 +123,14 @@ func (p *pair) tell(story string, run func()) {
 		}
 	}
 	if left := p.ask(&pb.RangeRequest{Key: zero, RangeEnd: zero, CountOnly: true}); left[0]["count"] != nil || left[1]["count"] != nil {
-		// With a key at both, the delete takes a revision at both.
+		// Put a key first, so that the delete creates a revision on both servers.
 		p.ask(put("level", ""))
 		p.ask(&pb.DeleteRangeRequest{Key: zero, RangeEnd: zero})
 	}
 	p.story = ""
 }
 
-// each is a directed case of requests that follow each other.
+// each runs a directed case of sequential requests.
 func (p *pair) each(story string, requests ...proto.Message) {
 	p.t.Helper()
 	p.tell(story, func() {
@@ -141,7 +141,7 @@ func (p *pair) each(story string, requests ...proto.Message) {
 	})
 }
 
-// streams are one stream to each, until the test ends or they are closed.
+// streams holds one stream to each server, until the test ends or they are closed.
 type streams struct {
 	p     *pair
 	sides [2]*stream
@@ -169,7 +169,7 @@ func (s *streams) next(side int) answer {
 	return nodes.Next(s.p.t, what, s.sides[side].answers)
 }
 
-// same compares the next answer of each, and gives etcd's.
+// same compares the next response of each stream, and returns etcd's.
 func (s *streams) same() answer {
 	s.p.t.Helper()
 	answers := [2]answer{s.next(0), s.next(1)}

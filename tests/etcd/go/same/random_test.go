@@ -55,7 +55,7 @@ func TestRandomWatches(t *testing.T) {
 					}
 				}
 			}
-			// What a watch that is behind sees of a compaction or a cancel depends on time.
+			// Let the watches catch up, because what a lagging watch sees of a compaction or a cancel depends on timing.
 			w.settle()
 			for len(w.live) > 3 {
 				w.cancel(pick(d, w.live...))
@@ -70,8 +70,8 @@ func TestRandomWatches(t *testing.T) {
 	})
 }
 
-// mayChangeAKeyTwice is true of transactions with a put and a delete that etcd's check for duplicates may miss: one
-// without end, or one that is nested. Watches tell those differently, as is wanted.
+// mayChangeAKeyTwice reports whether a transaction has a put and a delete that etcd's duplicate check may miss: an
+// unbounded delete, or a nested one. Coracle's watches intentionally report those differently.
 func mayChangeAKeyTwice(request proto.Message) bool {
 	var puts, missed bool
 	var look func(*pb.TxnRequest, bool)

@@ -5,7 +5,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// zero is the least key, and as the end of a range no end.
+// zero is the lowest key. As a range end, it means that the range is unbounded.
 var zero = []byte{0}
 
 func put(key, value string) *pb.PutRequest {

@@ -61,7 +61,7 @@ func TestWatchAnswers(t *testing.T) {
 			if p.isGRPC() {
 				s.send(progress())
 				s.same()
-				// A client that has no more to say still listens.
+				// A client that has closed its sending side still receives events.
 				for _, side := range s.sides {
 					_ = side.more.CloseSend()
 				}
@@ -69,7 +69,7 @@ func TestWatchAnswers(t *testing.T) {
 			p.same(remove("a", ""))
 			s.same()
 		})
-		// Kubernetes counts on the event at the compacted revision having no prev_kv.
+		// Kubernetes relies on the event at the compacted revision having no prev_kv.
 		for _, last := range []proto.Message{put("a", "2"), remove("a", "")} {
 			p.tell("from the compacted revision, "+string(methodOf(last, false).Name()), func() {
 				p.same(put("a", "1"))

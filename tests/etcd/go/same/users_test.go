@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// tokenDoor is a door for who has a token.
+// tokenDoor is a door that sends an auth token.
 type tokenDoor struct {
 	door
 	token string
@@ -32,7 +32,7 @@ func (p *pair) with(etcd, ours string) *pair {
 	return &other
 }
 
-// as logs in at both. The password of each user is its name.
+// as logs in on both servers. Each user's password is the user's name.
 func (p *pair) as(user string) *pair {
 	p.t.Helper()
 	request := &pb.AuthenticateRequest{Name: user, Password: user}
@@ -124,13 +124,13 @@ func TestUsersAndRoles(t *testing.T) {
 	})
 }
 
-// Rules come and go, and two users try keys within them, beside them and across their borders.
+// Adds and removes rules while two users access keys inside, outside and across the permitted ranges.
 func TestRandomRules(t *testing.T) {
 	p := newPair(t, byGRPC)
 	p.says("at random", addUser("root"), addUser("u0"), addUser("u1"), addRole("root"), grantRole("root", "root"), &pb.AuthEnableRequest{})
 	root, users := p.as("root"), []*pair{p.as("u0"), p.as("u1")}
 	dice := rand.New(rand.NewPCG(uint64(setting(t, "SEED", 1)), 0))
-	// No two begin with the same key: etcd lists those in no order.
+	// No two ranges start with the same key, because etcd lists those in arbitrary order.
 	spans := [][2]string{{"a", ""}, {"a/", "a0"}, {"a/1", "b"}, {"b", "c"}, {"c", "\x00"}, {"c/1", ""}, {"\x00", "\x00"}}
 	keys := []string{"a", "a/", "a/1", "a0", "b", "c", "c/1", "d"}
 	key := func() []byte { return []byte(keys[dice.IntN(len(keys))]) }

@@ -11,13 +11,13 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// wanted are all differences that are meant. `where` matches the name of the method or of the directed case.
+// wanted lists all intended differences. `where` matches the name of the method or of the directed case.
 var wanted = []struct {
 	where, field string
 	when         func(difference) bool
 	why          string
 }{
-	// What no two servers have in common.
+	// Values that differ between any two servers.
 	{"LeaseTimeToLive", "TTL", near, "time passes between the two calls"},
 	{"Status", "dbSize|dbSizeInUse|dbSizeQuota|leader|raftIndex|raftTerm|raftAppliedIndex", inBoth, "each server has its own"},
 	{"Hash|HashKV", "hash", inBoth, "hashes are compared between the members of one cluster"},
@@ -27,7 +27,7 @@ var wanted = []struct {
 	{"JSON that cannot be read", "message", inBoth, "the words are those of the parser"},
 	{"Status|GET /version ", "version|etcdserver", ours(`"3.7.0"`), "the protocol has no patch releases"},
 
-	// Coracle says more.
+	// Coracle returns additional information.
 	{".*", "error", repeatsMessage, "clients of etcd up to 3.5 read `error`"},
 	{"GET /version ", "version|api", onlyOurs, "Coracle's own fields"},
 	{"Range|Txn", `.*kvs\.\d+\.lease`, leaseOfKeysOnly, "keys_only keeps the lease, as etcd did up to 3.6"},
@@ -35,7 +35,7 @@ var wanted = []struct {
 	{"GET /health.*", "http.type", ours(`"application/json"`), "it is JSON"},
 	{"no such call", "http.status", ours("405"), "the status for a wrong method"},
 
-	// etcd's answer misleads.
+	// etcd's response is misleading.
 	{"Range|Txn", `.*kvs\..*`, sortedWithoutOrder, "etcd sorts only the first limit+1 keys if a target comes without an order"},
 	{"the lease of a candidate ends", ".*", refused(2), "etcd tells a candidate that it leads when its key is gone"},
 	{"the leader campaigns with another value", "header.revision", inBoth, "etcd tells the revision before it wrote the value"},
@@ -49,7 +49,7 @@ var wanted = []struct {
 	// JSON is read more leniently.
 	{"names in another case|a field twice|two targets of a compare", ".*", refused(0), "what is meant is clear, or the last one counts"},
 
-	// Not there.
+	// Features that Coracle does not have.
 	{"GET /version ", "storage", ours(""), "there is no file of etcd's that could have a version"},
 	{"a key changes twice in a revision", `events.*`, always, "a revision has one event for a key: its outcome"},
 	{"transactions 1\\d\\d deep", ".*", refused(3, 13), "the depth of a message is bounded"},
@@ -66,7 +66,7 @@ var wanted = []struct {
 	{"users: a blind range delete", ".*", refused(7), "it tells how many keys there were"},
 }
 
-// difference is one field that the two have answered differently.
+// difference is one field that differs between the two responses.
 type difference struct {
 	story, method string
 	request       proto.Message
@@ -134,7 +134,7 @@ func sortedWithoutOrder(d difference) bool {
 	return r.GetLimit() > 0 && r.SortOrder == pb.RangeRequest_NONE && r.SortTarget != pb.RangeRequest_KEY
 }
 
-// rangeRequest is the range, perhaps inside of transactions, to whose answer the field belongs.
+// rangeRequest returns the range request, possibly nested in transactions, whose response contains the field.
 func (d difference) rangeRequest() *pb.RangeRequest {
 	found, _ := d.request.(*pb.RangeRequest)
 	request, _ := d.request.(*pb.TxnRequest)

@@ -8,10 +8,10 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// watches are those of a random run: by gRPC all on one stream, by JSON each on its own.
+// watches are the watches of a random run. Over gRPC they share one stream, and over JSON each has its own.
 //
-// How events are cut into answers depends on time. So the events of a watch are compared as one list, and of the
-// answers only what clients count on: no revision is split, and no header or progress is wrong about the events.
+// The batching of events depends on timing, so a watch's events are compared as one list. Responses are checked only
+// for what clients rely on: no revision is split, and no header or progress notification contradicts the events.
 type watches struct {
 	p      *pair
 	shared *streams
@@ -24,11 +24,11 @@ type watch struct {
 	on      *streams
 	id      int64
 	events  [2][]any
-	// through is the revision up to which all is told, by events or by progress; newest is that of the last event.
+	// through is the revision covered by events or progress so far, and newest is the revision of the last event.
 	through, newest [2]int64
 }
 
-// until reads one side of a stream up to an answer that is no event or progress, or until enough was heard.
+// until reads one server's stream until a response is neither an event nor progress, or until enough returns true.
 func (w *watches) until(s *streams, side int, enough func() bool) answer {
 	for enough == nil || !enough() {
 		if a := s.next(side); !w.hear(s, side, a) {
@@ -57,7 +57,7 @@ func (w *watches) hear(s *streams, side int, a answer) bool {
 			continue
 		}
 		first, last := events[0].number("kv.mod_revision"), events[len(events)-1].number("kv.mod_revision")
-		// etcd may let the answer to a create overtake progress.
+		// etcd may send the response to a create before an earlier progress notification.
 		if side == 1 && !nodes.SubjectIsEtcd() && (first <= one.through[side] || header < last) {
 			w.p.t.Errorf("all up to %d was told to %v, and now comes %s", one.through[side], one.request, a)
 		}
@@ -99,7 +99,7 @@ func (w *watches) create(request *pb.WatchCreateRequest) {
 		}
 	case request.StartRevision > 0 && request.StartRevision < w.p.compacted:
 		w.control(s, create(request))
-		// etcd keeps its id taken, and tells no progress, until it is cancelled.
+		// etcd keeps the watch ID in use, and sends no progress, until the watch is cancelled.
 		w.cancel(one)
 	default:
 		w.live = append(w.live, one)
@@ -122,7 +122,7 @@ func (w *watches) askProgress() {
 	}
 }
 
-// settle makes a change that each watch must tell, and compares all that came before it.
+// settle makes a change that every watch must report, and compares all events before it.
 func (w *watches) settle() {
 	marks := map[*watch]int64{}
 	for _, one := range w.live {
@@ -144,7 +144,7 @@ func (w *watches) settle() {
 		}
 	}
 	for _, one := range w.live {
-		// What came after its mark is for the next time.
+		// Events after the marker are kept for the next comparison.
 		var told [2]answer
 		for side, events := range one.events {
 			count := len(events)

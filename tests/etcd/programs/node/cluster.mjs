@@ -7,7 +7,7 @@ import { setTimeout } from 'node:timers/promises';
 
 export const hosts = env.ENDPOINTS.split(',');
 
-/** Resolves when there is a new one. */
+/** Kills the leader, and resolves when a new one is elected. */
 export async function killLeader() {
   stdout.write('kill the leader\n');
   await once(stdin, 'data');

@@ -10,7 +10,7 @@ import { hosts, killLeader, record, soon } from './cluster.mjs';
 test('all goes on when the leader is killed', async (t) => {
   const client = new Etcd3({ hosts });
   t.after(() => client.close());
-  // The first call goes to the first host: this stream breaks.
+  // The first call goes to the first host, so this stream will break.
   const watcher = await client.watch().prefix('failover/').withPreviousKV().create();
   const seen = record(watcher);
   const kept = client.lease(30);
@@ -20,7 +20,7 @@ test('all goes on when the leader is killed', async (t) => {
 
   await killLeader();
 
-  // When a younger lease with the same ttl has ended, the first lives by its renewals alone.
+  // Once a newer lease with the same ttl has expired, only renewals keep the first alive.
   await client.lease(30, { autoKeepAlive: false }).put('failover/left').value('2');
   await soon('the lease that is left alone ends', () => seen.length >= 3);
   assert.equal(await client.get('failover/kept'), '1');

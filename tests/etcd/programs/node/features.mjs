@@ -1,4 +1,4 @@
-// What the README of etcd3 shows its users.
+// Tests the examples in the README of etcd3.
 
 import assert from 'node:assert/strict';
 import { once } from 'node:events';

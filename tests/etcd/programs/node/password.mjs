@@ -1,4 +1,4 @@
-// In the closed cluster of ../test_passwords.py.
+// Runs with authentication enabled by ../test_passwords.py.
 
 import assert from 'node:assert/strict';
 import { after, test } from 'node:test';

@@ -8,18 +8,18 @@ import java.util.concurrent.TimeUnit;
 
 /** The cluster that ../../foreign.py has started. */
 final class Cluster {
-  /** Seconds for anything that must happen. */
+  /** The timeout in seconds for any expected event. */
   static final int PATIENCE = 240;
 
   private Cluster() {}
 
-  /** The leader is the first. */
+  /** The node URLs, with the leader first. */
   static URI[] endpoints() {
     String[] urls = System.getenv("ENDPOINTS").split(",");
     return Arrays.stream(urls).map(URI::create).toArray(URI[]::new);
   }
 
-  /** Returns when there is a new one. */
+  /** Kills the leader, and returns when a new one is elected. */
   static void killLeader() throws IOException {
     System.out.println("kill the leader");
     assertTrue(System.in.read() > 0);

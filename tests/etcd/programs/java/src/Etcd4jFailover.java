@@ -7,11 +7,11 @@ import mousio.etcd4j.responses.EtcdKeyAction;
 import mousio.etcd4j.responses.EtcdKeysResponse;
 import org.junit.Test;
 
-/** A client that begins at the leader, and goes on at the next node by itself. */
+/** A client that starts at the leader and fails over to the next node by itself. */
 public class Etcd4jFailover {
   @Test
   public void allGoesOnWhenTheLeaderIsKilled() throws Exception {
-    // A wait at the node that is killed would end with an error, so this one is at a follower.
+    // A wait on the killed node would end with an error, so this one uses a follower.
     try (EtcdClient etcd = new EtcdClient(Cluster.endpoints());
         EtcdClient follower = new EtcdClient(Cluster.endpoints()[2])) {
       long first = etcd.put("a", "1").send().get().node.modifiedIndex;

@@ -15,7 +15,7 @@ import mousio.etcd4j.responses.EtcdKeysResponse.EtcdNode;
 import org.junit.After;
 import org.junit.Test;
 
-/** What the README of etcd4j shows its users. */
+/** Tests the examples in etcd4j's README. */
 public class Etcd4jFeatures {
   private final EtcdClient etcd = new EtcdClient(Cluster.endpoints());
 

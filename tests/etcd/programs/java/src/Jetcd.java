@@ -16,7 +16,7 @@ import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import org.junit.After;
 
-/** A client of all three nodes for each test, and its calls with strings. */
+/** Gives each test a client of all three nodes, and helpers that take strings. */
 public abstract class Jetcd {
   final Client client = Client.builder().endpoints(Cluster.endpoints()).build();
   final KV kv = client.getKVClient();

@@ -9,7 +9,7 @@ import java.util.List;
 import java.util.concurrent.Future;
 import org.junit.Test;
 
-/** Hundreds of watches, a stream each, and a lease with a lock and the lead of an election. */
+/** Tests failover with hundreds of watch streams, and a lease with a lock and a leadership. */
 public class JetcdFailover extends Jetcd {
   private static final int WATCHES = 600;
 
@@ -29,7 +29,7 @@ public class JetcdFailover extends Jetcd {
     Cluster.killLeader();
 
     final Future<LockResponse> next = client.getLockClient().lock(bytes("held"), grant(600));
-    // When a younger lease with the same ttl has ended, the first lives by its renewals alone.
+    // Once a newer lease with the same ttl has expired, only renewals keep the first alive.
     put("seen/left", "2", grant(30));
     Cluster.soon("the lease that is left alone ends", () -> count("seen/left") == 0);
     assertEquals(

@@ -35,7 +35,7 @@ import java.util.concurrent.Future;
 import java.util.stream.Collectors;
 import org.junit.Test;
 
-/** Each of jetcd's clients, with the refusals that it tells apart. */
+/** Tests each of jetcd's clients, including the errors that it distinguishes. */
 public class JetcdFeatures extends Jetcd {
   private static Throwable refusal(Future<?> call) {
     return assertThrows(ExecutionException.class, () -> done(call)).getCause();
@@ -91,7 +91,7 @@ public class JetcdFeatures extends Jetcd {
 
     done(kv.compact(last));
     refused("required revision has been compacted", kv.compact(first));
-    // The watch may go to any node, and a read waits until its node knows what was before.
+    // The watch may use any node, and a read waits until its node has caught up.
     for (int node = 0; node < 3; node++) {
       assertEquals(1, count("past/"));
     }

@@ -13,7 +13,7 @@ import mousio.etcd4j.EtcdClient;
 import mousio.etcd4j.responses.EtcdAuthenticationException;
 import org.junit.Test;
 
-/** Both clients in the closed cluster of ../../test_passwords.py. */
+/** Tests both clients with authentication enabled by ../../test_passwords.py. */
 public class Passwords {
   @Test
   public void jetcd() throws Exception {
