@@ -301,14 +301,14 @@ mod tests {
             }),
             ("E1: an observed term is not in the log", |history, _| history.terms[0].session = "cid".into()),
             ("E1: guaranteed terms overlap", |history, _| {
-                history.terms[0].guaranteed_until = Duration::from_millis(170)
+                history.terms[0].guaranteed_until = Duration::from_millis(170);
             }),
             ("E1: token 8 was granted before 5", |history, _| {
-                history.terms[0].call = Duration::from_millis(160)
+                history.terms[0].call = Duration::from_millis(160);
             }),
             ("E2: no vacant event at revision 10", |_, log| drop(log.changes[4].events.pop())),
             ("E2: no elected event for Some(8) at revision 8", |_, log| {
-                drop(log.changes[2].events.remove(2))
+                drop(log.changes[2].events.remove(2));
             }),
             ("E2: an observer", |history, _| {
                 // The observer saw Ann's term, but missed the start of Bob's.
@@ -319,7 +319,7 @@ mod tests {
                 log.changes[2].events = vec![of("expired", "ann", Some(5)), of("vacant", "", None)];
             }),
             ("E3: a write with a stale token", |history, _| {
-                history.guarded_writes[0] = GuardedWrite { token: 5, revision: 9 }
+                history.guarded_writes[0] = GuardedWrite { token: 5, revision: 9 };
             }),
         ];
         for (expected, break_it) in cases {
