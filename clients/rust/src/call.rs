@@ -9,12 +9,18 @@ use coracle_api::Span;
 use reqwest::Method;
 use serde::Serialize;
 
+use crate::Error;
 use crate::escape::escape;
-use crate::transport::MAX_DURATION;
-use crate::{Error, Fence};
+use crate::fencing_token::Fence;
 
 /// The longest `wait` and heartbeat interval that a server accepts.
 pub(crate) const MAX_WAIT: Duration = Duration::from_mins(10);
+
+/// The longest single long poll. It bounds the time lost to a node that fails silently. The waiter keeps its position.
+pub(crate) const MAX_LONG_POLL: Duration = Duration::from_secs(10);
+
+/// Any longer duration means "indefinitely". It is capped to this, which can be added to an instant without overflow.
+pub(crate) const MAX_DURATION: Duration = Span::MAX.as_duration();
 
 /// An API request, independent of the node that it is sent to.
 #[derive(Clone)]

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use crate::backoff::Backoff;
 use crate::call::ApiCall;
 use crate::clock::BootInstant;
-use crate::keepalive::SessionLiveness;
+use crate::session_status::SessionLiveness;
 use crate::{Coracle, Error};
 
 pub(crate) use cancelled_call::{LINGER, send_or_undo};

@@ -13,13 +13,12 @@ use coracle_api::auth::Secret;
 use coracle_api::{self as api, Event, Limits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_DURATION};
+use crate::claim_target::ClaimTarget;
 use crate::cleanup::{PendingCleanups, ShutdownCleanup};
-use crate::recipes::lock::{ClaimTarget, LOCKS};
+use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
-use crate::transport::{
-    ApiResponse, CredentialSource, Credentials, MAX_DURATION, SharedTransport, Transport,
-};
+use crate::transport::{ApiResponse, CredentialSource, Credentials, SharedTransport, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
     Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,

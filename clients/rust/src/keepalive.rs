@@ -5,7 +5,6 @@
 
 mod loss_poll;
 mod renewal;
-mod status;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -18,26 +17,13 @@ use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
 use crate::call::ApiCall;
+use crate::claim_target::ClaimTarget;
 use crate::cleanup::{CleanupTask, RetryLimit};
 use crate::clock::{self, BootInstant};
-use crate::recipes::lock::ClaimTarget;
+use crate::session_status::{GrantToken, LocalSessionStatus, SessionLiveness, SessionState};
 use crate::{Coracle, Error, LossReason};
 
 use loss_poll::LossListener;
-pub(crate) use status::GrantToken;
-use status::LocalSessionStatus;
-
-/// The state of a session according to the local clock.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum SessionState {
-    /// Renewals are succeeding.
-    Active,
-    /// The last renewal failed or was [rejected](Session::refused). The session remains valid for
-    /// [`Session::valid_for`].
-    Suspended,
-    /// The session has ended permanently.
-    Lost(LossReason),
-}
 
 /// An open session that is renewed in the background. Clones share the session. Dropping the last clone closes it on a
 /// best-effort basis. Use [`Session::close`] to wait for confirmation.
@@ -65,20 +51,6 @@ struct KeepAliveState {
     renew_now: Notify,
     /// The number of callers that are waiting for a loss.
     listeners: watch::Sender<usize>,
-}
-
-/// Observes whether a session is alive, without keeping it open.
-#[derive(Debug, Clone)]
-pub(crate) struct SessionLiveness {
-    status: watch::Receiver<LocalSessionStatus>,
-    /// The runtime that renews the session.
-    pub runtime: Handle,
-}
-
-impl SessionLiveness {
-    pub fn is_alive(&self) -> bool {
-        self.status.borrow().loss(None).is_none()
-    }
 }
 
 impl Session {

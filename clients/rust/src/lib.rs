@@ -28,6 +28,7 @@
 mod auth;
 mod backoff;
 mod call;
+mod claim_target;
 mod cleanup;
 mod client;
 mod clock;
@@ -36,11 +37,13 @@ mod cluster;
 pub mod curl;
 mod error;
 mod escape;
+mod fencing_token;
 mod keepalive;
 mod kv;
 mod recipes;
 mod resumable_stream;
 mod session;
+mod session_status;
 mod transport;
 mod txn;
 mod watch;
@@ -54,7 +57,8 @@ pub use coracle_api as api;
 #[doc(hidden)]
 pub use curl::quote;
 pub use error::{Error, LossReason};
-pub use keepalive::{Session, SessionState};
+pub use fencing_token::Fence;
+pub use keepalive::Session;
 pub use kv::list::{History, List};
 pub use kv::{Delete, DeleteRange, Get, Kv, Put};
 pub use recipes::barrier::{Barrier, Enter};
@@ -63,7 +67,7 @@ pub use recipes::counter::{AddToCounter, Counter, SetCounter};
 pub use recipes::election::{Campaign, Elections};
 pub use recipes::fence::FencedResource;
 pub use recipes::group::{Group, Join, Membership};
-pub use recipes::guard::{ClaimGuard, Fence};
+pub use recipes::guard::ClaimGuard;
 pub use recipes::latch::Latch;
 pub use recipes::lock::{Acquire, Locks};
 pub use recipes::queue::{Job, Queue, SendMessage};
@@ -75,6 +79,7 @@ pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
 pub use session::{OpenSession, Sessions};
+pub use session_status::SessionState;
 pub use transport::ROTATION_GRACE;
 pub use transport::tls::TlsOptions;
 pub use txn::TxnBuilder;

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use bytes::Bytes;
-use coracle_api::{Code, Effect, Problem, Span};
+use coracle_api::{Code, Effect, Problem};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
@@ -31,11 +31,8 @@ pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
 pub(crate) use self::route::{Route, Routes};
 use crate::Error;
 use crate::backoff::Backoff;
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_DURATION};
 use crate::clock::BootInstant;
-
-/// Any longer duration means "indefinitely". It is capped to this, which can be added to an instant without overflow.
-pub(crate) const MAX_DURATION: Duration = Span::MAX.as_duration();
 
 const DECODED_SLASH_HINT: &str = "; the name contains a /, which was sent as %2F, and a proxy has probably decoded it. \
     Configure the proxy to forward the path unchanged, or use a name without /";

@@ -8,11 +8,10 @@ use std::time::Duration;
 use coracle_api::auth::{Login, Secret};
 
 use super::{Builder, Coracle};
+use crate::call::MAX_DURATION;
 use crate::client::endpoint::base_url;
 use crate::transport::tls::ReloadableTls;
-use crate::transport::{
-    CredentialRotation, CredentialSource, Credentials, FirstContact, MAX_DURATION, Routes, Transport,
-};
+use crate::transport::{CredentialRotation, CredentialSource, Credentials, FirstContact, Routes, Transport};
 use crate::{Error, TlsOptions};
 
 impl Builder {

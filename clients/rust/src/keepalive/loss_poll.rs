@@ -9,8 +9,7 @@ use reqwest::StatusCode;
 use tokio::sync::watch;
 
 use super::KeepAliveState;
-use crate::call::ApiCall;
-use crate::recipes::lock::MAX_LONG_POLL;
+use crate::call::{ApiCall, MAX_LONG_POLL};
 
 /// The delay before polling. A shorter hold needs no request, and a busy session is polled at most twice a second.
 const POLL_DELAY: Duration = Duration::from_millis(500);

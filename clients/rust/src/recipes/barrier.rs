@@ -6,11 +6,10 @@ use coracle_api as api;
 use coracle_api::SessionId;
 use reqwest::{Method, StatusCode};
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};
 use crate::escape::escape;
 use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
-use crate::recipes::lock::MAX_LONG_POLL;
 use crate::{Coracle, Error, Session, WatchBuilder};
 
 /// A handle to one barrier. All requests can fail with an [`Error`].

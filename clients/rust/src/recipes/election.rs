@@ -4,7 +4,7 @@ use coracle_api::{Election, Renewed, Resigned, SessionId, Value};
 use reqwest::Method;
 
 use crate::call::ApiCall;
-use crate::recipes::lock::{ClaimRoutes, ClaimTarget};
+use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::session::all_pages;
 use crate::{Acquire, ClaimGuard, Coracle, Error, WatchBuilder};
 

@@ -11,10 +11,9 @@ use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
 
 use crate::backoff::Backoff;
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::escape::escape;
 use crate::recipes::claim_handle::ClaimName;
-use crate::recipes::lock::MAX_LONG_POLL;
 use crate::recipes::rejections::RejectionTracker;
 use crate::transport::ROTATION_POLL;
 use crate::{Coracle, Error, LossReason, Session, WatchBuilder};

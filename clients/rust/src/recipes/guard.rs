@@ -1,52 +1,15 @@
-//! The guard of a granted lock, semaphore or election claim, and its fencing token.
+//! The guard of a granted lock, semaphore or election claim.
 
-use std::fmt;
 use std::future::Future;
 use std::time::Duration;
 
 use coracle_api::{Code, Mode};
 
-use crate::escape::escape;
-use crate::keepalive::GrantToken;
+use crate::claim_target::ClaimTarget;
+use crate::fencing_token::Fence;
 use crate::recipes::claim_handle::ClaimHandle;
-use crate::recipes::lock::ClaimTarget;
+use crate::session_status::GrantToken;
 use crate::{Error, LossReason, Session};
-
-/// A claim's name and fencing token. Attach it to the writes that the claim protects. They fail with 412 `fence_stale`
-/// once the claim is no longer held.
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[doc(alias = "fencing token")]
-pub struct Fence {
-    claim: String,
-    token: u64,
-}
-
-impl Fence {
-    /// Creates a fence from a claim, such as `locks/deploy`, and the fencing token of its grant.
-    #[must_use]
-    pub fn new(claim: impl Into<String>, token: u64) -> Self {
-        Self { claim: claim.into(), token }
-    }
-
-    #[must_use]
-    pub fn token(&self) -> u64 {
-        self.token
-    }
-
-    /// Returns the claim, such as `locks/deploy`.
-    #[must_use]
-    pub fn claim(&self) -> String {
-        self.claim.clone()
-    }
-}
-
-impl fmt::Display for Fence {
-    /// Formats the value of the `If-Held` header, with the name percent-encoded.
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (family, name) = self.claim.split_once('/').unwrap_or(("", &self.claim));
-        write!(f, "{family}/{}; token={}", escape(name.as_bytes()), self.token)
-    }
-}
 
 /// A held lock, semaphore permits or leadership. Dropping the guard releases the claim in the background.
 /// [`ClaimGuard::release`] waits for the release, and reports whether the claim was held until then.
@@ -170,16 +133,5 @@ impl ClaimGuard {
 
     fn loss_error(&self, reason: LossReason) -> Error {
         Error::ClaimLost { name: self.claim.name.clone(), reason }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_fence_as_a_header() {
-        assert_eq!(Fence::new("locks/deploy", 811).to_string(), "locks/deploy; token=811");
-        assert_eq!(Fence::new("locks/a/b; \u{e4}", 8).to_string(), "locks/a%2Fb%3B%20%C3%A4; token=8");
     }
 }

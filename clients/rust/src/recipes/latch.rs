@@ -5,9 +5,8 @@ use std::time::{Duration, Instant};
 use coracle_api as api;
 use reqwest::{Method, StatusCode};
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::escape::escape;
-use crate::recipes::lock::MAX_LONG_POLL;
 use crate::{Coracle, Error, WatchBuilder};
 
 /// A handle to one latch. All requests can fail with an [`Error`].

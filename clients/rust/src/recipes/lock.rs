@@ -9,59 +9,17 @@ use coracle_api::{
 };
 use reqwest::{Method, StatusCode};
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, MAX_LONG_POLL};
+use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};
 use crate::escape::escape;
-use crate::keepalive::GrantToken;
 use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
 use crate::session::all_pages;
+use crate::session_status::GrantToken;
 use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
-
-/// The longest single long poll. It bounds the time lost to a node that fails silently. The waiter keeps its position.
-pub(crate) const MAX_LONG_POLL: Duration = Duration::from_secs(10);
-
-/// A resource type that can be claimed, with the path segments of its routes.
-#[derive(Debug)]
-pub(crate) struct ClaimRoutes {
-    pub name: &'static str,
-    pub acquire_verb: &'static str,
-    pub release_verb: &'static str,
-}
 
 pub(crate) static LOCKS: ClaimRoutes =
     ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
-
-/// The object of a claim, such as one lock.
-#[derive(Debug, Clone)]
-pub(crate) struct ClaimTarget {
-    pub routes: &'static ClaimRoutes,
-    pub name: String,
-}
-
-impl ClaimTarget {
-    pub fn new(family: &'static ClaimRoutes, name: impl Into<String>) -> Self {
-        Self { routes: family, name: name.into() }
-    }
-
-    /// Returns the path of the operation `verb`, or of the object itself if `verb` is empty.
-    pub fn path(&self, verb: &str) -> String {
-        let slash = if verb.is_empty() { "" } else { "/" };
-        format!("/v1/{}/{}{slash}{verb}", self.routes.name, escape(self.name.as_bytes()))
-    }
-
-    /// Returns the call that releases the claim of `session`.
-    pub fn release(&self, session: SessionId) -> ApiCall {
-        ApiCall::write(Method::POST, self.path(self.routes.release_verb))
-            .query("session", session.to_string())
-    }
-}
-
-impl std::fmt::Display for ClaimTarget {
-    /// Formats the object as `type/name`, such as `locks/deploy`.
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}/{}", self.routes.name, self.name)
-    }
-}
 
 /// The fields that all grant responses have in common.
 #[derive(serde::Deserialize)]

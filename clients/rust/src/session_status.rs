@@ -3,18 +3,46 @@
 use std::collections::VecDeque;
 
 use coracle_api::{Hold, Lost, SessionRenewed};
+use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 
+use crate::LossReason;
+use crate::claim_target::ClaimTarget;
 use crate::clock::BootInstant;
-use crate::recipes::lock::ClaimTarget;
-use crate::{LossReason, SessionState};
 
 /// How many losses are kept for later subscribers. An older loss of a claim is still detected by its absence from the
 /// holds.
 const MAX_RECENT_LOSSES: usize = 1024;
 
+/// The state of a session according to the local clock.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum SessionState {
+    /// Renewals are succeeding.
+    Active,
+    /// The last renewal failed or was [rejected](Session::refused). The session remains valid for
+    /// [`Session::valid_for`].
+    Suspended,
+    /// The session has ended permanently.
+    Lost(LossReason),
+}
+
+/// Observes whether a session is alive, without keeping it open.
+#[derive(Debug, Clone)]
+pub(crate) struct SessionLiveness {
+    pub status: watch::Receiver<LocalSessionStatus>,
+    /// The runtime that renews the session.
+    pub runtime: Handle,
+}
+
+impl SessionLiveness {
+    pub fn is_alive(&self) -> bool {
+        self.status.borrow().loss(None).is_none()
+    }
+}
+
 #[derive(Debug)]
-pub(super) struct LocalSessionStatus {
+pub(crate) struct LocalSessionStatus {
     pub state: SessionState,
     pub valid_until: BootInstant,
     /// Why renewals are rejected. Unless a later one is accepted, the session ends with its validity.
