@@ -22,7 +22,8 @@ use tokio::time::{Instant, sleep};
 
 use self::admin_token_request::AdminTokenRequest;
 pub use self::admin_token_request::{is_admin_token_pending, request_admin_token};
-pub use self::initial_secrets::{read_token_file, resolve_peer_secret, write_bootstrap_request};
+pub use self::initial_secrets::{resolve_peer_secret, write_bootstrap_request};
+use crate::token_file::read_token_file;
 
 /// The interval between checks for a request. [`RETRY_INTERVAL`] is the pause between attempts to apply one.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -4,11 +4,13 @@
 mod auth;
 pub mod backup;
 mod bootstrap;
+mod error;
 mod lifecycle;
 mod runtime;
 mod signals;
 mod systemd;
 mod tls;
+mod token_file;
 mod trace_export;
 
 pub use auth::{is_admin_token_pending, request_admin_token};
@@ -17,7 +19,8 @@ pub use bootstrap::restore::{
 };
 pub use coracle_host::{Config, config, logging};
 pub use coracle_http::{JsonBody, document as openapi};
-pub use lifecycle::{RunError, Server, run};
+pub use error::RunError;
+pub use lifecycle::{Server, run};
 pub use runtime::serve;
 pub use systemd::NOTIFY_SOCKET;
 

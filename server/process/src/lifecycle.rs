@@ -3,16 +3,15 @@
 use std::future::Future;
 use std::net::SocketAddr;
 use std::pin::pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_app::App;
-use coracle_host::addresses::{self, AdvertisedAddresses};
+use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
-use coracle_host::config::{self, Config};
+use coracle_host::config::Config;
 use coracle_host::{file_limit, logging, memory};
 use coracle_http::{AllowedHosts, ClientListener, DelegatedRequest, HttpState, ProbeListener};
-use coracle_raft::node::{Node, Options, PartialSettings, StartError, StartMode};
+use coracle_raft::node::{Node, Options, PartialSettings, StartMode};
 use coracle_raft::transport::tls::Acceptor;
 use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
@@ -23,6 +22,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::auth;
 use crate::bootstrap::data_dir::DataDirState;
+use crate::error::RunError;
 use crate::signals::Signals;
 use crate::systemd::Systemd;
 use crate::tls::certificates::PortKind;
@@ -39,34 +39,7 @@ const PROCESS_EXIT_RESERVE: Duration = Duration::from_millis(600);
 /// Part of the stop reason that peers send to a removed member.
 const REMOVED: &str = "removed from the cluster";
 
-/// Why a server failed to start or stopped unexpectedly. `Display` says what to do.
-#[derive(Debug, thiserror::Error)]
-pub enum RunError {
-    #[error("{0}")]
-    Config(#[from] config::ConfigError),
-    #[error("cannot listen for clients on {address}: {reason}{}", addresses::bind_advice(reason))]
-    Listen { address: SocketAddr, reason: std::io::Error },
-    #[error("cannot listen for metrics on {address}: {reason}: see --metrics-listen")]
-    MetricsListen { address: SocketAddr, reason: std::io::Error },
-    #[error("cannot listen for etcd clients on {address}: {reason}: see --etcd-listen")]
-    EtcdListen { address: SocketAddr, reason: std::io::Error },
-    #[error("{0}")]
-    Tls(#[from] coracle_raft::transport::tls::TlsError),
-    #[error("{0}")]
-    Start(#[from] StartError),
-    #[error("cannot join the cluster: {0}")]
-    Join(String),
-    #[error("cannot bootstrap a cluster with authentication: {0}")]
-    AuthBootstrap(String),
-    #[error("the node stopped by itself: {0}")]
-    Stopped(Arc<str>),
-    #[error("cannot write the audit log: {reason} path={}", path.display())]
-    Audit { path: std::path::PathBuf, reason: std::io::Error },
-    #[error("cannot start threads: {0}")]
-    Threads(std::io::Error),
-}
-
-/// Run a server until `shutdown` resolves (or SIGTERM or SIGINT arrives), then drain and stop.
+/// Runs a server until `shutdown` resolves or SIGTERM or SIGINT arrives, then drains and stops it.
 ///
 /// # Errors
 /// See [`RunError`].

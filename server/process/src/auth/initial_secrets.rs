@@ -1,17 +1,17 @@
 //! Writes the files that a node needs to bootstrap a cluster with authentication enabled: the peer secret, the admin
 //! token and the request to install it.
 
-use std::fs::{self, DirBuilder, File};
+use std::fs::{self, DirBuilder};
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use coracle_api::auth::{Secret, is_misplaced};
 use coracle_app::auth::admin;
 use coracle_host::Config;
 
 use super::admin_token_request::{self, AdminTokenRequest, write_private};
 use crate::bootstrap::data_dir::DataDirState;
+use crate::token_file::read_token_file;
 
 /// The name of the initial member that generates the token if no member was given one.
 fn token_generator(config: &Config) -> &str {
@@ -20,20 +20,6 @@ fn token_generator(config: &Config) -> &str {
 
 fn is_bootstrapping(data_dir: &DataDirState, config: &Config) -> bool {
     matches!(data_dir, DataDirState::New) && config.join.is_empty()
-}
-
-/// Reads the access token in a file. Returns `None` if the file does not exist.
-pub fn read_token_file(file: &Path) -> Result<Option<Secret>, String> {
-    if is_misplaced(&file.to_string_lossy()) {
-        return Err("expected the path of a token file, but the value is itself a token".to_owned());
-    }
-    match File::open(file).and_then(Secret::read_token) {
-        Ok(token) if token.is_token() => Ok(Some(token)),
-        Ok(_) => Err("its content is not in the format that `coracle token draw` generates".to_owned()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(error.to_string()),
-    }
-    .map_err(|why| format!("cannot read a token from the file: {why} path={}", file.display()))
 }
 
 /// Uses `--default-peer-secret-file` if no other peer authentication is set, and generates the file for a new

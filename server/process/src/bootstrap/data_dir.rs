@@ -13,7 +13,7 @@ use coracle_raft::types::Member;
 use coracle_recipes::Recipes;
 
 use crate::bootstrap::join;
-use crate::lifecycle::RunError;
+use crate::error::RunError;
 
 /// The state of the data directory at startup.
 pub enum DataDirState {

@@ -147,7 +147,7 @@ impl JoinClient<'_> {
     fn token(&self) -> Result<Option<HeaderValue>, JoinFailure> {
         let (given, usual) = (self.0.join_token_file.as_ref(), self.0.admin_token_file.as_ref());
         let Some(file) = given.or(usual) else { return Ok(None) };
-        let Some(token) = crate::auth::read_token_file(file).map_err(JoinFailure::Permanent)? else {
+        let Some(token) = crate::token_file::read_token_file(file).map_err(JoinFailure::Permanent)? else {
             let absent = |file: &PathBuf| {
                 JoinFailure::Permanent(format!("--join-token-file does not exist path={}", file.display()))
             };

@@ -1,0 +1,34 @@
+//! The error that ends a server process.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use coracle_host::{addresses, config};
+use coracle_raft::node::StartError;
+
+/// Why a server failed to start or stopped unexpectedly. `Display` says what to do.
+#[derive(Debug, thiserror::Error)]
+pub enum RunError {
+    #[error("{0}")]
+    Config(#[from] config::ConfigError),
+    #[error("cannot listen for clients on {address}: {reason}{}", addresses::bind_advice(reason))]
+    Listen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for metrics on {address}: {reason}: see --metrics-listen")]
+    MetricsListen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for etcd clients on {address}: {reason}: see --etcd-listen")]
+    EtcdListen { address: SocketAddr, reason: std::io::Error },
+    #[error("{0}")]
+    Tls(#[from] coracle_raft::transport::tls::TlsError),
+    #[error("{0}")]
+    Start(#[from] StartError),
+    #[error("cannot join the cluster: {0}")]
+    Join(String),
+    #[error("cannot bootstrap a cluster with authentication: {0}")]
+    AuthBootstrap(String),
+    #[error("the node stopped by itself: {0}")]
+    Stopped(Arc<str>),
+    #[error("cannot write the audit log: {reason} path={}", path.display())]
+    Audit { path: std::path::PathBuf, reason: std::io::Error },
+    #[error("cannot start threads: {0}")]
+    Threads(std::io::Error),
+}
