@@ -1,14 +1,18 @@
-//! The few protobuf messages of etcd's API that are measured, encoded by hand so that the build needs no `protoc`.
+//! Encodes and decodes the few protobuf messages of etcd's API that the benchmark uses.
+//!
+//! This does not use `prost`, because time spent in the load generator distorts the measurements. `prost` would build
+//! an owned message for every entry and event in a response, whereas these functions borrow only the fields that are
+//! checked. The messages in `coracle-etcd` are not used either, so that the generator is independent of both servers.
 
 use anyhow::{Context, Result, bail};
 
-/// A message being written: field numbers are those of etcd's `rpc.proto`.
+/// A message that is being encoded. Field numbers are those of etcd's `rpc.proto`.
 #[derive(Default)]
 pub struct Message(Vec<u8>);
 
 impl Message {
     pub fn number(mut self, field: u8, value: u64) -> Self {
-        // proto3 leaves out what is zero.
+        // proto3 omits fields that are zero.
         if value != 0 {
             self.0.push(field << 3);
             self.varint(value);
