@@ -1,11 +1,14 @@
-//! Encodes the OTLP messages that trace export needs, and queues spans for the collector.
-//!
-//! Field numbers come from `opentelemetry/proto/trace/v1/trace.proto` and the files that it imports (ADR 0026).
+//! Encodes the OTLP messages that trace export needs, and queues spans for the collector (ADR 0026).
 
-mod protobuf;
+mod messages;
 mod queue;
 
-use protobuf::{Field, Message};
+use prost::Message;
+
+use messages::{
+    AnyValue, ExportTraceServiceRequest, ExportTraceServiceResponse, InstrumentationScope, KeyValue,
+    Resource, ResourceSpans, ScopeSpans, Span, Status, Value,
+};
 pub use queue::{SpanBatch, SpanQueue};
 
 /// One span. Times are nanoseconds since the Unix epoch.
@@ -35,79 +38,61 @@ pub enum AttributeValue<'a> {
     Seconds(f64),
 }
 
-const KIND_INTERNAL: u64 = 1;
-const KIND_SERVER: u64 = 2;
-const STATUS_ERROR: u64 = 2;
+const KIND_INTERNAL: i32 = 1;
+const KIND_SERVER: i32 = 2;
+const STATUS_ERROR: i32 = 2;
 const KNOWS_IF_PARENT_IS_REMOTE: u32 = 0x100;
 const PARENT_IS_REMOTE: u32 = 0x200;
 
 impl OtlpSpan<'_> {
-    /// Append it to the spans of a `ScopeSpans`.
+    /// Appends this span to `out`, encoded as an element of `ScopeSpans.spans`.
     pub fn write(&self, out: &mut Vec<u8>) {
-        Message(out).message(2, |span| {
-            span.bytes(1, &self.trace_id);
-            span.bytes(2, &self.id);
-            if !self.state.is_empty() {
-                span.text(3, self.state);
-            }
-            if let Some(parent) = &self.parent {
-                span.bytes(4, parent);
-            }
-            span.text(5, self.name);
-            span.number(6, if self.is_server { KIND_SERVER } else { KIND_INTERNAL });
-            span.fixed64(7, self.start);
-            span.fixed64(8, self.end);
-            for (name, value) in self.attributes {
-                span.message(9, |pair| attribute(pair, name, *value));
-            }
-            if self.has_failed {
-                span.message(15, |status| status.number(3, STATUS_ERROR));
-            }
-            let remote = if self.is_server && self.parent.is_some() { PARENT_IS_REMOTE } else { 0 };
-            span.fixed32(16, u32::from(self.flags) | KNOWS_IF_PARENT_IS_REMOTE | remote);
-        });
+        let remote = if self.is_server && self.parent.is_some() { PARENT_IS_REMOTE } else { 0 };
+        let span = Span {
+            trace_id: self.trace_id.into(),
+            id: self.id.into(),
+            trace_state: self.state.to_owned(),
+            parent_id: self.parent.map(Vec::from).unwrap_or_default(),
+            name: self.name.to_owned(),
+            kind: if self.is_server { KIND_SERVER } else { KIND_INTERNAL },
+            start_time_unix_nano: self.start,
+            end_time_unix_nano: self.end,
+            attributes: self.attributes.iter().map(|(name, value)| attribute(name, *value)).collect(),
+            status: self.has_failed.then_some(Status { code: STATUS_ERROR }),
+            flags: u32::from(self.flags) | KNOWS_IF_PARENT_IS_REMOTE | remote,
+        };
+        // Encoding fails only if the buffer is full, and a `Vec` grows.
+        let _ = ScopeSpans { scope: None, span: Some(span) }.encode(out);
     }
 }
 
-fn attribute(pair: &mut Message<'_>, name: &str, value: AttributeValue<'_>) {
-    pair.text(1, name);
-    pair.message(2, |any| match value {
-        AttributeValue::Text(text) => any.text(1, text),
-        AttributeValue::Flag(flag) => any.number(2, flag.into()),
-        AttributeValue::Count(count) => any.number(3, count),
-        AttributeValue::Seconds(seconds) => any.fixed64(4, seconds.to_bits()),
-    });
+fn attribute(name: &str, value: AttributeValue<'_>) -> KeyValue {
+    let value = match value {
+        AttributeValue::Text(text) => Value::String(text.to_owned()),
+        AttributeValue::Flag(flag) => Value::Bool(flag),
+        AttributeValue::Count(count) => Value::Int(count.cast_signed()),
+        AttributeValue::Seconds(seconds) => Value::Double(seconds),
+    };
+    KeyValue { key: name.to_owned(), value: Some(AnyValue { value: Some(value) }) }
 }
 
-/// Encodes an `ExportTraceServiceRequest` from resource attributes and [encoded](Span::write) spans.
+/// Encodes an `ExportTraceServiceRequest` from resource attributes and [encoded](OtlpSpan::write) spans.
 #[must_use]
 pub fn request(resource: &[(String, String)], spans: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(spans.len() + 512);
-    Message(&mut out).message(1, |of_resource| {
-        of_resource.message(1, |attributes| {
-            for (name, value) in resource {
-                attributes.message(1, |pair| attribute(pair, name, AttributeValue::Text(value)));
-            }
-        });
-        of_resource.message(2, |of_scope| {
-            of_scope.message(1, |scope| {
-                scope.text(1, "coracle");
-                scope.text(2, env!("CARGO_PKG_VERSION"));
-            });
-            of_scope.0.extend_from_slice(spans);
-        });
-    });
-    out
+    let scope = InstrumentationScope { name: "coracle".into(), version: env!("CARGO_PKG_VERSION").into() };
+    let mut scope_spans = ScopeSpans { scope: Some(scope), span: None }.encode_to_vec();
+    scope_spans.extend_from_slice(spans);
+    let attributes =
+        resource.iter().map(|(name, value)| attribute(name, AttributeValue::Text(value))).collect();
+    let resource_spans =
+        ResourceSpans { resource: Some(Resource { attributes }), scope_spans: vec![scope_spans] };
+    ExportTraceServiceRequest { resource_spans: vec![resource_spans] }.encode_to_vec()
 }
 
 /// The number of spans that an `ExportTraceServiceResponse` rejects, and the reason. `None` if it accepts all of them.
 #[must_use]
 pub fn rejected(response: &[u8]) -> Option<(u64, String)> {
-    let Field::Bytes(partial) = protobuf::field(response, 1)? else { return None };
-    let Field::Number(spans @ 1..) = protobuf::field(partial, 1)? else { return None };
-    let why = match protobuf::field(partial, 2) {
-        Some(Field::Bytes(why)) => String::from_utf8_lossy(why).into_owned(),
-        _ => String::new(),
-    };
-    Some((spans, why))
+    let partial = ExportTraceServiceResponse::decode(response).ok()?.partial_success?;
+    (partial.rejected_spans > 0)
+        .then(|| (partial.rejected_spans, String::from_utf8_lossy(&partial.error_message).into_owned()))
 }
