@@ -1,9 +1,10 @@
 //! Names key and signature algorithms, for error messages about unsupported ones.
 
 use rustls::pki_types::alg_id;
+use x509_parser::asn1_rs::Tag;
 
 use crate::Facts;
-use crate::der::{OID, elements, sequence};
+use crate::der::{elements, has_type, sequence};
 use crate::ecdsa::ALGORITHMS;
 
 const EC_KEY: &str = "1.2.840.10045.2.1";
@@ -36,7 +37,8 @@ const NAMES: [(&str, &str); 23] = [
 
 /// The name of the algorithm in the content of an `AlgorithmIdentifier`, or its OID.
 pub(crate) fn name(identifier: &[u8]) -> String {
-    let mut oids = elements(identifier).take_while(|(tag, _)| *tag == OID).map(|(_, oid)| dotted(oid));
+    let mut oids =
+        elements(identifier).take_while(|field| has_type(field, Tag::Oid)).map(|oid| dotted(oid.data));
     let named = |oid: String| match NAMES.iter().find(|(known, _)| *known == oid) {
         Some((_, name)) => (*name).to_owned(),
         None => format!("OID {oid}"),
@@ -58,12 +60,11 @@ impl Facts<'_> {
     /// Describes the certificate's key if no signature by it can be verified, for example `ECDSA on secp256k1`.
     #[must_use]
     pub fn unsupported_key(&self) -> Option<String> {
-        let mut parts = elements(self.key);
-        let (identifier, key) = (parts.next()?.1, parts.next()?.1.strip_prefix(&[0])?);
+        let (identifier, key) = (self.key_algorithm, self.key?);
         if *alg_id::RSA_ENCRYPTION != *identifier {
             return (!is_supported_key(identifier)).then(|| name(identifier));
         }
-        let (_, modulus) = elements(sequence(key)?).next()?;
+        let modulus = elements(sequence(key)?).next()?.data;
         let bits = modulus.iter().skip_while(|byte| **byte == 0).count() * 8;
         (!(2048..=8192).contains(&bits)).then(|| format!("RSA with {bits} bits"))
     }

@@ -4,6 +4,7 @@
 //! It knows nothing about sockets or command-line flags. rustls does the cryptography and chain building (ADR 0023).
 
 mod algorithm;
+mod certificate;
 mod der;
 mod ecdsa;
 mod identity;
@@ -12,6 +13,8 @@ mod pinned;
 mod refusal;
 mod revoked;
 mod secret;
+#[cfg(test)]
+mod tests;
 mod trust;
 mod verifier;
 
@@ -20,7 +23,7 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-pub use der::{Facts, Role};
+pub use certificate::{Facts, Role};
 pub use identity::Identity;
 pub use pem::certificates;
 pub use refusal::Refusal;

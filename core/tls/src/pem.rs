@@ -6,10 +6,12 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::der::{self, Facts, Role};
+use crate::certificate::{Facts, Role, trusted_for};
 use crate::{TlsError, unusable};
 
 pub(crate) const LIST: &str = "the revocation list";
+/// The first byte of a DER file.
+const DER_SEQUENCE: u8 = 0x30;
 const BEGIN: &str = "-----BEGIN ";
 const ENCRYPTED: &str = "it is encrypted: remove the passphrase with `openssl pkey -in FILE -out plain.key`";
 
@@ -25,7 +27,7 @@ pub fn certificates(path: &Path, role: Role) -> Result<Vec<CertificateDer<'stati
             if matches!(section.label, "CERTIFICATE" | "X509 CERTIFICATE" | "TRUSTED CERTIFICATE") {
                 let bytes = section.bytes()?;
                 Facts::of(&bytes).ok_or_else(|| section.damaged())?;
-                found.extend(der::trusted_for(role, &bytes).map(|der| der.to_vec().into()));
+                found.extend(trusted_for(role, &bytes).map(|der| der.to_vec().into()));
             }
         }
         if found.is_empty() && Facts::of(bytes).is_some() {
@@ -56,7 +58,7 @@ pub(crate) fn revocations(path: &Path) -> Result<Vec<Vec<u8>>, TlsError> {
         let lists = sections(&text).filter(|section| section.label == "X509 CRL");
         match lists.map(|section| section.bytes()).collect::<Result<Vec<_>, _>>()? {
             lists if !lists.is_empty() => Ok(lists),
-            _ if bytes.first() == Some(&der::SEQUENCE) => Ok(vec![bytes.to_vec()]),
+            _ if bytes.first() == Some(&DER_SEQUENCE) => Ok(vec![bytes.to_vec()]),
             _ => Err(describe_contents(&text)),
         }
     })

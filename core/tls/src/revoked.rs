@@ -1,150 +1,150 @@
-//! Revocation lists (RFC 5280, 5): the certificates that their authorities have taken back.
+//! Reads certificate revocation lists (CRLs, RFC 5280 section 5), and checks certificates against them.
 //!
-//! rustls could judge them, but only within a handshake: open connections would go unjudged, and a list with a bad signature
-//! would be taken and then refuse everybody. So a list is verified once, when it is read. One that is past its next update
-//! stays in force, and an authority without a list has revoked nothing.
+//! rustls can check CRLs, but only during a handshake. Open connections would not be checked, and a CRL with a bad
+//! signature would load and then reject every client. This module therefore verifies a CRL once, when it is read. A CRL
+//! that is past its next update stays in force, and a CA without a CRL has revoked nothing.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use rustls::pki_types::CertificateDer;
+use x509_parser::asn1_rs::Tag;
+use x509_parser::oid_registry::{OID_X509_EXT_DELTA_CRL_INDICATOR, OID_X509_EXT_ISSUER};
+use x509_parser::parse_x509_crl;
+use x509_parser::revocation_list::TbsCertList;
 
-use crate::der::{self, SEQUENCE, element, elements, sequence};
+use crate::der::{self, elements, sequence};
 use crate::{Facts, TlsError, pem, provider, unusable};
 
-const INTEGER: u8 = 0x02;
-const TIMES: [u8; 2] = [0x17, 0x18];
-const EXTENSIONS: u8 = 0xa0;
-const DELTA: &[u8] = &[0x55, 0x1d, 0x1b];
-const OTHER_ISSUER: &[u8] = &[0x55, 0x1d, 0x1d];
-
-const DAMAGED: &str = "it is damaged or cut short";
-const PARTIAL: &str = "it is a delta or an indirect list: give the full one of each authority";
+const DAMAGED: &str = "it is damaged or truncated";
+const PARTIAL: &str = "it is a delta or indirect CRL: use the full CRL of each CA";
 const UNSIGNED: &str =
-    "none of the trusted authorities has signed it; an intermediate one must be in their file, too";
+    "it is not signed by a trusted CA; if an intermediate CA signed it, add that CA to the CA file";
 
-/// The lists of a file. The default has none.
+/// The revocation lists in a file. The default value has none.
 #[derive(Debug, Default)]
 pub struct Revoked {
-    lists: Vec<List>,
-    /// Subjects of authorities that are trusted by their file and revoked all the same: clients need not show those.
+    lists: Vec<Crl>,
+    /// The subjects of CAs that are in the trust store but revoked. Clients can omit such a CA from their chain.
     authorities: Vec<Vec<u8>>,
 }
 
 #[derive(Debug)]
-struct List {
+struct Crl {
     issuer: Vec<u8>,
-    /// Tells two authorities of one name apart.
-    issuer_key: Option<Vec<u8>>,
+    /// Distinguishes CAs that have the same name.
+    issuer_key_id: Option<Vec<u8>>,
     next_update: Option<u64>,
-    /// Since when each is revoked.
+    /// The revocation time of each serial number.
     serials: BTreeMap<Vec<u8>, u64>,
 }
 
 impl Revoked {
+    /// Reads the revocation lists in a file, and verifies them against the CAs in `trusted`.
+    ///
     /// # Errors
-    /// The file cannot be read, or holds a list that none of these authorities has signed.
+    /// If the file cannot be read, or contains a list that is damaged, partial or not signed by one of these CAs.
     pub fn read(path: &Path, trusted: &[CertificateDer<'_>]) -> Result<Self, TlsError> {
         let authorities: Vec<_> =
             trusted.iter().filter_map(|one| Facts::of(one)).filter(Facts::is_authority).collect();
-        let lists = pem::revocations(path)?.into_iter().map(|bytes| List::read(&bytes, &authorities));
+        let lists = pem::revocations(path)?.into_iter().map(|bytes| Crl::read(&bytes, &authorities));
         let lists = lists.collect::<Result<_, _>>().map_err(|reason| unusable(pem::LIST, path, reason))?;
         let mut revoked = Self { lists, authorities: Vec::new() };
-        let gone = authorities.iter().filter(|one| revoked.lists.iter().any(|list| list.has(one)));
-        revoked.authorities = gone.map(|one| one.subject.to_vec()).collect();
+        let revoked_cas = authorities.iter().filter(|ca| revoked.lists.iter().any(|list| list.contains(ca)));
+        revoked.authorities = revoked_cas.map(|ca| ca.subject.to_vec()).collect();
         Ok(revoked)
     }
 
-    /// Whether one of the certificates that somebody has shown is revoked.
+    /// Whether any of the presented certificates is revoked. Items that are not certificates are ignored.
     #[must_use]
     pub fn any<'a>(&self, presented: impl IntoIterator<Item = &'a CertificateDer<'a>>) -> bool {
         !self.is_without_lists()
-            && presented.into_iter().filter_map(|one| Facts::of(one)).any(|one| {
-                self.lists.iter().any(|list| list.has(&one))
-                    || self.authorities.iter().any(|gone| gone == one.issuer)
-            })
+            && presented.into_iter().filter_map(|one| Facts::of(one)).any(|one| self.contains(&one))
     }
 
+    /// Whether this certificate or its issuer is revoked.
+    pub(crate) fn contains(&self, certificate: &Facts<'_>) -> bool {
+        self.lists.iter().any(|list| list.contains(certificate))
+            || self.authorities.iter().any(|subject| subject == certificate.issuer)
+    }
+
+    /// Whether no revocation list is loaded.
     #[must_use]
     pub fn is_without_lists(&self) -> bool {
         self.lists.is_empty()
     }
 
-    /// When the first of the lists was to be replaced, in seconds of the Unix epoch.
+    /// Returns the earliest next update of any list, in seconds since the Unix epoch.
     #[must_use]
     pub fn next_update(&self) -> Option<u64> {
         self.lists.iter().filter_map(|list| list.next_update).min()
     }
 
-    /// Each serial number, and since when it is revoked.
+    /// Returns each revoked serial number with its revocation time, in seconds since the Unix epoch.
     pub fn entries(&self) -> impl Iterator<Item = (&[u8], u64)> {
         self.lists.iter().flat_map(|list| &list.serials).map(|(serial, since)| (&serial[..], *since))
     }
 }
 
-impl List {
+impl Crl {
     fn read(bytes: &[u8], authorities: &[Facts<'_>]) -> Result<Self, &'static str> {
-        let signed = Signed::of(bytes).ok_or(DAMAGED)?;
-        let (mut list, is_partial) = Self::of(signed.text).ok_or(DAMAGED)?;
-        let issuer = authorities.iter().find(|one| one.subject == list.issuer && signed.is_by(one).is_some());
-        list.issuer_key = issuer.ok_or(UNSIGNED)?.own_key().map(<[u8]>::to_vec);
-        if is_partial { Err(PARTIAL) } else { Ok(list) }
+        let Ok(([], parsed)) = parse_x509_crl(bytes) else { return Err(DAMAGED) };
+        let (list, signed) = (&parsed.tbs_cert_list, Signature::of(bytes).ok_or(DAMAGED)?);
+        let issuer = authorities
+            .iter()
+            .find(|ca| ca.subject == signed.issuer && signed.verifies(list.as_ref(), ca))
+            .ok_or(UNSIGNED)?;
+        if is_partial(list) {
+            return Err(PARTIAL);
+        }
+        let serials = (list.revoked_certificates.iter())
+            .map(|entry| (entry.raw_serial().to_vec(), der::unix_seconds(entry.revocation_date)));
+        Ok(Self {
+            issuer: issuer.subject.to_vec(),
+            issuer_key_id: issuer.subject_key_id().map(<[u8]>::to_vec),
+            next_update: list.next_update.map(der::unix_seconds),
+            serials: serials.collect(),
+        })
     }
 
-    /// With whether it is not the whole list of its signer.
-    fn of(text: &[u8]) -> Option<(Self, bool)> {
-        let mut fields = elements(sequence(text)?).peekable();
-        fields.next_if(|(tag, _)| *tag == INTEGER);
-        // Behind the signature algorithm, and before the time at which it was made.
-        let issuer = fields.nth(1)?.1.to_vec();
-        der::time(fields.next()?.1)?;
-        let next_update = match fields.next_if(|(tag, _)| TIMES.contains(tag)) {
-            Some((_, time)) => Some(der::time(time)?),
-            None => None,
-        };
-        let (mut serials, mut is_partial) = (BTreeMap::new(), false);
-        let mut entries = fields.next_if(|(tag, _)| *tag == SEQUENCE).map_or(&[][..], |(_, entries)| entries);
-        while !entries.is_empty() {
-            let (_, entry, rest) = element(entries)?;
-            let mut parts = elements(entry);
-            serials.insert(parts.next()?.1.to_vec(), der::time(parts.next()?.1)?);
-            is_partial |= parts.any(|(_, extensions)| der::value(extensions, OTHER_ISSUER).is_some());
-            entries = rest;
-        }
-        if let Some((tag, extensions)) = fields.next() {
-            is_partial |= der::value(sequence(extensions).filter(|_| tag == EXTENSIONS)?, DELTA).is_some();
-        }
-        Some((Self { issuer, issuer_key: None, next_update, serials }, is_partial))
-    }
-
-    fn has(&self, certificate: &Facts<'_>) -> bool {
-        let keys = self.issuer_key.as_deref().zip(certificate.issuer_key());
+    fn contains(&self, certificate: &Facts<'_>) -> bool {
+        let key_ids = self.issuer_key_id.as_deref().zip(certificate.authority_key_id());
         self.issuer == certificate.issuer
-            && keys.is_none_or(|(ours, its)| ours == its)
+            && key_ids.is_none_or(|(of_list, of_certificate)| of_list == of_certificate)
             && self.serials.contains_key(certificate.serial)
     }
 }
 
-struct Signed<'a> {
-    text: &'a [u8],
-    algorithm: &'a [u8],
-    signature: &'a [u8],
+/// Whether this is a delta CRL, or an indirect CRL with entries for other issuers.
+fn is_partial(list: &TbsCertList<'_>) -> bool {
+    der::extension(list.extensions(), &OID_X509_EXT_DELTA_CRL_INDICATOR).is_some()
+        || (list.revoked_certificates.iter())
+            .any(|entry| der::extension(entry.extensions(), &OID_X509_EXT_ISSUER).is_some())
 }
 
-impl<'a> Signed<'a> {
-    fn of(bytes: &'a [u8]) -> Option<Self> {
-        let (SEQUENCE, all, []) = element(bytes)? else { return None };
-        let (_, _, behind) = element(all)?;
-        let mut rest = elements(behind);
-        let (algorithm, signature) = (rest.next()?.1, rest.next()?.1.strip_prefix(&[0])?);
-        Some(Self { text: &all[..all.len() - behind.len()], algorithm, signature })
+/// A CRL's issuer and signature as raw bytes, which is the form that [`Facts`] and rustls use.
+struct Signature<'a> {
+    issuer: &'a [u8],
+    algorithm: &'a [u8],
+    value: &'a [u8],
+}
+
+impl<'a> Signature<'a> {
+    fn of(crl: &'a [u8]) -> Option<Self> {
+        let mut parts = elements(sequence(crl)?).map(|part| part.data);
+        let (list, algorithm, value) = (parts.next()?, parts.next()?, parts.next()?.strip_prefix(&[0])?);
+        // The issuer follows the optional version and the signature algorithm.
+        let issuer = elements(list).skip_while(|field| der::has_type(field, Tag::Integer)).nth(1)?.data;
+        Some(Self { issuer, algorithm, value })
     }
 
-    fn is_by(&self, authority: &Facts<'_>) -> Option<()> {
-        let mut parts = elements(authority.key);
-        let (kind, key) = (parts.next()?.1, parts.next()?.1.strip_prefix(&[0])?);
-        let all = provider().signature_verification_algorithms.all.iter();
-        all.filter(|one| *one.signature_alg_id() == *self.algorithm && *one.public_key_alg_id() == *kind)
-            .find_map(|one| one.verify_signature(key, self.text, self.signature).ok())
+    /// Whether this is a valid signature of `message` by the key of `ca`.
+    fn verifies(&self, message: &[u8], ca: &Facts<'_>) -> bool {
+        let Some(key) = ca.key else { return false };
+        provider().signature_verification_algorithms.all.iter().any(|algorithm| {
+            *algorithm.signature_alg_id() == *self.algorithm
+                && *algorithm.public_key_alg_id() == *ca.key_algorithm
+                && algorithm.verify_signature(key, message, self.value).is_ok()
+        })
     }
 }

@@ -16,12 +16,22 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 
 use crate::{Facts, Revoked, Role};
 
-fn check_not_revoked(
+pub(crate) fn check_not_revoked(
     revoked: &Revoked,
     presented: &CertificateDer<'_>,
     chain: &[CertificateDer<'_>],
 ) -> Result<(), Error> {
-    if revoked.any(chain.iter().chain([presented])) { Err(CertificateError::Revoked.into()) } else { Ok(()) }
+    if revoked.is_without_lists() {
+        return Ok(());
+    }
+    for certificate in chain.iter().chain([presented]) {
+        // rustls may accept a certificate that cannot be parsed here. It must not escape the revocation check.
+        let facts = Facts::of(certificate).ok_or(CertificateError::BadEncoding)?;
+        if revoked.contains(&facts) {
+            return Err(CertificateError::Revoked.into());
+        }
+    }
+    Ok(())
 }
 
 fn check(listed: &[u8], role: Role, time: UnixTime) -> Result<Facts<'_>, CertificateError> {

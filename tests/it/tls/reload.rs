@@ -147,7 +147,7 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
 
     for (name, bytes, why) in [
         ("tls-client-ca", Some(read(&ca.file())[..200].to_vec()), "truncated"),
-        ("tls-client-crl", Some(read(&other.revoke(&[]))), "none of the trusted authorities"),
+        ("tls-client-crl", Some(read(&other.revoke(&[]))), "not signed by a trusted CA"),
         ("tls-key", None, "No such file"),
     ] {
         let (file, before) = (scene.file(name), read(&scene.file(name)));

@@ -89,7 +89,7 @@ fn only_whole_lists_of_trusted_authorities_are_taken() {
     let [ours, alike] = ["ours", "ours"].map(|name| authority(name, 1, None));
     let pem = list(&[7], &ours).pem().unwrap();
     for (text, why) in [
-        (list(&[], &alike).pem().unwrap(), "none of the trusted authorities"),
+        (list(&[], &alike).pem().unwrap(), "not signed by a trusted CA"),
         (pem.clone() + &pem[..100], "truncated"),
         (ours.pem(), "holds CERTIFICATE"),
         (String::new(), "is empty"),
