@@ -42,7 +42,7 @@ def open_doors(container):
 def assert_closed(containers):
     for container in containers:
         assert container.status_of(7070, "/v1/kv/color") == 401
-        assert open_doors(container) == [] and "OPEN" not in container.log.read_text()
+        assert open_doors(container) == [] and "authentication is disabled" not in container.log.read_text()
 
 
 def token_in(file):

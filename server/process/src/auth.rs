@@ -44,8 +44,8 @@ pub fn start(app: &App, node: &Node, tasks: &mut JoinSet<()>) {
     tasks.spawn(warn_after_catching_up(app.clone(), node.clone()));
 }
 
-fn warn_unauthenticated(door: &exposure::PortExposure) {
-    tracing::warn!(door = door.name, "OPEN: {door}");
+fn warn_unauthenticated(port: &exposure::PortExposure) {
+    tracing::warn!(door = port.name, "authentication is disabled. {port}");
 }
 
 async fn warn_after_catching_up(app: App, node: Node) {

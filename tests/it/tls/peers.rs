@@ -312,9 +312,12 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
         assert!(output.status.success() && answers.starts_with("ok\n[+]"), "{output:?} {log}");
         let metric = format!("coracle_open{{door=\"peers\"}} {}", u8::from(remedy.is_some()));
         assert!(answers.contains(&metric), "{answers}");
-        for (text, mark) in
-            [(&*log, "OPEN"), (&answers, "[!]peers open"), (&answers, "WARNING"), (&answers, "Warning:")]
-        {
+        for (text, mark) in [
+            (&*log, "authentication is disabled"),
+            (&answers, "[!]peers open"),
+            (&answers, "WARNING"),
+            (&answers, "Warning:"),
+        ] {
             let line = text.lines().find(|line| line.contains(mark) && line.contains("peer port"));
             assert_eq!(
                 line.map(|line| line.contains(remedy.unwrap_or_default())),
