@@ -29,7 +29,7 @@ fn methods() -> Vec<(&'static str, &'static str, bool)> {
     let rows = source.split_once("\nmethods! {\n").unwrap().1.lines().take_while(|line| *line != "}");
     let row = |line: &'static str| {
         let parts: Vec<_> = line.split('"').collect();
-        (parts[1], parts[3], parts[4].starts_with(" once"))
+        (parts[1], parts[3], parts[4].starts_with(" unary"))
     };
     rows.map(row).collect()
 }
