@@ -7,6 +7,7 @@ use bytes::Bytes;
 use coracle_app::request::objects::aside;
 use coracle_app::{AdmissionSlot, ApiError, Caller, etcd};
 use coracle_store::Revision;
+use futures::stream::BoxStream;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -14,14 +15,16 @@ use crate::auth::EtcdCaller;
 use crate::auth::response_guard::AuditDetail;
 use crate::errors;
 use crate::wire::kv::TxnRequest;
-use crate::wire::{Header, Message, count};
+use crate::wire::{Header, MESSAGE_BYTES, Message, count};
 
 /// Maximum size of a write request, the same as in etcd.
 pub const MAX_WRITE_BYTES: usize = 1536 * 1024;
-/// Maximum size of any request message.
-pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
 
 pub type GrpcResult<T> = Result<T, Status>;
+
+/// A stream of messages in the encoding of their call. It ends at the first error.
+pub type EncodedRequests = BoxStream<'static, GrpcResult<Bytes>>;
+pub type EncodedResponses = BoxStream<'static, GrpcResult<Vec<u8>>>;
 
 /// The encoding of a call's request and response messages.
 #[derive(Debug, Clone, Copy)]

@@ -8,8 +8,7 @@ use http::HeaderMap;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tonic::Status;
 
-use crate::call::GrpcResult;
-use crate::methods::EncodedResponses;
+use crate::call::{EncodedResponses, GrpcResult};
 
 /// The deadline of a call that arrives now. A malformed header sets none.
 pub fn from_headers(headers: &HeaderMap) -> Option<Instant> {

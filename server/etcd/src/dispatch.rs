@@ -1,7 +1,6 @@
 //! Runs one v3 call for gRPC or the JSON gateway: admission, authentication, the handler, and the final checks.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::Code;
@@ -14,14 +13,11 @@ use tonic::Status;
 
 use crate::auth::response_guard::{AuditDetail, ResponseGuard, revoked_status, while_authorized};
 use crate::auth::{EtcdCaller, MethodAccess};
-use crate::call::{EtcdCall, GrpcResult, MessageEncoding, OrStatus};
-use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod, MethodHandler};
-use crate::request_body::BodyReservation;
+use crate::call::{EncodedRequests, EncodedResponses, EtcdCall, GrpcResult, MessageEncoding, OrStatus};
+use crate::methods::{EtcdMethod, MethodHandler};
+use crate::request_body::{BodyReservation, REJECTED_BODY_TIMEOUT};
 use crate::services::watch;
 use crate::{deadline, errors};
-
-/// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
-pub const REJECTED_BODY_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A call whose headers have been parsed and whose body has not been read.
 pub struct IncomingCall {

@@ -1,4 +1,4 @@
-//! Maps a [`Fault`] to etcd's errors.
+//! Maps a [`ApiError`] to etcd's errors.
 //!
 //! The texts must match etcd's byte for byte: clients compare them, and decide from them whether to retry a write.
 
@@ -13,7 +13,7 @@ use http::StatusCode;
 use tonic::Code as Grpc;
 use tonic::Status;
 
-use crate::call::MESSAGE_BYTES;
+use crate::wire::MESSAGE_BYTES;
 
 pub const COMPACTED: &str = "etcdserver: mvcc: required revision has been compacted";
 pub const NO_LEASE: &str = "etcdserver: requested lease not found";

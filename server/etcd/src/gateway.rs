@@ -15,14 +15,12 @@ use http_body_util::BodyExt;
 use serde_json::json;
 use tonic::Status;
 
-use crate::call::{GrpcResult, MessageEncoding, OrStatus};
+use crate::call::{EncodedRequests, EncodedResponses, GrpcResult, MessageEncoding, OrStatus};
 use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors::{cause, http_status};
-use crate::http_message::{
-    Request, Response, full_response, read_body, streaming_response, with_retry_after,
-};
-use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod};
-use crate::request_body::{BodyReservation, MeteredBody};
+use crate::http_message::{Response, full_response, streaming_response, with_retry_after};
+use crate::methods::EtcdMethod;
+use crate::request_body::{BodyReservation, MeteredBody, Request, read_body};
 
 pub const JSON: &str = "application/json";
 

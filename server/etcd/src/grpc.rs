@@ -15,12 +15,13 @@ use tonic::codec::{BufferSettings, Codec, CompressionEncoding, DecodeBuf, Decode
 use tonic::server::{Grpc, StreamingService};
 use tonic::{Code, Status, Streaming};
 
-use crate::call::{GrpcResult, MESSAGE_BYTES, MessageEncoding};
+use crate::call::{EncodedRequests, EncodedResponses, GrpcResult, MessageEncoding};
 use crate::dispatch::{CallBody, CallResponse, IncomingCall};
 use crate::errors;
-use crate::http_message::{Request, Response};
-use crate::methods::{EncodedRequests, EncodedResponses, EtcdMethod};
-use crate::request_body::BodyReservation;
+use crate::http_message::Response;
+use crate::methods::EtcdMethod;
+use crate::request_body::{BodyReservation, Request};
+use crate::wire::MESSAGE_BYTES;
 
 pub async fn respond(
     app: App,

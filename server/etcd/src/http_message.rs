@@ -1,26 +1,18 @@
-//! The HTTP request and response types that the etcd APIs exchange with a connection, and functions for their bodies.
+//! The HTTP body and response types of the etcd APIs, and functions that build responses.
 
 use std::error::Error;
 
 use bytes::Bytes;
 use coracle_api::Code;
-use coracle_app::error::rejection::too_large;
 use coracle_app::request::body_budget::Packed;
 use coracle_app::{ApiError, App};
 use futures::{Stream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
 use http_body_util::combinators::UnsyncBoxBody;
-use http_body_util::{BodyExt, Full, LengthLimitError, Limited, StreamBody};
-use tonic::Status;
-
-use crate::request_body::MeteredBody;
-
-/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts, in base64 or percent-encoding.
-pub const BODY_BYTES: usize = 4 * 1024 * 1024;
+use http_body_util::{BodyExt, Full, StreamBody};
 
 pub type Body = UnsyncBoxBody<Bytes, Box<dyn Error + Send + Sync>>;
-pub type Request = http::Request<MeteredBody>;
 pub type Response = http::Response<Body>;
 
 /// A response with a complete body.
@@ -66,28 +58,4 @@ fn with_content_type(content_type: &'static str, body: Body) -> Response {
     let mut response = Response::new(body);
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     response
-}
-
-/// Reads a whole body of at most [`BODY_BYTES`] within `--body-timeout`.
-pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> {
-    let broken =
-        |how: &str| ApiError::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
-    let collected = Limited::new(body, BODY_BYTES).collect();
-    match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
-        Ok(Ok(body)) => Ok(body.to_bytes()),
-        Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(too_large("body_bytes", BODY_BYTES as u64, None))
-        }
-        Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
-            Some(status) if status.code() == tonic::Code::ResourceExhausted => {
-                ApiError::new(Code::Overloaded, "too many large requests at once")
-            }
-            Some(status) => broken(status.message()),
-            None => broken(&error.to_string()),
-        }),
-        Err(_) => Err(ApiError::new(
-            Code::InvalidArgument,
-            "timed out waiting for the request body (--body-timeout)",
-        )),
-    }
 }

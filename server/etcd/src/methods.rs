@@ -5,20 +5,15 @@
 use bytes::Bytes;
 use coracle_store::auth::Verb::{Configure, Read};
 use futures::future::BoxFuture;
-use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 
 use crate::auth::MethodAccess;
 use crate::auth::MethodAccess::{
     AddsMember, AdminWithoutQuorum, AuthOptional, Cluster, NoAuth, Reads, ReadsPolicy, SavesBackup, Writes,
 };
-use crate::call::{EtcdCall, GrpcResult};
+use crate::call::{EncodedRequests, EncodedResponses, EtcdCall, GrpcResult};
 use crate::services::auth::{roles, users};
 use crate::services::{auth, cluster, concurrency, kv, lease, maintenance, snapshot, watch};
-
-/// A stream of messages in the encoding of their call. It ends at the first error.
-pub type EncodedRequests = BoxStream<'static, GrpcResult<Bytes>>;
-pub type EncodedResponses = BoxStream<'static, GrpcResult<Vec<u8>>>;
 
 pub struct EtcdMethod {
     pub grpc: &'static str,

@@ -1,20 +1,31 @@
-//! Meters a request body as it arrives. It counts against `--max-unsent` if it is large, or if its request is queued.
+//! Reads and meters a request body. It counts against `--max-unsent` if it is large, or if its request is queued.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::Code;
+use coracle_app::error::rejection::too_large;
 use coracle_app::request::body_budget::{BudgetReservation, SMALL};
 use coracle_app::{ApiError, App};
 use http_body::{Body, Frame};
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use tonic::Status;
 
 use crate::{errors, http_message};
 
+/// Maximum size of a non-gRPC body. It fits the largest request that etcd accepts, in base64 or percent-encoding.
+pub const BODY_BYTES: usize = 4 * 1024 * 1024;
+
+/// How long to wait for the body of a rejected request. An HTTP/1 connection cannot be reused after an unread body.
+pub const REJECTED_BODY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The memory of a queued request apart from its body: its task, its headers and its HTTP/2 stream.
 const QUEUED_BYTES: usize = 8 * 1024;
+
+pub type Request = http::Request<MeteredBody>;
 
 /// The bytes received of the current message. They count against `--max-unsent` until the last clone is dropped.
 #[derive(Clone, Default)]
@@ -91,5 +102,29 @@ impl Body for MeteredBody {
 
     fn is_end_stream(&self) -> bool {
         self.body.is_end_stream()
+    }
+}
+
+/// Reads a whole body of at most [`BODY_BYTES`] within `--body-timeout`.
+pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> {
+    let broken =
+        |how: &str| ApiError::new(Code::InvalidArgument, format!("cannot read the request body: {how}"));
+    let collected = Limited::new(body, BODY_BYTES).collect();
+    match tokio::time::timeout(app.config.body_timeout.as_duration(), collected).await {
+        Ok(Ok(body)) => Ok(body.to_bytes()),
+        Ok(Err(error)) if error.is::<LengthLimitError>() => {
+            Err(too_large("body_bytes", BODY_BYTES as u64, None))
+        }
+        Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
+            Some(status) if status.code() == tonic::Code::ResourceExhausted => {
+                ApiError::new(Code::Overloaded, "too many large requests at once")
+            }
+            Some(status) => broken(status.message()),
+            None => broken(&error.to_string()),
+        }),
+        Err(_) => Err(ApiError::new(
+            Code::InvalidArgument,
+            "timed out waiting for the request body (--body-timeout)",
+        )),
     }
 }

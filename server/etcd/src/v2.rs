@@ -20,8 +20,8 @@ use serde_json::json;
 
 use self::error::Error;
 use crate::auth::{EtcdCaller, MethodAccess};
-use crate::dispatch::REJECTED_BODY_TIMEOUT;
-use crate::http_message::{Body, Request, Response, full_response, read_body};
+use crate::http_message::{Body, Response, full_response};
+use crate::request_body::{REJECTED_BODY_TIMEOUT, Request, read_body};
 
 const KEYS: &str = "/v2/keys";
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -13,6 +13,9 @@ pub mod watch;
 
 pub use json::{Json, Object, members};
 
+/// Maximum size of any request message.
+pub const MESSAGE_BYTES: usize = 2 * 1024 * 1024;
+
 /// A message that can be encoded and decoded as protobuf and as JSON.
 pub trait Message: prost::Message + Default + Json + count::Counted + 'static {}
 

@@ -6,7 +6,7 @@ use tonic::Status;
 
 use crate::call::GrpcResult;
 use crate::errors;
-use crate::http_message::BODY_BYTES;
+use crate::request_body::BODY_BYTES;
 
 pub fn split(chunks: impl Stream<Item = GrpcResult<Bytes>> + Unpin) -> impl Stream<Item = GrpcResult<Bytes>> {
     stream::try_unfold((chunks, JsonSplitter::default()), |(mut chunks, mut splitter)| async move {

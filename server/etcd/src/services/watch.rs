@@ -15,9 +15,10 @@ use coracle_store::{Event as Happened, Revision};
 use futures::{Stream, StreamExt, stream};
 use prost::Message;
 
-use crate::call::{EtcdCall, GrpcResult, MESSAGE_BYTES, OrStatus};
+use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::services::kv;
+use crate::wire::MESSAGE_BYTES;
 use crate::wire::kv::KeyValue;
 use crate::wire::watch::{Event, WatchCreateRequest, WatchRequest, WatchResponse};
 

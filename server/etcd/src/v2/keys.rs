@@ -22,8 +22,8 @@ use super::request::{KeysRequest, parse};
 use super::response::{self, JSON, V2Response};
 use crate::auth::EtcdCaller;
 use crate::auth::response_guard::while_authorized;
-use crate::http_message::{Response, read_body, streaming_response};
-use crate::request_body::MeteredBody;
+use crate::http_message::{Response, streaming_response};
+use crate::request_body::{MeteredBody, read_body};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 

@@ -11,10 +11,9 @@ use futures::{FutureExt, StreamExt, stream};
 use tonic::Status;
 
 use super::{EtcdWatchStream, NO_WATCH};
-use crate::call::{GrpcResult, MessageEncoding};
-use crate::dispatch::REJECTED_BODY_TIMEOUT;
+use crate::call::{EncodedRequests, EncodedResponses, GrpcResult, MessageEncoding};
 use crate::errors;
-use crate::methods::{EncodedRequests, EncodedResponses};
+use crate::request_body::REJECTED_BODY_TIMEOUT;
 use crate::wire::Header;
 use crate::wire::watch::WatchResponse;
 
