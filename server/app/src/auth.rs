@@ -1,5 +1,6 @@
 //! Authentication and authorization for all protocols. A connection's [`ClientIdentity`] and a request's
 //! [`RequestCredentials`] yield an [`AuthContext`], against which each request checks the permissions that it needs.
+//! [`pipeline`] has the order of these checks.
 //!
 //! The state machine authorizes every write again, and its decision is final. A read is authorized again before its
 //! response is sent, and a stream before each frame. A [`RevocationWatcher`] ends waits that lose their permissions. A
@@ -12,6 +13,7 @@ pub mod dry_run;
 pub mod exposure;
 mod last_use;
 mod password;
+pub mod pipeline;
 mod read_filter;
 mod redact;
 mod revocation;
@@ -20,6 +22,7 @@ pub mod rules;
 pub mod self_service;
 pub mod token_expiry;
 
+use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use coracle_api::Code;
@@ -49,17 +52,6 @@ pub struct AuthState {
     usage: role_limits::UsageTracker,
     last_use: last_use::LastUse,
     pub dry_run: dry_run::DryRunFindings,
-}
-
-/// A request as the audit log describes it.
-#[derive(Debug, Clone, Copy)]
-pub struct AuditedRequest<'a> {
-    pub client: &'a ClientIdentity,
-    /// The principal. For a denied request, the principal that the client claimed to be.
-    pub principal: &'a str,
-    /// The method and its target. Neither this nor `detail` may contain a secret.
-    pub action: &'a str,
-    pub detail: &'a str,
 }
 
 /// The result of an audited request.
@@ -94,25 +86,25 @@ impl App {
         self.auth.is_enabling.load(Ordering::Relaxed) || self.is_auth_enabled()
     }
 
-    /// Writes an administrative or [denied](denial_index) request to the audit log.
-    pub fn audit(&self, request: AuditedRequest<'_>, ending: AuditOutcome) {
-        let (outcome, revision, rejection) = match ending {
+    /// Writes an administrative or [denied](denial_index) request to the audit log. `who` is the principal, `what` is
+    /// the method and its target. Neither `what` nor `detail` may contain a secret.
+    pub fn audit(&self, from: Option<IpAddr>, who: &str, what: &str, detail: &str, result: AuditOutcome) {
+        let (outcome, revision, rejection) = match result {
             AuditOutcome::Succeeded(revision) => ("done", revision, None),
             AuditOutcome::Failed(code) => (code.as_str(), self.revision(), denial_index(code)),
             AuditOutcome::Unknown => ("unknown", self.revision(), None),
         };
-        let AuditedRequest { client, principal: who, action: what, detail } = request;
         // Only a successful request is known to be within the size limits for names and rules.
         let detail =
-            &*if matches!(ending, AuditOutcome::Succeeded(_)) { detail.into() } else { truncate(detail) };
+            &*if matches!(result, AuditOutcome::Succeeded(_)) { detail.into() } else { truncate(detail) };
         let time = coracle_api::Instant::from_unix_ms(runtime::wall_clock().0);
-        let entry = AuditEntry { time, who, from: client.from, what, detail, outcome, revision: revision.0 };
+        let entry = AuditEntry { time, who, from, what, detail, outcome, revision: revision.0 };
         if let Some(kind) = rejection {
             self.auth.denied[kind].fetch_add(1, Ordering::Relaxed);
         }
         // Anonymous clients can cause any number of failures, so these are rate-limited like denials.
         let is_futile = || {
-            !matches!(ending, AuditOutcome::Succeeded(_))
+            !matches!(result, AuditOutcome::Succeeded(_))
                 && !coracle_store::Principal(who.into()).is_authenticated()
                 && self.is_auth_enabled()
         };

@@ -1,17 +1,19 @@
-//! Authenticates and authorizes callers of gRPC, the JSON gateway and v2 before a method runs.
-//!
-//! The checks that follow the method are in [`response_guard`].
+//! Describes calls of gRPC, the JSON gateway and v2 to the access-control [pipeline](coracle_app::auth::pipeline), and
+//! maps its errors to gRPC statuses.
 
-pub mod response_guard;
+use std::borrow::Cow;
 
-use std::sync::Arc;
-
-use coracle_app::auth::{
-    AuditOutcome, AuditedRequest, AuthContext, ClientIdentity, RequestCredentials, denial_index,
+use coracle_api::Code;
+use coracle_app::ApiError;
+use coracle_app::auth::RequestCredentials;
+use coracle_app::auth::pipeline::{
+    Authentication, GuardedEndpoint, GuardedRequest, PolicyRead, ResponseGuard,
 };
-use coracle_app::{ApiError, App};
 use coracle_store::ResourceType;
 use coracle_store::auth::{NameSet, Privilege, RequiredPermission, Verb};
+use tonic::Status;
+
+use crate::errors;
 
 /// The authentication and permissions that a method requires.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,133 +65,88 @@ impl MethodAccess {
                 | Self::Cluster(Verb::Read)
         )
     }
+}
 
-    fn admin_permission(self) -> RequiredPermission {
-        match self {
-            Self::ReadsPolicy => Privilege::ReadAccess.permission(),
-            Self::SavesBackup => Privilege::Backup.permission(),
-            Self::AddsMember => Privilege::Join.permission(),
-            _ => RequiredPermission::admin(),
+/// A v3 method or a v2 route.
+#[derive(Clone, Copy)]
+pub struct EtcdEndpoint {
+    pub name: &'static str,
+    pub access: MethodAccess,
+}
+
+impl GuardedEndpoint for EtcdEndpoint {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+
+    fn action(&self) -> Cow<'static, str> {
+        self.name.into()
+    }
+
+    fn authentication(&self) -> Authentication {
+        match self.access {
+            MethodAccess::NoAuth => Authentication::Ignored,
+            MethodAccess::AuthOptional => Authentication::Optional,
+            _ => Authentication::Required,
         }
+    }
+
+    fn is_setup(&self) -> bool {
+        ["/etcdserverpb.Auth/", "/v3/auth/"].iter().any(|it| self.name.starts_with(it))
+    }
+
+    fn exposes_state(&self) -> bool {
+        self.access.reads()
     }
 }
 
 /// The client of one call, with its connection and auth context.
-#[derive(Clone)]
-pub struct EtcdCaller {
-    pub app: App,
-    pub visitor: Arc<ClientIdentity>,
-    pub auth: AuthContext,
-    /// Authentication is enabled and the caller is anonymous, in a call that is [`MethodAccess::AuthOptional`].
-    pub is_unauthenticated: bool,
-    /// The method or route, as the audit log records it.
-    method_name: &'static str,
+pub type EtcdCaller = GuardedRequest<EtcdEndpoint>;
+
+/// Authenticates the caller, applies its rate limit, and checks the access that its endpoint requires.
+pub async fn admit(
+    client: &mut EtcdCaller,
+    credentials: &RequestCredentials,
+    is_limit_exempt: impl FnOnce() -> bool,
+) -> Result<(), ApiError> {
+    client.admit(Some(credentials), is_limit_exempt).await?;
+    authorize(client, client.endpoint.access).await
 }
 
-impl EtcdCaller {
-    /// Creates a caller that has not been authenticated yet.
-    pub fn new(app: App, visitor: Arc<ClientIdentity>, what: &'static str) -> Self {
-        Self { app, auth: visitor.anonymous_context(), visitor, is_unauthenticated: false, method_name: what }
-    }
-
-    /// Authenticates the caller, counts the request against its rate limit unless `is_free`, and checks `access`.
-    pub async fn authenticate_and_authorize(
-        &mut self,
-        access: MethodAccess,
-        credentials: &RequestCredentials,
-        is_free: impl FnOnce() -> bool,
-    ) -> Result<(), ApiError> {
-        if access == MethodAccess::NoAuth {
+/// Requires the permission that `access` names, if any.
+pub async fn authorize(client: &EtcdCaller, access: MethodAccess) -> Result<(), ApiError> {
+    let (permission, read) = match access {
+        MethodAccess::NoAuth | MethodAccess::AuthOptional | MethodAccess::Writes | MethodAccess::Reads => {
             return Ok(());
         }
-        match self.app.authenticate_cached(&self.visitor, credentials) {
-            Some(auth) => self.auth = auth,
-            None => Box::pin(self.identify(access, credentials)).await?,
-        }
-        if access != MethodAccess::AuthOptional {
-            let is_setup =
-                || ["/etcdserverpb.Auth/", "/v3/auth/"].iter().any(|it| self.method_name.starts_with(it));
-            self.auth.start_dry_run(&self.app, self.method_name, is_setup);
-        }
-        self.auth.count_request(&self.app, is_free)?;
-        match access {
-            MethodAccess::NoAuth
-            | MethodAccess::AuthOptional
-            | MethodAccess::Writes
-            | MethodAccess::Reads => Ok(()),
-            MethodAccess::Cluster(verb) => {
-                self.require(|| verb.on(NameSet::all(ResourceType::CLUSTER))).await
-            }
-            MethodAccess::ReadsPolicy
-            | MethodAccess::SavesBackup
-            | MethodAccess::AddsMember
-            | MethodAccess::Admin
-            | MethodAccess::AdminWithoutQuorum => Box::pin(self.require_admin(access)).await,
-        }
-    }
+        MethodAccess::Cluster(verb) => (verb.on(NameSet::all(ResourceType::CLUSTER)), PolicyRead::Local),
+        MethodAccess::ReadsPolicy => (Privilege::ReadAccess.permission(), PolicyRead::Linearizable),
+        MethodAccess::SavesBackup => (Privilege::Backup.permission(), PolicyRead::LinearizableOrLocal),
+        MethodAccess::AddsMember => (Privilege::Join.permission(), PolicyRead::Linearizable),
+        MethodAccess::Admin => (RequiredPermission::admin(), PolicyRead::Linearizable),
+        MethodAccess::AdminWithoutQuorum => (RequiredPermission::admin(), PolicyRead::LinearizableOrLocal),
+    };
+    Box::pin(client.authorize([Some(permission.into()), None], read)).await
+}
 
-    async fn identify(
-        &mut self,
-        access: MethodAccess,
-        credentials: &RequestCredentials,
-    ) -> Result<(), ApiError> {
-        // A wrong password is never ignored, because it could then be guessed without an entry in the audit log.
-        let is_auth_optional =
-            access == MethodAccess::AuthOptional && !matches!(credentials, RequestCredentials::Password(..));
-        if is_auth_optional && !matches!(credentials, RequestCredentials::Token(_)) {
-            self.is_unauthenticated = self.app.is_auth_enabled();
-            return Ok(());
-        }
-        match self.app.authenticate(&self.visitor, credentials).await {
-            Ok(auth) => self.auth = auth,
-            Err(_) if is_auth_optional => self.is_unauthenticated = true,
-            Err(error) => {
-                self.auth = AuthContext::anonymous(self.app.claimed_principal(&self.visitor, credentials));
-                return Err(error);
-            }
-        }
-        Ok(())
-    }
+/// Whether the caller may see the cluster's sizes and activity counters, which requires `read cluster`.
+pub fn may_read_stats(client: &EtcdCaller) -> bool {
+    !client.is_unauthenticated
+        && client.auth.read_filter().allows_names(|| Some(NameSet::all(ResourceType::CLUSTER)))
+}
 
-    /// Requires `admin *` or a part of it, for an operation that the state machine does not authorize.
-    pub async fn require_admin(&self, access: MethodAccess) -> Result<(), ApiError> {
-        self.require(|| access.admin_permission()).await?;
-        match self.auth.recheck_linearizable(&self.app).await {
-            Err(_) if matches!(access, MethodAccess::AdminWithoutQuorum | MethodAccess::SavesBackup) => {
-                self.auth.recheck(&self.app)
-            }
-            confirmed => confirmed,
-        }
-    }
+/// Returns the response to send: `response` once it has been checked and audited, or the error that replaces it.
+pub fn finish<T>(guard: &mut ResponseGuard<EtcdEndpoint>, response: Result<T, Status>) -> Result<T, Status> {
+    let checked = guard.recheck(response.as_ref().err().map(errors::code));
+    let response = checked.map_err(|error| errors::status(&error)).and(response);
+    let message = |status| errors::cause(status).map_or("", |error| &*error.detail);
+    guard.audit(response.as_ref().err().map(|status| (errors::code(status), message(status))), || None);
+    response
+}
 
-    /// Requires a permission. `need` is not evaluated for an anonymous caller while authentication is disabled.
-    pub async fn require(&self, need: impl FnOnce() -> RequiredPermission) -> Result<(), ApiError> {
-        if self.auth.skips_checks() { Ok(()) } else { Box::pin(self.auth.authorize(&self.app, need())).await }
-    }
-
-    /// Whether the caller may see the cluster's sizes and activity counters, which takes `read cluster`.
-    pub fn may_read_stats(&self) -> bool {
-        !self.is_unauthenticated
-            && self.auth.read_filter().allows_names(|| Some(NameSet::all(ResourceType::CLUSTER)))
-    }
-
-    /// Writes an audit entry for this call.
-    pub fn audit(&self, detail: &str, ending: AuditOutcome) {
-        let deed = AuditedRequest {
-            client: &self.visitor,
-            principal: &self.auth.principal.0,
-            action: self.method_name,
-            detail,
-        };
-        self.app.audit(deed, ending);
-    }
-
-    /// Writes an audit entry if `fault` means that the caller was denied. Returns whether it does.
-    pub fn audit_if_denied(&self, error: &ApiError) -> bool {
-        let is_refusal = denial_index(error.code).is_some();
-        if is_refusal {
-            self.audit(&error.detail, AuditOutcome::Failed(error.code));
-        }
-        is_refusal
-    }
+/// The status that ends a stream whose caller has lost access. etcd's client logs in again and resumes only after
+/// `Unavailable`.
+pub fn revoked_status(error: &ApiError) -> Status {
+    let status = errors::status(error);
+    if error.code == Code::Unauthenticated { Status::unavailable(status.message()) } else { status }
 }

@@ -4,6 +4,7 @@ use std::any::TypeId;
 use std::ops::Deref;
 
 use bytes::Bytes;
+use coracle_app::auth::pipeline::AuditDetail;
 use coracle_app::request::objects::aside;
 use coracle_app::{AdmissionSlot, ApiError, Caller, etcd};
 use coracle_store::Revision;
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::auth::EtcdCaller;
-use crate::auth::response_guard::AuditDetail;
 use crate::errors;
 use crate::wire::kv::TxnRequest;
 use crate::wire::{Header, MESSAGE_BYTES, Message, count};

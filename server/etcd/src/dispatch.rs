@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use coracle_api::Code;
-use coracle_app::auth::{ClientIdentity, RequestCredentials, RevocationWatcher, UsageKind};
+use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
+use coracle_app::auth::{ClientIdentity, RequestCredentials, UsageKind};
 use coracle_app::{ApiError, App, etcd};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use http::{HeaderMap, HeaderValue, header};
 use tokio::time::Instant;
 use tonic::Status;
 
-use crate::auth::response_guard::{AuditDetail, ResponseGuard, revoked_status, while_authorized};
-use crate::auth::{EtcdCaller, MethodAccess};
+use crate::auth::{self, EtcdCaller, EtcdEndpoint, MethodAccess};
 use crate::call::{EncodedRequests, EncodedResponses, EtcdCall, GrpcResult, MessageEncoding, OrStatus};
 use crate::methods::{EtcdMethod, MethodHandler};
 use crate::request_body::{BodyReservation, REJECTED_BODY_TIMEOUT};
@@ -45,12 +45,12 @@ pub enum CallResponse {
 impl IncomingCall {
     pub fn new(
         app: App,
-        visitor: Arc<ClientIdentity>,
+        identity: Arc<ClientIdentity>,
         method: &'static EtcdMethod,
         encoding: MessageEncoding,
         headers: &HeaderMap,
     ) -> Self {
-        let (what, token, leader) = match encoding {
+        let (name, token, leader) = match encoding {
             MessageEncoding::Protobuf => (method.grpc, "token", "hasleader"),
             MessageEncoding::Json => (method.json, "grpc-metadata-token", "grpc-metadata-hasleader"),
         };
@@ -60,7 +60,7 @@ impl IncomingCall {
         );
         let needs_leader = headers.get(leader).is_some_and(|value| value == "true");
         Self {
-            client: EtcdCaller::new(app, visitor, what),
+            client: EtcdCaller::new(app, identity, EtcdEndpoint { name, access: method.access }),
             method,
             encoding,
             credentials,
@@ -98,9 +98,7 @@ impl IncomingCall {
         if slot.is_none() {
             input.reservation().enqueue(&client.app).or_status()?;
         }
-        if let Err(error) =
-            client.authenticate_and_authorize(method.access, &credentials, || !method.is_rate_limited()).await
-        {
+        if let Err(error) = auth::admit(&mut client, &credentials, || !method.is_rate_limited()).await {
             drop(slot);
             client.audit_if_denied(&error);
             let status = reword_missing_token(
@@ -119,27 +117,21 @@ impl IncomingCall {
             return Err(status);
         }
         let mut guard = ResponseGuard {
-            client: client.clone(),
+            request: client.clone(),
             audit_detail: method.access.is_audited().then(AuditDetail::default),
         };
-        // Anonymous clients that send headers and no body must not use up the slots that authenticated clients need.
-        let is_anonymous = matches!(method.access, MethodAccess::NoAuth | MethodAccess::AuthOptional)
-            && client.auth.is_anonymous();
-        let needs_slot = !(is_anonymous && client.app.is_auth_enabled());
+        let needs_slot = client.needs_slot();
         let (is_queued, slot) = (needs_slot && slot.is_none(), slot.filter(|_| needs_slot));
         let call =
             EtcdCall { client, encoding, needs_leader, audit_detail: guard.audit_detail.clone(), slot };
-        let served = run(method, call, &guard.client, input, is_queued).await;
-        let has_no_token = guard.client.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
-        match guard
-            .finish(served, method.access.reads())
-            .map_err(|status| reword_missing_token(status, has_no_token))?
-        {
+        let served = run(method, call, &guard.request, input, is_queued).await;
+        let has_no_token = guard.request.auth.is_anonymous() && method.access != MethodAccess::NoAuth;
+        match auth::finish(&mut guard, served).map_err(|status| reword_missing_token(status, has_no_token))? {
             CallResponse::Stream(responses) => {
-                let said = |response: Result<_, ApiError>| {
-                    response.unwrap_or_else(|error| Err(revoked_status(&error)))
+                let to_status = |response: Result<_, ApiError>| {
+                    response.unwrap_or_else(|error| Err(auth::revoked_status(&error)))
                 };
-                Ok(CallResponse::Stream(while_authorized(guard.client.clone(), responses).map(said).boxed()))
+                Ok(CallResponse::Stream(guard.request.clone().stream(responses).map(to_status).boxed()))
             }
             one @ CallResponse::Unary(_) => Ok(one),
         }
@@ -153,11 +145,9 @@ async fn run(
     input: impl CallBody,
     is_queued: bool,
 ) -> GrpcResult<CallResponse> {
-    let count = |counted| {
-        client
-            .auth
-            .count_usage(&client.app, if method.releases_or_renews() { UsageKind::Renewals } else { counted })
-            .or_status()
+    let count_stream = || {
+        let kind = if method.releases_or_renews() { UsageKind::Renewals } else { UsageKind::Stream };
+        client.auth.count_usage(&client.app, kind).or_status()
     };
     match method.run {
         MethodHandler::Unary(run) => {
@@ -166,18 +156,16 @@ async fn run(
             if !method.waits() {
                 return response.map_ok(CallResponse::Unary).await;
             }
-            count(UsageKind::Wait)?;
-            let mut revocation_watcher = RevocationWatcher::new(&client.app, client.auth.clone());
-            revocation_watcher.run_until_revoked(response).await.or_status()?.map(CallResponse::Unary)
+            client.auth.wait(&client.app, response).await.or_status()?.map(CallResponse::Unary)
         }
         MethodHandler::ServerStreaming(run) => {
             let request = receive(&mut call, input, is_queued).await?;
-            count(UsageKind::Stream)?;
+            count_stream()?;
             run(call, request).await.map(CallResponse::Stream)
         }
-        MethodHandler::Bidirectional(run) => count(UsageKind::Stream)
-            .and_then(|()| run(call, input.message_stream()))
-            .map(CallResponse::Stream),
+        MethodHandler::Bidirectional(run) => {
+            count_stream().and_then(|()| run(call, input.message_stream())).map(CallResponse::Stream)
+        }
     }
 }
 

@@ -15,11 +15,11 @@ use std::sync::Arc;
 use coracle_app::auth::{ClientIdentity, RequestCredentials, admin};
 use coracle_app::{App, etcd};
 use coracle_store::auth::{AuthKeyKind, Verb};
-use http::{HeaderValue, StatusCode, header};
+use http::{HeaderValue, StatusCode, Uri, header};
 use serde_json::json;
 
 use self::error::Error;
-use crate::auth::{EtcdCaller, MethodAccess};
+use crate::auth::{self, EtcdCaller, EtcdEndpoint, MethodAccess};
 use crate::http_message::{Body, Response, full_response};
 use crate::request_body::{REJECTED_BODY_TIMEOUT, Request, read_body};
 
@@ -66,6 +66,11 @@ impl V2Route {
         }
     }
 
+    /// The part of the path after the route's prefix.
+    fn subpath(self, uri: &Uri) -> &str {
+        uri.path()[self.name().len()..].trim_matches('/')
+    }
+
     /// The access required for the path `rest` under this route. Clients list the members before they authenticate.
     fn access(self, rest: &str, only_reads: bool) -> MethodAccess {
         match (self, rest, only_reads) {
@@ -80,13 +85,14 @@ impl V2Route {
         }
     }
 
-    pub async fn respond(self, app: App, visitor: Arc<ClientIdentity>, request: Request) -> Response {
-        let mut client = EtcdCaller::new(app, visitor, self.name());
+    pub async fn respond(self, app: App, identity: Arc<ClientIdentity>, request: Request) -> Response {
+        let access = self.access(self.subpath(request.uri()), request.method().is_safe());
+        let mut client = EtcdCaller::new(app, identity, EtcdEndpoint { name: self.name(), access });
         let is_head = request.method() == http::Method::HEAD;
         let mut response = if self.methods().split(',').any(|method| request.method() == method) {
             self.serve(&mut client, request).await.unwrap_or_else(|error| {
-                if let Some(fault) = &error.api_error {
-                    client.audit_if_denied(fault);
+                if let Some(cause) = &error.api_error {
+                    client.audit_if_denied(cause);
                 }
                 error.response()
             })
@@ -103,9 +109,7 @@ impl V2Route {
 
     async fn serve(self, client: &mut EtcdCaller, request: Request) -> Result<Response, Error> {
         let (head, body) = request.into_parts();
-        let (rest, only_reads) =
-            (head.uri.path()[self.name().len()..].trim_matches('/'), head.method.is_safe());
-        let (access, frees) = (self.access(rest, only_reads), || head.method == http::Method::DELETE);
+        let frees = || head.method == http::Method::DELETE;
         // The slot is released when the response headers are ready. A waiting request counts against its own limit.
         let slot = if let Some(slot) = client.app.admit(|| frees() || self != Self::Keys) {
             slot
@@ -115,7 +119,7 @@ impl V2Route {
         };
         let credentials =
             RequestCredentials::parse(head.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
-        if let Err(error) = client.authenticate_and_authorize(access, &credentials, frees).await {
+        if let Err(error) = auth::admit(client, &credentials, frees).await {
             drop(slot);
             let _ = tokio::time::timeout(REJECTED_BODY_TIMEOUT, read_body(&client.app, body)).await;
             return Err(error.into());
@@ -126,9 +130,9 @@ impl V2Route {
         let response = if self == Self::Keys {
             keys::respond(client, &head, body).await
         } else {
-            Ok(self.serve_local(client, rest, only_reads))
+            Ok(self.serve_local(client, self.subpath(&head.uri), head.method.is_safe()))
         };
-        if access.reads() {
+        if client.endpoint.access.reads() {
             client.auth.recheck(&client.app)?;
         }
         response
@@ -148,7 +152,7 @@ impl V2Route {
             (Self::Members, "") => ok(cluster::members(client)),
             (Self::Members, "leader") => cluster::leader(client)
                 .map_or_else(|| message(StatusCode::SERVICE_UNAVAILABLE, "During election"), ok),
-            (Self::Stats, "self") => ok(cluster::self_stats(app, client.may_read_stats())),
+            (Self::Stats, "self") => ok(cluster::self_stats(app, auth::may_read_stats(client))),
             (Self::Stats, "store") => ok(cluster::store_stats(app)),
             (Self::Stats, "leader") => cluster::leader_stats(app)
                 .map_or_else(|| message(StatusCode::FORBIDDEN, "not current leader"), ok),

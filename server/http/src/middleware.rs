@@ -2,6 +2,7 @@
 //! runs these steps in order.
 
 mod auth;
+mod endpoint;
 pub(crate) mod event_source;
 mod request_log;
 pub(crate) mod response_guard;

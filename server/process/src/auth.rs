@@ -14,7 +14,7 @@ use std::time::Duration;
 use coracle_api::Code;
 use coracle_app::App;
 use coracle_app::auth::exposure;
-use coracle_app::auth::{AuditOutcome, AuditedRequest, ClientIdentity, admin, token_expiry};
+use coracle_app::auth::{AuditOutcome, admin, token_expiry};
 use coracle_host::log_throttle::LogReminder;
 use coracle_raft::node::Node;
 use tokio::task::JoinSet;
@@ -142,14 +142,8 @@ fn token_generator(node: &Node) -> String {
 
 fn audit(app: &App, request: &AdminTokenRequest, revision: coracle_store::Revision) {
     let what = if request.is_founding { "serve --admin-token-file" } else { "token rescue" };
-    let (visitor, who) = (ClientIdentity::new(None, &[], None, false), format!("node:{}", app.config.name));
-    let deed = AuditedRequest {
-        client: &visitor,
-        principal: &who,
-        action: what,
-        detail: "closed, with the role and token admin",
-    };
-    app.audit(deed, AuditOutcome::Succeeded(revision));
+    let who = format!("node:{}", app.config.name);
+    app.audit(None, &who, what, "closed, with the role and token admin", AuditOutcome::Succeeded(revision));
 }
 
 /// Logs the outcome of the bootstrap, and deletes a token that this node generated but that was not installed.

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use tokio::sync::futures::OwnedNotified;
 use tokio::time::Sleep;
 
-use super::AuthContext;
+use super::{AuthContext, UsageKind};
 use crate::{ApiError, App};
 
 /// The wall clock can be adjusted, so token expiry is checked at least this often.
@@ -18,8 +18,8 @@ const LONGEST_SLEEP: Duration = Duration::from_mins(1);
 
 /// Watches an [`AuthContext`] for the moment when it stops being valid.
 pub struct RevocationWatcher {
-    pub app: App,
-    pub auth: AuthContext,
+    app: App,
+    auth: AuthContext,
     /// `None` until the first poll.
     changed: Option<Pin<Box<OwnedNotified>>>,
     expiry: Option<Pin<Box<Sleep>>>,
@@ -54,7 +54,7 @@ impl RevocationWatcher {
     }
 
     /// Ready with the error once the auth context is no longer valid.
-    pub fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<ApiError> {
+    pub(super) fn poll_revoked(&mut self, context: &mut Context<'_>) -> Poll<ApiError> {
         while self.poll_due(context).is_ready() {
             if let Err(error) = self.auth.recheck(&self.app) {
                 return Poll::Ready(error);
@@ -62,15 +62,18 @@ impl RevocationWatcher {
         }
         Poll::Pending
     }
+}
 
-    /// Runs `wait` while the auth context is valid. On revocation the future is dropped, as if the client had
-    /// disconnected.
+impl AuthContext {
+    /// Counts the request as a wait, and runs `wait` while this context is valid. On revocation the future is dropped,
+    /// as if the client had disconnected.
     ///
     /// # Errors
-    /// The auth context became invalid before `wait` finished.
-    pub async fn run_until_revoked<T>(&mut self, wait: impl Future<Output = T>) -> Result<T, ApiError> {
-        let mut wait = pin!(wait);
-        poll_fn(|context| match self.poll_revoked(context) {
+    /// The principal has too many waits, or the context became invalid before `wait` finished.
+    pub async fn wait<T>(&self, app: &App, wait: impl Future<Output = T>) -> Result<T, ApiError> {
+        self.count_usage(app, UsageKind::Wait)?;
+        let (mut watcher, mut wait) = (RevocationWatcher::new(app, self.clone()), pin!(wait));
+        poll_fn(|context| match watcher.poll_revoked(context) {
             Poll::Ready(error) => Poll::Ready(Err(error)),
             Poll::Pending => wait.as_mut().poll(context).map(Ok),
         })

@@ -7,6 +7,7 @@ pub mod users;
 use coracle_api::Code;
 use coracle_api::auth::Secret;
 use coracle_app::auth::admin::{self, AuthRecord};
+use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
 use coracle_app::auth::{AuthContext, RequestCredentials, denial_error, denial_index};
 use coracle_app::{ApiError, etcd};
 use coracle_store::Selection;
@@ -14,7 +15,7 @@ use coracle_store::auth::{AuthChange, AuthKeyKind, Denial, User};
 use tonic::Code::{FailedPrecondition, Unauthenticated};
 use tonic::Status;
 
-use crate::auth::response_guard::{AuditDetail, ResponseGuard};
+use crate::auth::finish;
 use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::wire::auth::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
@@ -41,10 +42,10 @@ pub async fn enable(call: EtcdCall, _: EmptyMessage) -> GrpcResult<HeaderRespons
         if !root.roles.iter().any(|role| &**role == ROOT) {
             return Err(errors::etcd(FailedPrecondition, "root user does not have root role"));
         }
-        let closed = admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled(true)]).await;
+        let enabled = admin::change(&call.app, call.caller(), vec![AuthChange::SetEnabled(true)]).await;
         // This must not use the text above: etcdctl reacts to it by granting the role, and then retries forever.
         with_etcd_error(
-            closed,
+            enabled,
             Code::LastAdmin,
             "root needs the rule `admin *`, and must either have a password or send this request with its client certificate",
         )?;
@@ -63,7 +64,7 @@ pub async fn authenticate(call: EtcdCall, request: AuthenticateRequest) -> GrpcR
     if !call.app.is_auth_enabled() {
         etcd::prepare_read_or_local(&call.app, &call.caller(), &Selection::All).await.or_status()?;
         if !call.app.is_auth_enabled() {
-            call.app.try_etcd_login(&call.visitor, &request.name, &request.password).await;
+            call.app.try_etcd_login(&call.identity, &request.name, &request.password).await;
             // On this error, clients that are configured with a password continue without it.
             return Err(errors::etcd(FailedPrecondition, "authentication is not enabled"));
         }
@@ -71,15 +72,16 @@ pub async fn authenticate(call: EtcdCall, request: AuthenticateRequest) -> GrpcR
     let AuthenticateRequest { name, password } = request;
     // A login has its own guard: its audit entry names the claimed user, and none is written while authentication is
     // disabled.
-    let mut guard = ResponseGuard { client: call.client.clone(), audit_detail: Some(AuditDetail::default()) };
-    let login = admin::login(&call.app, &call.visitor, &name, &Secret(password)).await;
+    let mut guard =
+        ResponseGuard { request: call.client.clone(), audit_detail: Some(AuditDetail::default()) };
+    let login = admin::login(&call.app, &call.identity, &name, &Secret(password)).await;
     // Other failures say nothing about the credentials, so they are not attributed to the claimed user.
     if login.as_ref().err().is_none_or(|error| denial_index(error.code).is_some()) {
-        guard.client.auth = AuthContext::anonymous(
-            call.app.claimed_principal(&call.visitor, &RequestCredentials::password(&name, "")),
+        guard.request.auth = AuthContext::anonymous(
+            call.app.claimed_principal(&call.identity, &RequestCredentials::password(&name, "")),
         );
     }
-    let done = guard.finish(login.or_status(), false).map_err(|status| match status.code() {
+    let done = finish(&mut guard, login.or_status()).map_err(|status| match status.code() {
         Unauthenticated => errors::invalid("authentication failed, invalid user ID or password"),
         // Drop the cause, which is already in the audit log.
         code => Status::new(code, status.message()),

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use coracle_api::Code::PermissionDenied;
 use coracle_app::auth::AuthRequirement;
+use coracle_app::auth::pipeline::{AuditDetail, ResponseGuard};
 use coracle_app::etcd::{has_lost_leader, lease};
 use coracle_app::wait::wakeup::{EvictionReason, WakeReason};
 use coracle_store::auth::{NameSet, SessionAccess, Verb};
@@ -11,7 +12,7 @@ use coracle_store::{Millis, SessionId};
 use futures::{FutureExt, Stream, StreamExt, TryStreamExt, future, stream};
 use tonic::Code;
 
-use crate::auth::response_guard::{AuditDetail, ResponseGuard};
+use crate::auth;
 use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::services::kv;
@@ -42,10 +43,11 @@ pub async fn revoke(call: EtcdCall, request: Lease) -> GrpcResult<HeaderResponse
     call.auth.count_session_close(&call.app, id).await.or_status()?;
     let is_foreign = call.app.is_owned_by_other(&call.auth.principal, id);
     let note = || AuditDetail::new(format!("the lease of another id={id}").into());
-    let guard = is_foreign.then(|| ResponseGuard { client: call.client.clone(), audit_detail: Some(note()) });
+    let guard =
+        is_foreign.then(|| ResponseGuard { request: call.client.clone(), audit_detail: Some(note()) });
     let revoked = lease::revoke(&call.app, call.caller(), id).await.or_status();
     let revision = match guard {
-        Some(mut guard) => guard.finish(revoked, false),
+        Some(mut guard) => auth::finish(&mut guard, revoked),
         None => revoked,
     }?;
     Ok(HeaderResponse { header: call.header(revision) })

@@ -6,7 +6,7 @@ use coracle_app::cluster::{self, health, member};
 use coracle_app::etcd::{VERSION, kv};
 use coracle_store::Revision;
 
-use crate::auth::MethodAccess;
+use crate::auth::{self, MethodAccess};
 use crate::call::{EtcdCall, GrpcResult, OrStatus};
 use crate::errors;
 use crate::wire::cluster::{
@@ -31,7 +31,7 @@ pub async fn status(call: EtcdCall, _: EmptyMessage) -> GrpcResult<StatusRespons
     let leaderless = status.leader.is_none().then(|| errors::no_leader().message().to_owned());
     let alarms =
         alarms(&call.app).into_iter().map(|(_, name)| format!("memberID:{} alarm:{name} ", status.id));
-    let sees_counts = call.may_read_stats();
+    let sees_counts = auth::may_read_stats(&call);
     let count = |count: u64| if sees_counts { count } else { 0 };
     // Never 0, because tools divide by it.
     let size = count(status.live_bytes).max(1).cast_signed();
@@ -54,7 +54,7 @@ pub async fn status(call: EtcdCall, _: EmptyMessage) -> GrpcResult<StatusRespons
 
 pub async fn alarm(call: EtcdCall, request: AlarmRequest) -> GrpcResult<AlarmResponse> {
     if request.action != 0 {
-        call.require_admin(MethodAccess::AdminWithoutQuorum).await.or_status()?;
+        auth::authorize(&call, MethodAccess::AdminWithoutQuorum).await.or_status()?;
     }
     let mut found = alarms(&call.app);
     match request.action {

@@ -21,7 +21,6 @@ use super::redact::{self, PathRedactor};
 use super::request::{KeysRequest, parse};
 use super::response::{self, JSON, V2Response};
 use crate::auth::EtcdCaller;
-use crate::auth::response_guard::while_authorized;
 use crate::http_message::{Response, streaming_response};
 use crate::request_body::{MeteredBody, read_body};
 
@@ -54,15 +53,15 @@ pub async fn respond(client: &EtcdCaller, head: &Parts, body: MeteredBody) -> Re
         KeysRequest::Read(read) => {
             client.require(|| redact::read_permission(&read.path)).await?;
             let redactor = PathRedactor::new(client, &read.path);
-            let V2ReadResult { tree, index, is_large: is_crowd } = etcd_v2::read(app, &caller, read)
+            let V2ReadResult { tree, index, is_large } = etcd_v2::read(app, &caller, read)
                 .await
                 .map_err(|error| redactor.redact_error(error, false))?;
             let app = app.clone();
-            let say = move || {
+            let serialize = move || {
                 let now = LazyCell::new(|| etcd_v2::now(&app));
                 response::large_json(&app, &V2Response::tree(&tree, &|| *now))
             };
-            (if is_crowd { aside(say).await } else { say() }, index)
+            (if is_large { aside(serialize).await } else { serialize() }, index)
         }
         KeysRequest::Wait(wait) => {
             let (most, counted) =
@@ -107,5 +106,5 @@ fn event_lines(
     let events = stream::unfold(waiter, |mut waiter| async { Some((waiter.next().await?, waiter)) });
     let line =
         move |event| response::json_line(&V2Response::event(&redactor.redact_event(event), false)).into();
-    while_authorized(client.clone(), Box::pin(events)).filter_map(|event| future::ready(event.ok())).map(line)
+    client.clone().stream(Box::pin(events)).filter_map(|event| future::ready(event.ok())).map(line)
 }

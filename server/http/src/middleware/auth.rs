@@ -1,6 +1,10 @@
-//! Authenticates and authorizes a request before its handler runs. [`super::response_guard`] makes the later checks.
+//! Passes a request through the access-control [`pipeline`] before its handler runs. [`response_guard`] does so for
+//! the response.
 
 use coracle_app::Caller;
+use coracle_app::auth::pipeline::{
+    self, AuditDetail, GuardedRequest, Permissions, PolicyRead, ResponseGuard,
+};
 use coracle_app::auth::{AuthContext, AuthRequirement, RequestCredentials};
 use coracle_recipes::{auth, topic};
 use coracle_store::auth::{NameSet, RequiredPermission, SessionAccess, Verb};
@@ -9,7 +13,8 @@ use futures::FutureExt;
 use http::header;
 
 use crate::handlers::topics;
-use crate::middleware::response_guard::{AuthorizedRequest, HttpResponseGuard};
+use crate::middleware::endpoint::HttpEndpoint;
+use crate::middleware::response_guard::{self, AuthorizedRequest};
 use crate::request::call::{HandlerFuture, HttpCall};
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, HttpError};
@@ -23,52 +28,34 @@ use crate::routes::router::MethodRoute;
 /// the caller must check the response. Otherwise the returned future does that itself.
 pub fn start(mut call: HttpCall, route: &'static MethodRoute) -> (HandlerFuture, Option<AuthorizedRequest>) {
     if route.permission == RoutePermission::Public {
-        let (is_closed, handled) = (call.state.is_auth_enabled(), call.dispatch(&route.handler));
-        if !is_closed {
+        let (is_auth_enabled, handled) = (call.state.is_auth_enabled(), call.dispatch(&route.handler));
+        if !is_auth_enabled {
             return (handled, None);
         }
-        let untold = |answer: HandlerResult| {
-            let mut response = answer.map_err(|error| HttpError::from(error.0.at_revision(0)))?;
+        let hide_revision = |result: HandlerResult| {
+            let mut response = result.map_err(|error| HttpError::from(error.0.at_revision(0)))?;
             response.headers_mut().insert(REVISION, respond::number(0));
             Ok(response)
         };
-        return (Box::pin(handled.map(untold)), None);
+        return (Box::pin(handled.map(hide_revision)), None);
     }
     let credentials =
         RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(http::HeaderValue::as_bytes));
-    let auth = match route.permission {
-        RoutePermission::Password => Some(call.auth.clone()),
-        _ => call.state.authenticate_cached(&call.client.visitor, &credentials),
+    let mut endpoint = HttpEndpoint { route, target: None };
+    let is_authorized = |auth: &AuthContext| {
+        let permissions = || required_permissions(&call, route).ok();
+        pipeline::is_authorized_by_cache(&call.state, auth, permissions, || route.is_limit_exempt())
     };
-    if let Some(auth) = &auth {
-        start_dry_run(&call, route, auth);
-    }
-    match auth {
-        Some(auth) if !route.is_audited(&call.state) && is_authorized_by_cache(&call, route, &auth) => {
+    match pipeline::authenticate_cached(&call.state, &call.client.visitor, &endpoint, &credentials) {
+        // Routes that need a linearizable policy read or give up their slot are all audited.
+        Some(auth) if !route.is_audited(&call.state) && is_authorized(&auth) => {
             // The target is needed only to audit rejections of authenticated clients.
-            let target = call.uri.path_and_query().filter(|_| !auth.is_anonymous()).cloned();
+            endpoint.target = call.uri.path_and_query().filter(|_| !auth.is_anonymous()).cloned();
             call.auth = auth.clone();
-            (call.dispatch(&route.handler), Some(AuthorizedRequest { route, auth, target }))
+            (call.dispatch(&route.handler), Some(AuthorizedRequest { endpoint, auth }))
         }
         auth => (Box::pin(run_guarded(call, route, auth.ok_or(credentials))), None),
     }
-}
-
-/// Starts the authentication dry run for this request. The operator's own requests, which set up access control and
-/// find the members to query, are not worth reporting.
-fn start_dry_run(call: &HttpCall, route: &MethodRoute, auth: &AuthContext) {
-    let is_setup =
-        || route.path.starts_with("/v1/auth/") || (route.path == "/v1/members" && route.method.is_safe());
-    auth.start_dry_run(&call.state, route.path, is_setup);
-}
-
-/// Whether [`authorize`] would succeed from cached state alone. Routes that need its other steps are all audited, so
-/// they never take this path.
-fn is_authorized_by_cache(call: &HttpCall, route: &MethodRoute, auth: &AuthContext) -> bool {
-    let is_granted = |want| auth.authorize_cached(&call.state, want).is_none();
-    auth.is_anonymous()
-        || (required_permissions(call, route).is_ok_and(|wants| wants.into_iter().flatten().all(is_granted))
-            && auth.count_request(&call.state, || route.is_limit_exempt()).is_ok())
 }
 
 async fn run_guarded(
@@ -76,67 +63,50 @@ async fn run_guarded(
     route: &'static MethodRoute,
     auth: Result<AuthContext, RequestCredentials>,
 ) -> HandlerResult {
-    let authorized =
-        AuthorizedRequest { route, auth: call.auth.clone(), target: call.uri.path_and_query().cloned() };
-    let mut exit = HttpResponseGuard::new(&call.state, &call.client, authorized);
-    let admitted = authorize(&mut call, route, auth).await;
-    exit.auth = call.auth.clone();
-    if let Err(error) = admitted {
+    let endpoint = HttpEndpoint { route, target: call.uri.path_and_query().cloned() };
+    let mut request = GuardedRequest::new(call.state.app.clone(), call.client.visitor.clone(), endpoint);
+    let audit_detail = route.is_audited(&call.state).then(AuditDetail::default);
+    let mut guard = ResponseGuard { request: request.clone(), audit_detail };
+    let authorized = authorize(&mut call, &mut request, auth).await;
+    call.auth = request.auth.clone();
+    guard.request = request;
+    if let Err(error) = authorized {
         Box::pin(call.discard_body()).await;
-        return Ok(exit.finish(error.into_response()));
+        return Ok(response_guard::finish(guard, error.into_response()));
     }
-    let answer = call.dispatch(&route.handler).await;
-    Ok(exit.finish(answer.unwrap_or_else(HttpError::into_response)))
+    let result = call.dispatch(&route.handler).await;
+    Ok(response_guard::finish(guard, result.unwrap_or_else(HttpError::into_response)))
 }
 
 async fn authorize(
     call: &mut HttpCall,
-    route: &MethodRoute,
+    request: &mut GuardedRequest<HttpEndpoint>,
     auth: Result<AuthContext, RequestCredentials>,
 ) -> HandlerResult<()> {
-    call.auth = match auth {
-        Ok(auth) => auth,
-        Err(credentials) => match Box::pin(call.state.authenticate(&call.client.visitor, &credentials)).await
-        {
-            Ok(auth) => {
-                start_dry_run(call, route, &auth);
-                auth
-            }
-            Err(error) => {
-                call.auth =
-                    AuthContext::anonymous(call.state.claimed_principal(&call.client.visitor, &credentials));
-                return Err(error.into());
-            }
-        },
-    };
-    if route.permission == RoutePermission::Password {
-        // A client that sends a head but no body must not hold a slot that authenticated clients need. Password checks
-        // have their own queue.
+    let route = request.endpoint.route;
+    let credentials = auth.map(|auth| request.auth = auth).err();
+    request.admit(credentials.as_ref(), || route.is_limit_exempt()).await?;
+    if !request.needs_slot() {
         call.admitted = None;
     }
-    call.auth.count_request(&call.state, || route.is_limit_exempt())?;
-    if !call.auth.is_anonymous() {
-        for want in required_permissions(call, route)?.into_iter().flatten() {
-            call.auth.authorize(&call.state, want).await?;
-        }
-    }
+    let permissions =
+        if request.auth.is_anonymous() { [None, None] } else { required_permissions(call, route)? };
     // Membership changes bypass the state machine's permission check, so confirm the permissions here.
-    if matches!(route.permission, RoutePermission::Admin | RoutePermission::Privilege(_))
-        && !route.method.is_safe()
-    {
-        Box::pin(call.auth.recheck_linearizable(&call.state)).await?;
-    }
-    Ok(())
+    let is_admin = matches!(route.permission, RoutePermission::Admin | RoutePermission::Privilege(_));
+    let read = if is_admin && !route.method.is_safe() { PolicyRead::Linearizable } else { PolicyRead::Local };
+    Ok(request.authorize(permissions, read).await?)
 }
 
-fn required_permissions(call: &HttpCall, route: &MethodRoute) -> HandlerResult<[Option<AuthRequirement>; 2]> {
+fn required_permissions(call: &HttpCall, route: &MethodRoute) -> HandlerResult<Permissions> {
     let (first, second) = match route.permission {
         RoutePermission::Public | RoutePermission::Password | RoutePermission::Authenticated => (None, None),
-        RoutePermission::Object(verb, family) => {
-            let names = names(call, route, family)?;
+        RoutePermission::Object(verb, resource_type) => {
+            let names = names(call, route, resource_type)?;
             (Some(verb.on(names.clone())), (verb != Verb::Read).then(|| Verb::Read.on(names)))
         }
-        RoutePermission::Send(family) => (Some(Verb::Write.on(names(call, route, family)?)), None),
+        RoutePermission::Send(resource_type) => {
+            (Some(Verb::Write.on(names(call, route, resource_type)?)), None)
+        }
         RoutePermission::Subscription(verb) => {
             let it = topics::subscriptions::name(call)?;
             let read = Verb::Read.on(auth::object(topic::RESOURCE_TYPE, &it.subject));
@@ -156,14 +126,14 @@ fn required_permissions(call: &HttpCall, route: &MethodRoute) -> HandlerResult<[
 }
 
 /// Returns the names to authorize: the object in the path, or the prefix of a list request.
-fn names(call: &HttpCall, route: &MethodRoute, family: ResourceType) -> HandlerResult<NameSet> {
+fn names(call: &HttpCall, route: &MethodRoute, resource_type: ResourceType) -> HandlerResult<NameSet> {
     if route.path.contains('{') {
-        return Ok(auth::object(family, &call.name(NAME_SEGMENT)?));
+        return Ok(auth::object(resource_type, &call.name(NAME_SEGMENT)?));
     }
     let prefix = call.query.peek("prefix").unwrap_or_default();
     Ok(auth::with_prefix(
-        family,
-        &call.state.name_prefix(coracle_recipes::resource_type_name(family), &prefix),
+        resource_type,
+        &call.state.name_prefix(coracle_recipes::resource_type_name(resource_type), &prefix),
     ))
 }
 
@@ -175,16 +145,16 @@ impl HttpCall {
         }
         match self.auth.authorize_cached(&self.state, need().into()) {
             None => Ok(()),
-            Some(want) => Box::pin(self.require_uncached(want)).await,
+            Some(permission) => Box::pin(self.require_uncached(permission)).await,
         }
     }
 
-    async fn require_uncached(&mut self, want: AuthRequirement) -> HandlerResult<()> {
-        let demanded = self.auth.authorize(&self.state, want).await;
-        if demanded.is_err() {
+    async fn require_uncached(&mut self, permission: AuthRequirement) -> HandlerResult<()> {
+        let authorized = self.auth.authorize(&self.state, permission).await;
+        if authorized.is_err() {
             self.discard_body().await;
         }
-        Ok(demanded?)
+        Ok(authorized?)
     }
 
     /// Builds the caller of a claim renewal and checks that it may renew `session`. Renewals bypass the log, where the

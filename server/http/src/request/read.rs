@@ -2,7 +2,6 @@
 //! specify.
 
 use coracle_api::Span;
-use coracle_app::auth::{RevocationWatcher, UsageKind};
 use coracle_app::request::read::{Freshness, LongPoll};
 use coracle_store::{Revision, Selection};
 use http::header;
@@ -110,9 +109,7 @@ impl HttpCall {
             return Ok((true, self.state.revision()));
         };
         self.park();
-        self.auth.count_usage(&self.state, UsageKind::Wait)?;
-        let found =
-            RevocationWatcher::new(&self.state, self.auth.clone()).run_until_revoked(quiet.wait()).await??;
+        let found = self.auth.wait(&self.state, quiet.wait()).await??;
         self.deadline = self.fresh_deadline();
         Ok(found)
     }

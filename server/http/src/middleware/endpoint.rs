@@ -1,0 +1,73 @@
+//! Describes an HTTP request to the access-control [pipeline](coracle_app::auth::pipeline).
+
+use std::borrow::Cow;
+
+use coracle_app::auth::pipeline::{Authentication, GuardedEndpoint};
+use http::uri::PathAndQuery;
+
+use crate::routes::permissions::RoutePermission;
+use crate::routes::router::MethodRoute;
+
+/// The query parameters that identify a request's subject and are written to the audit log.
+const AUDITED_PARAMS: &[&str] = &[
+    "key",
+    "prefix",
+    "start",
+    "end",
+    "all",
+    "family",
+    "reason",
+    "revision",
+    "keep",
+    "in_flight",
+    "items",
+    "to",
+    "replace",
+];
+
+/// The route of a request and, for the audit log, its target.
+#[derive(Clone)]
+pub struct HttpEndpoint {
+    pub route: &'static MethodRoute,
+    pub target: Option<PathAndQuery>,
+}
+
+impl HttpEndpoint {
+    /// Copies the target before a long wait, because it is a slice of the connection's read buffer.
+    pub fn detach_target(&mut self) {
+        self.target = self.target.take().and_then(|target| target.as_str().parse().ok());
+    }
+}
+
+impl GuardedEndpoint for HttpEndpoint {
+    fn name(&self) -> &'static str {
+        self.route.path
+    }
+
+    fn action(&self) -> Cow<'static, str> {
+        // Log only known parameters, because a client may have put a secret in the query by mistake.
+        let path = self.target.as_ref().map_or(self.route.path, PathAndQuery::path);
+        let query = self.target.as_ref().and_then(PathAndQuery::query).unwrap_or_default();
+        let is_shown = |pair: &&str| AUDITED_PARAMS.contains(&pair.split('=').next().unwrap_or_default());
+        let query = query.split('&').filter(is_shown).collect::<Vec<_>>().join("&");
+        format!("{} {path}{}{query}", self.route.method, if query.is_empty() { "" } else { "?" }).into()
+    }
+
+    fn authentication(&self) -> Authentication {
+        match self.route.permission {
+            RoutePermission::Public => Authentication::Ignored,
+            RoutePermission::Password => Authentication::PasswordInBody,
+            _ => Authentication::Required,
+        }
+    }
+
+    fn is_setup(&self) -> bool {
+        // The operator lists the members in order to query each one's dry run.
+        let route = self.route;
+        route.path.starts_with("/v1/auth/") || (route.path == "/v1/members" && route.method.is_safe())
+    }
+
+    fn exposes_state(&self) -> bool {
+        self.route.exposes_state()
+    }
+}
