@@ -6,6 +6,7 @@ pub mod body_budget;
 pub(crate) mod caller;
 mod delete_prefix;
 pub(crate) mod delivery;
+mod feature_level;
 pub mod legacy_aliases;
 mod name_resolution;
 pub mod objects;
