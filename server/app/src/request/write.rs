@@ -159,16 +159,18 @@ impl App {
     }
 }
 
+/// No message says that the request was not applied. A request can fail this way after an earlier entry of it was
+/// applied, so only the error's effect reports that.
 impl From<Unavailable> for ApiError {
     fn from(unavailable: Unavailable) -> Self {
         let error = match &unavailable {
             Unavailable::NoLeader => Self::new(
                 Code::NoLeader,
-                "this node has no reachable leader, or has not caught up with it; the request was not applied, so retry it on another node",
+                "this node has no reachable leader, or has not caught up with it; retry on another node, with the same Idempotency-Key if the request has one",
             ),
             Unavailable::Overloaded => Self::new(
                 Code::Overloaded,
-                "too many requests are queued; this one was not applied, so retry it later",
+                "too many requests are queued; retry later, with the same Idempotency-Key if the request has one",
             ),
             Unavailable::CommitTimeout => Self::new(
                 Code::CommitTimeout,
@@ -193,5 +195,25 @@ impl From<Unavailable> for ApiError {
             }
         };
         if unavailable.effect_unknown() { error.with_unknown_effect() } else { error }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_api::Effect;
+
+    use super::*;
+
+    #[test]
+    fn no_leader_and_overloaded_details_are_true_for_either_effect() {
+        for unavailable in [Unavailable::NoLeader, Unavailable::Overloaded] {
+            let before_proposal = ApiError::from(unavailable);
+            let after_proposal = before_proposal.clone().with_unknown_effect();
+            assert_eq!((before_proposal.effect, after_proposal.effect), (Effect::None, Effect::Unknown));
+            for error in [before_proposal, after_proposal] {
+                assert!(!error.detail.contains("applied"), "{}", error.detail);
+                assert!(error.detail.contains("the same Idempotency-Key"), "{}", error.detail);
+            }
+        }
     }
 }
