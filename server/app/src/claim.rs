@@ -18,15 +18,15 @@ use coracle_api::Span;
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
 
+use crate::error::claim::ClaimConflict;
 use crate::request::delivery::DeliveryUndo;
 use crate::{ApiError, App};
 
 pub use claim_watch::{ClaimWatch, change_at, claim_end_reason};
-pub use identity::{ClaimedResources, claim_ended};
+pub use identity::ClaimedResources;
 pub(crate) use submit::SubmittedClaim;
 pub use wait_queue::{
-    Blocker, ClaimConflict, NO_SESSION, RenewedHold, WaitOptions, WaitPosition, blocker_name,
-    claiming_session, stale_token, wait_queue_full, wait_queue_selection,
+    NO_SESSION, RenewedHold, WaitOptions, WaitPosition, claiming_session, wait_queue_selection,
 };
 
 /// One request's claim on a resource, implemented once per resource type.

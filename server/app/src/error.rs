@@ -1,13 +1,27 @@
 //! Defines [`ApiError`], the error type of every operation in this crate. Each protocol maps it to its own format.
+//!
+//! [`rejection`] converts what the state machine rejects, with one module for each resource type.
 
+pub(crate) mod barrier;
+pub mod claim;
+mod counter;
+pub(crate) mod election;
+mod fence;
+mod group;
+mod latch;
+pub(crate) mod lock;
+pub(crate) mod queue;
 pub mod rejection;
+pub(crate) mod semaphore;
+pub(crate) mod service;
+pub(crate) mod topic;
 
 use std::ops::Deref;
 
 use coracle_api::{Code, Effect, Instant, Retry};
 use coracle_store::{Revision, SessionId};
 
-use crate::claim::Blocker;
+use claim::Blocker;
 
 /// The error of an API operation. It is boxed to keep results small, because most requests succeed.
 #[derive(Debug, Clone)]
@@ -81,8 +95,8 @@ impl ApiError {
 
     /// Adds a machine-readable field.
     #[must_use]
-    pub fn with(mut self, name: &'static str, fact: impl Into<ErrorField>) -> Self {
-        self.0.fields.push((name, fact.into()));
+    pub fn with(mut self, name: &'static str, value: impl Into<ErrorField>) -> Self {
+        self.0.fields.push((name, value.into()));
         self
     }
 
@@ -117,17 +131,17 @@ impl Deref for ApiError {
     }
 }
 
-macro_rules! facts {
-    ($($type:ty, $name:ident => $fact:expr;)*) => {
+macro_rules! error_fields {
+    ($($type:ty, $name:ident => $value:expr;)*) => {
         $(impl From<$type> for ErrorField {
             fn from($name: $type) -> Self {
-                $fact
+                $value
             }
         })*
     };
 }
 
-facts! {
+error_fields! {
     u64, it => Self::Number(it);
     usize, it => Self::Number(it as u64);
     u32, it => Self::Number(it.into());
@@ -145,13 +159,13 @@ facts! {
 }
 
 impl<T: Clone + Into<ErrorField>> From<&T> for ErrorField {
-    fn from(fact: &T) -> Self {
-        fact.clone().into()
+    fn from(value: &T) -> Self {
+        value.clone().into()
     }
 }
 
 impl<T: Into<ErrorField>> From<Option<T>> for ErrorField {
-    fn from(fact: Option<T>) -> Self {
-        fact.map_or(Self::Nothing, Into::into)
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Nothing, Into::into)
     }
 }

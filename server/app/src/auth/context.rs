@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::dry_run::DryRunRequest;
 use super::role_limits::UsageGuard;
 use super::{ReadFilter, denial_error, unauthenticated_error};
-use crate::error::rejection::rejection_to_error;
+use crate::error::rejection::{rejection_to_error, session_not_found};
 use crate::{ApiError, App, Caller};
 
 /// How long a renewal waits for the log to record a new owner. Well below the shortest TTL.
@@ -283,7 +283,7 @@ impl AuthContext {
                         .is_err()
                 })
             {
-                return Err(crate::resources::session::not_found(&id.to_string()));
+                return Err(session_not_found(&id.to_string()));
             }
             self.check_permission(store, &rights, permission)
         })
@@ -363,7 +363,7 @@ impl AuthContext {
         };
         verdict.map_err(|rejection| match (permission, rejection) {
             (AuthRequirement::Session(id, SessionAccess::Read), Rejection::SessionExpired(_)) => {
-                crate::resources::session::not_found(&id.to_string())
+                session_not_found(&id.to_string())
             }
             (_, rejection) => rejection_to_error(&rejection, store.revision()),
         })

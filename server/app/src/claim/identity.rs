@@ -3,7 +3,6 @@
 
 use std::time::Duration;
 
-use coracle_api::Code;
 use coracle_raft::runtime;
 use coracle_recipes::{self as recipes, RecipeOperation};
 use coracle_store::{
@@ -11,6 +10,7 @@ use coracle_store::{
     Reply, Requester, SessionId, Store,
 };
 
+use crate::error::claim::claim_ended;
 use crate::request::undo::{Undo, UndoGuard};
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -20,15 +20,6 @@ const RETRY_GRACE: Duration = Duration::from_secs(2);
 
 /// The resources of a claim, each with the operation that releases it.
 pub type ClaimedResources = Vec<(ClaimedResource, recipes::Operation)>;
-
-/// The `claim_ended` error, for a request that refers to a claim that is over.
-#[must_use]
-pub fn claim_ended() -> ApiError {
-    ApiError::new(
-        Code::ClaimEnded,
-        "the claim was released, broken or abandoned; to claim again, use a new claim name and a new Idempotency-Key",
-    )
-}
 
 impl App {
     /// Whether the state machine distinguishes the claims of one session, as far as this node knows. It does once all

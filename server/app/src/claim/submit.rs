@@ -6,10 +6,8 @@ use coracle_store::{ClaimId, ClaimedResource, Revision, SessionId, Store};
 
 use super::request::ClaimRequest;
 use super::waiter::ClaimWaiter;
-use super::{
-    Blocker, Claim, ClaimConflict, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold,
-    WaitOptions, claim_ended,
-};
+use super::{Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold, WaitOptions};
+use crate::error::claim::{Blocker, ClaimConflict, claim_ended};
 use crate::wait::deferred::Deferred;
 use crate::wait::renewals::SessionRenewer;
 use crate::{ApiError, App, AppReply, Caller};

@@ -6,9 +6,8 @@ use coracle_store::{Cause, InjectedBug, Revision, session};
 use tokio::time::Instant;
 
 use super::request::ClaimRequest;
-use super::{
-    Claim, ClaimConflict, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, change_at,
-};
+use super::{Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, change_at};
+use crate::error::claim::{ClaimConflict, claim_ended};
 use crate::error::rejection::session_expired;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
@@ -234,7 +233,7 @@ impl<C: Claim> ClaimWaiter<C> {
         let place = match self.status() {
             ClaimState::Waiting(_) if is_foreign(self) => {
                 self.request.undo_guard.disarm();
-                return Err(super::claim_ended().at_revision(revision));
+                return Err(claim_ended().at_revision(revision));
             }
             ClaimState::Waiting(place) => place,
             // The grant arrived at the last moment.

@@ -6,10 +6,8 @@ use coracle_raft::node::{MemberError, RenewError};
 use coracle_recipes::Rejection as Program;
 use coracle_store::{Epoch, HistoryError, Key, Rejection, Revision, SessionId};
 
+use super::{barrier, claim, counter, election, fence, group, latch, lock, queue, semaphore, service, topic};
 use crate::ApiError;
-use crate::resources::{
-    barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
-};
 
 /// Converts a rejection by the state machine at `revision` into an API error.
 #[must_use]
@@ -66,12 +64,12 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             );
             ApiError::new(Code::ReplyForgotten, detail).with("done_revision", done)
         }
-        Rejection::KeyNotFound(key) => crate::resources::kv::not_found(key, revision),
+        Rejection::KeyNotFound(key) => key_not_found(key, revision),
         Rejection::Compacted(oldest) => compacted(*oldest),
         Rejection::FutureRevision(newest) => HistoryError::Future(*newest).into(),
         Rejection::ResponseTooLarge(max) => too_large("answer_bytes", *max, None),
         Rejection::Denied(denial) => crate::auth::denial_error(denial),
-        Rejection::ClaimEnded => crate::claim::claim_ended(),
+        Rejection::ClaimEnded => claim::claim_ended(),
         Rejection::EpochChanged(epoch) => epoch_changed("session, token or receipt", *epoch),
         Rejection::TooManyKeys(max) => {
             let detail = format!(
@@ -131,6 +129,21 @@ pub fn name_text(name: &[u8]) -> String {
     }
 }
 
+/// The `key_not_found` error.
+#[must_use]
+pub fn key_not_found(key: &Key, revision: Revision) -> ApiError {
+    ApiError::new(Code::KeyNotFound, format!("no such key key={}", key.name().escape_ascii()))
+        .with("key", key_text(key))
+        .at_revision(revision)
+}
+
+/// The `session_not_found` error.
+#[must_use]
+pub fn session_not_found(name: &str) -> ApiError {
+    ApiError::new(Code::SessionNotFound, format!("no such session session={name}")).with("session", name)
+}
+
+/// The `session_expired` error.
 #[must_use]
 pub fn session_expired(session: SessionId) -> ApiError {
     ApiError::new(

@@ -4,9 +4,10 @@
 mod entry;
 
 use coracle_api::{Code, Span};
-use coracle_recipes::barrier::{self, Barrier, BreakReason, Create, Kind, Operation, Outcome, Party};
+use coracle_recipes::barrier::{self, Barrier, Create, Kind, Operation, Outcome, Party};
 use coracle_store::{FeatureLevel, Millis, Revision, Selection, Store, View};
 
+use crate::error::barrier::rejection_error;
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
@@ -154,79 +155,4 @@ pub async fn wait(
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     ApiError::new(Code::BarrierNotFound, format!("no such barrier barrier={name}")).with("barrier", name)
-}
-
-/// Converts a barrier rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &barrier::Rejection) -> ApiError {
-    use coracle_recipes::barrier::Rejection;
-    match rejection {
-        Rejection::NotFound => ApiError::new(Code::BarrierNotFound, "no such barrier"),
-        Rejection::OtherKind(kind) => {
-            let detail = match kind {
-                Kind::Gate => "the barrier is a gate; open it, close it or wait for it",
-                Kind::Cyclic => "the barrier is a cyclic barrier; enter it instead",
-                Kind::Double => "the barrier is a double barrier; enter or leave it instead",
-            };
-            ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(*kind))
-        }
-        Rejection::InUse(config) => {
-            let detail = "the barrier exists with a different configuration and is in use; retry when no party is at it";
-            let error = ApiError::new(Code::AlreadyExists, detail).with("kind", kind_name(config.kind));
-            error.with("parties", config.parties)
-        }
-        Rejection::Waiting(waiting, parties) => {
-            let detail = format!("not all parties have arrived waiting={waiting} parties={parties}");
-            ApiError::new(Code::BarrierWaiting, detail).with("waiting", waiting).with("parties", parties)
-        }
-        Rejection::Broken(generation, why) => broken(*generation, *why),
-        Rejection::NotMember(id) => ApiError::new(
-            Code::MemberNotFound,
-            format!("the id is not a declared member of the barrier id={id}"),
-        )
-        .with("id", id),
-        Rejection::NotInside => ApiError::new(
-            Code::NotHolder,
-            "the party is not at the barrier, or entered it with another session",
-        ),
-        Rejection::TooManyWaiters(limit) => ApiError::new(
-            Code::TooManyWaiters,
-            format!("the barrier has reached its limit of waiters; retry later max={limit}"),
-        )
-        .with("max", limit),
-        Rejection::NoSuchGeneration(current) => {
-            let detail = format!("the barrier has not reached that generation yet current={current}");
-            ApiError::invalid_argument("generation", detail).with("current", current)
-        }
-    }
-}
-
-/// The error for a generation that broke, or whose outcome is no longer known.
-fn broken(generation: u64, why: BreakReason) -> ApiError {
-    let reason = reason(why);
-    let what = match why {
-        BreakReason::Forgotten => "the outcome of the barrier's generation is no longer known",
-        _ => "the barrier broke before all parties arrived",
-    };
-    let detail = format!("{what} generation={generation} reason={reason}");
-    ApiError::new(Code::BarrierBroken, detail).with("generation", generation).with("reason", reason)
-}
-
-/// The API name of a kind of barrier.
-fn kind_name(kind: Kind) -> &'static str {
-    match kind {
-        Kind::Gate => "gate",
-        Kind::Cyclic => "cyclic",
-        Kind::Double => "double",
-    }
-}
-
-fn reason(why: BreakReason) -> &'static str {
-    match why {
-        BreakReason::Lost => "lost",
-        BreakReason::GaveUp => "gave_up",
-        BreakReason::Timeout => "timeout",
-        BreakReason::Deleted => "deleted",
-        BreakReason::Forgotten => "forgotten",
-    }
 }

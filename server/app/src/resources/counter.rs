@@ -81,24 +81,3 @@ async fn change(
         Outcome::DeletedByPrefix(_) => Err(ApiError::unexpected_outcome(&outcome)),
     })
 }
-
-/// Converts a counter rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &counter::Rejection) -> ApiError {
-    match rejection {
-        counter::Rejection::OutOfRange(value, min, max) => {
-            let detail = format!(
-                "the result would be out of range, so the counter was not changed value={value} min={min} max={max}"
-            );
-            ApiError::new(Code::OutOfRange, detail).with("value", value).with("min", min).with("max", max)
-        }
-        counter::Rejection::Changed(value, revision) => {
-            let detail = format!(
-                "precondition failed: the counter is at a different revision value={value} current_revision={revision}"
-            );
-            ApiError::new(Code::RevisionMismatch, detail)
-                .with("value", value)
-                .with("current_revision", revision.0)
-        }
-    }
-}

@@ -7,10 +7,9 @@ use coracle_recipes::election::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{ContentType, Key, Revision, Selection, SessionId, Store, Value};
 
-use crate::claim::{
-    Blocker, Claim, ClaimConflict, ClaimedResources, RenewedHold, WaitPosition, blocker_name, stale_token,
-    wait_queue_full, wait_queue_selection,
-};
+use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use crate::error::claim::{Blocker, ClaimConflict};
+use crate::error::election::blocker;
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -192,33 +191,4 @@ impl Claim for ElectionClaim {
 pub fn not_found(name: &str) -> ApiError {
     ApiError::new(Code::ElectionVacant, format!("the election has no leader election={name}"))
         .with("election", name)
-}
-
-fn blocker(leader: &Leader) -> Blocker {
-    let Leader { session, owner, token, since, .. } = leader;
-    Blocker { owner: owner.clone(), ..Blocker::new(*session, *token, *since) }
-}
-
-/// Converts an election rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &Rejection) -> ApiError {
-    match rejection {
-        Rejection::NotElected(leader, waiting) => {
-            let blockers = vec![blocker(leader)];
-            let detail = format!("held by={} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::NotElected, detail).with("blockers", blockers).with("waiting", waiting)
-        }
-        Rejection::NotLeader => ApiError::new(
-            Code::NotLeader,
-            "the session is not the leader, or the fencing token does not match",
-        ),
-        Rejection::FenceStale(current) => stale_token(*current),
-        Rejection::OtherClaim(priority) => {
-            let detail = format!(
-                "the session is already a candidate or the leader with a different priority; resign first priority={priority}"
-            );
-            ApiError::new(Code::WouldDeadlock, detail).with("priority", priority)
-        }
-        Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
-    }
 }

@@ -64,14 +64,3 @@ pub async fn delete_prefix(app: &App, caller: &Caller, prefix: &str) -> Result<A
     })
     .await
 }
-
-/// Converts a fence rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &fence::Rejection) -> ApiError {
-    let fence::Rejection::Stale(Revision(current)) = rejection;
-    ApiError::new(
-        Code::FenceStale,
-        format!("the fencing token is stale: the fence has seen a newer one current_token={current}"),
-    )
-    .with("current_token", current)
-}

@@ -217,18 +217,3 @@ pub async fn leave(app: &App, caller: Caller, leave: Leave) -> Result<AppReply<G
         }
     })
 }
-
-/// Converts a group rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &group::Rejection) -> ApiError {
-    match rejection {
-        group::Rejection::NotMember => ApiError::new(
-            Code::MemberNotFound,
-            "no such member, or it belongs to another session; to join, give session, ttl or hold=true",
-        ),
-        group::Rejection::Full(limit) => {
-            let detail = format!("the group is full limit=members_per_group max={limit}");
-            ApiError::new(Code::TooLarge, detail).with("limit", "members_per_group").with("max", limit)
-        }
-    }
-}

@@ -10,7 +10,6 @@ use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::command::{Append, Delete, DeleteRange, Put};
 use coracle_store::{Key, Operation, Outcome, Record, Revision, Timestamp};
 
-use crate::error::rejection::key_text;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -26,14 +25,6 @@ pub fn read(app: &App, key: &Key, at: Option<Revision>) -> Result<(Option<Arc<Re
         None => Ok((store.get(key).cloned(), store.revision())),
         Some(at) => store.get_at(key, at).map(|record| (record, at)),
     })?)
-}
-
-/// The `key_not_found` error.
-#[must_use]
-pub fn not_found(key: &Key, revision: Revision) -> ApiError {
-    ApiError::new(Code::KeyNotFound, format!("no such key key={}", key.name().escape_ascii()))
-        .with("key", key_text(key))
-        .at_revision(revision)
 }
 
 /// Writes a key.

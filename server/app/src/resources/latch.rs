@@ -169,22 +169,3 @@ fn closed_error(name: &str, shown: LatchSnapshot) -> ApiError {
         .with("left", left);
     if missing.is_empty() { error } else { error.with("missing", missing) }
 }
-
-/// Converts a latch rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &latch::Rejection) -> ApiError {
-    match rejection {
-        latch::Rejection::NotFound => ApiError::new(Code::LatchNotFound, "no such latch"),
-        latch::Rejection::Exists(Latch { count, left }) => {
-            let detail = format!(
-                "the latch already exists with a different count or different members count={count} left={left}"
-            );
-            ApiError::new(Code::AlreadyExists, detail).with("count", count).with("left", left)
-        }
-        latch::Rejection::NotMember(id) => ApiError::new(
-            Code::MemberNotFound,
-            format!("the id is not a declared member of the latch id={id}"),
-        )
-        .with("id", id),
-    }
-}

@@ -1,19 +1,15 @@
 //! Locks: exclusive or shared, acquired singly or several at once, and granted in strict order.
 
-mod closed;
-
 use coracle_api::Code;
 use coracle_recipes::lock::{
-    self, Config, Hold, LockClaimRef as Held, LockDetails, Mode, Operation, Outcome, Rejection,
+    self, Config, Hold, LockClaimRef as Held, LockDetails, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{ClaimedResource, Key, Selection, SessionId, Store, Timestamp};
 
-use crate::claim::{
-    Blocker, Claim, ClaimConflict, ClaimedResources, RenewedHold, WaitPosition, blocker_name, stale_token,
-    wait_queue_full, wait_queue_selection,
-};
-use crate::error::DeadlockEdge;
+use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use crate::error::claim::ClaimConflict;
+use crate::error::lock::{blocker, closed_error};
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -211,7 +207,7 @@ impl Claim for LockClaim {
 
     fn not_granted_error(&self, app: &App, conflict: ClaimConflict) -> ApiError {
         let lock = &self.0.lock;
-        closed::not_granted_error(app, conflict, &[lock], &format!("lock={lock}")).with("lock", lock)
+        not_granted_error(app, conflict, &[lock], &format!("lock={lock}")).with("lock", lock)
     }
 
     fn overdue_since(&self, hold: &Hold) -> Option<Timestamp> {
@@ -329,8 +325,7 @@ impl Claim for MultiLockClaim {
 
     fn not_granted_error(&self, app: &App, conflict: ClaimConflict) -> ApiError {
         let names: Vec<String> = self.names().into_iter().map(Into::into).collect();
-        closed::not_granted_error(app, conflict, &names, &format!("locks={}", names.join(",")))
-            .with("locks", names)
+        not_granted_error(app, conflict, &names, &format!("locks={}", names.join(","))).with("locks", names)
     }
 }
 
@@ -354,62 +349,17 @@ fn lock_conflict(rejection: recipes::Rejection) -> Option<ClaimConflict> {
     }
 }
 
-fn blocker(hold: &Hold) -> Blocker {
-    Blocker { mode: Some(hold.terms), ..Blocker::of(hold) }
-}
-
-/// The API name of a lock mode.
-#[must_use]
-pub fn mode_name(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Exclusive => "exclusive",
-        Mode::Shared => "shared",
-    }
-}
-
-/// Converts a lock rejection into an API error.
-pub fn rejection_error(rejection: &Rejection) -> ApiError {
-    match rejection {
-        Rejection::Gone => ApiError::new(
-            Code::NotReady,
-            "the object stored under this unnormalized name was just removed; retry the request",
-        ),
-        Rejection::Held(holders, waiting) => {
-            let blockers: Vec<_> = holders.iter().map(blocker).collect();
-            let detail = format!("held by={} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::LockHeld, detail).with("blockers", blockers).with("waiting", waiting)
-        }
-        Rejection::Closed(until, waiting) => closed::unnamed_closed_error(*until, *waiting),
-        Rejection::NotHolder => ApiError::new(
-            Code::NotHolder,
-            "the session does not hold the lock, or the fencing token does not match",
-        ),
-        Rejection::FenceStale(current) => stale_token(*current),
-        Rejection::ModeMismatch(mode) => {
-            let mode = mode_name(*mode);
-            let detail =
-                format!("the session already holds or waits for the lock in a different mode mode={mode}");
-            ApiError::new(Code::WouldDeadlock, detail).with("mode", mode)
-        }
-        Rejection::OtherClaim(lock) => {
-            let detail = format!("the session already has a different claim on the lock lock={lock}");
-            ApiError::new(Code::WouldDeadlock, detail).with("lock", lock)
-        }
-        Rejection::WouldDeadlock(cycle) => {
-            let step = |link: &lock::DeadlockLink| DeadlockEdge {
-                session: link.session,
-                owner: link.owner.to_string(),
-                lock: link.lock.to_string(),
-            };
-            let cycle: Vec<_> = cycle.iter().map(step).collect();
-            let names = cycle.iter().map(|step| step.lock.as_str()).collect::<Vec<_>>().join(", ");
-            ApiError::new(
-                Code::WouldDeadlock,
-                format!("waiting would deadlock: the sessions wait for each other's locks locks={names}"),
-            )
-            .with("cycle", cycle)
-        }
-        Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
-        Rejection::NotFound => ApiError::new(Code::LockNotFound, "the lock has no holder and no waiter"),
-    }
+/// The error for a claim on these locks that was not granted. `what` names the locks in the message.
+fn not_granted_error(app: &App, conflict: ClaimConflict, names: &[impl AsRef<str>], what: &str) -> ApiError {
+    let is_held = conflict.blockers.iter().any(|by| by.token.is_some());
+    let Some(until) = conflict.closed_until.filter(|_| !is_held) else {
+        return conflict.into_error(Code::LockHeld, what);
+    };
+    let closure = app.node.read(|store| {
+        names
+            .iter()
+            .filter_map(|name| lock::closure(store.view(), name.as_ref()))
+            .find(|it| it.until == until)
+    });
+    closed_error(conflict, until, closure, what)
 }

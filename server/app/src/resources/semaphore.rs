@@ -7,10 +7,9 @@ use coracle_recipes::semaphore::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Key, Selection, SessionId, Store};
 
-use crate::claim::{
-    Blocker, Claim, ClaimConflict, ClaimedResources, RenewedHold, WaitPosition, blocker_name, stale_token,
-    wait_queue_full, wait_queue_selection,
-};
+use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use crate::error::claim::ClaimConflict;
+use crate::error::semaphore::{blocker, rejection_error};
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
@@ -233,50 +232,10 @@ impl Claim for SemaphoreClaim {
     }
 }
 
-fn blocker(hold: &Hold) -> Blocker {
-    Blocker { permits: Some(hold.terms.0), ..Blocker::of(hold) }
-}
-
 /// The `semaphore_not_found` error.
 #[must_use]
 pub fn not_found(name: &str) -> ApiError {
     let detail =
         format!("no such semaphore; to create it, acquire with the limit parameter semaphore={name}");
     ApiError::new(Code::SemaphoreNotFound, detail).with("semaphore", name)
-}
-
-/// Converts a semaphore rejection into an API error.
-pub fn rejection_error(rejection: &Rejection) -> ApiError {
-    match rejection {
-        Rejection::Exhausted(holders, free, waiting) => {
-            let blockers: Vec<_> = holders.iter().map(blocker).collect();
-            let detail = format!("held by={} free={free} waiting={waiting}", blocker_name(&blockers));
-            ApiError::new(Code::PermitsExhausted, detail)
-                .with("blockers", blockers)
-                .with("free", free)
-                .with("waiting", waiting)
-        }
-        Rejection::NotHolder => ApiError::new(
-            Code::NotHolder,
-            "the session holds no permits, or the fencing token does not match",
-        ),
-        Rejection::FenceStale(current) => stale_token(*current),
-        Rejection::LimitMismatch(limit) => {
-            let detail = format!(
-                "the semaphore's limit differs from the given one, or is lower than the requested permits limit={limit}"
-            );
-            ApiError::new(Code::LimitMismatch, detail).with("limit", limit)
-        }
-        Rejection::OtherClaim(permits) => {
-            let detail = format!(
-                "the session already holds or waits for a different number of permits permits={permits}"
-            );
-            ApiError::new(Code::WouldDeadlock, detail).with("permits", permits)
-        }
-        Rejection::TooManyWaiters(limit) => wait_queue_full(*limit),
-        Rejection::NotFound => ApiError::new(
-            Code::SemaphoreNotFound,
-            "no such semaphore; to create it, acquire with the limit parameter",
-        ),
-    }
 }

@@ -183,28 +183,3 @@ pub async fn configure(
 pub async fn reset(app: &App, caller: Caller, name: &str) -> Result<AppReply<u64>, ApiError> {
     Ok(app.run_recipe(caller, Operation::Reset(name.into())).await?.map(|_| 1))
 }
-
-/// Converts a service rejection into an API error.
-#[must_use]
-pub fn rejection_error(rejection: &service::Rejection) -> ApiError {
-    use coracle_recipes::service::Rejection;
-    match rejection {
-        Rejection::NotFound => ApiError::new(Code::InstanceNotFound, "no such instance"),
-        Rejection::Replaced(generation) => {
-            let detail = format!("the instance was replaced by a newer registration generation={generation}");
-            ApiError::new(Code::InstanceReplaced, detail).with("generation", generation.0)
-        }
-        Rejection::Lost(session) => {
-            let detail = format!(
-                "the instance's session has ended; register it again with a new session session={session}"
-            );
-            ApiError::new(Code::SessionExpired, detail).with("session", session.to_string())
-        }
-        Rejection::TooManyInstances(limit) => {
-            let detail =
-                format!("the service has too many instances limit=instances_per_service max={limit}");
-            ApiError::new(Code::TooLarge, detail).with("limit", "instances_per_service").with("max", limit)
-        }
-        Rejection::NoSettings => ApiError::new(Code::ServiceNotFound, "the service has no stored settings"),
-    }
-}

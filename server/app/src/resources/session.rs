@@ -18,7 +18,7 @@ use coracle_store::{
 
 use crate::auth::ReadFilter;
 use crate::claim::change_at;
-use crate::error::rejection::{rejection_to_error, session_expired};
+use crate::error::rejection::{rejection_to_error, session_expired, session_not_found};
 use crate::request::write::AppReply;
 use crate::stream::hold::{self, HoldSession, HoldStream};
 use crate::{AdmissionSlot, ApiError, App, Caller, generate_session_id};
@@ -185,7 +185,7 @@ pub async fn close(
 ) -> Result<AppReply<Vec<EventDescription>>, ApiError> {
     let deadline = caller.deadline;
     let done = match app.write(caller, Operation::CloseSession(id)).await {
-        Err(error) if error.code == Code::SessionExpired => return Err(not_found(&id.to_string())),
+        Err(error) if error.code == Code::SessionExpired => return Err(session_not_found(&id.to_string())),
         done => done?,
     };
     app.renewals.forget(id);
@@ -226,7 +226,7 @@ pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision
         }
         // The history shows that the session existed, which is more precise than "not found".
         None if was => Err(session_expired(id).at_revision(revision)),
-        None => Err(app.previous_epoch_error(id).unwrap_or_else(|| not_found(&id.to_string()))),
+        None => Err(app.previous_epoch_error(id).unwrap_or_else(|| session_not_found(&id.to_string()))),
     }
 }
 
@@ -275,10 +275,4 @@ impl SessionSnapshot {
     pub fn by_id(view: View<'_>, id: &str) -> Option<Self> {
         Some(Self::of(view, &*view.session(SessionId(u64::from_str_radix(id, 16).ok()?))?))
     }
-}
-
-/// The `session_not_found` error.
-#[must_use]
-pub fn not_found(name: &str) -> ApiError {
-    ApiError::new(Code::SessionNotFound, format!("no such session session={name}")).with("session", name)
 }

@@ -5,6 +5,7 @@ mod conditions;
 mod list;
 
 use coracle_api::{Code, Problem, Span};
+use coracle_app::error::rejection::key_not_found;
 use coracle_app::resources::kv as app;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::command::{Append, Attach, Delete, Precondition, Put};
@@ -126,7 +127,7 @@ impl KeyReadParams {
     fn response(&self, state: &HttpState) -> HandlerResult {
         let key = &self.key;
         let (found, revision) = app::read(state, key, self.at)?;
-        let Some(record) = found else { return Err(app::not_found(key, revision).into()) };
+        let Some(record) = found else { return Err(key_not_found(key, revision).into()) };
         if self.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
             return Err(conditions::revision_mismatch(key, &record, revision));
         }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 
 use coracle_api::{self as api, Span};
 use coracle_app::auth::AuthRequirement;
+use coracle_app::error::rejection::session_not_found;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::resources::session::{self as app, HeldSession, SessionSnapshot, TTL_DEFAULT};
 use coracle_app::stream::hold::{HoldOptions, HoldSession, HoldStream};
@@ -143,7 +144,7 @@ fn meta_text(meta: &BTreeMap<String, String>) -> HandlerResult<Box<str>> {
 /// Parses the session ID in the path. A malformed ID is reported as a session that does not exist.
 fn id(call: &HttpCall) -> HandlerResult<SessionId> {
     let name = call.name(ID_SEGMENT)?;
-    Ok(name.parse().map_err(|()| app::not_found(&name))?)
+    Ok(name.parse().map_err(|()| session_not_found(&name))?)
 }
 
 /// `POST /v1/sessions/{id}/renew`

@@ -2,7 +2,7 @@
 
 use coracle_api as api;
 use coracle_app::DeadlockEdge;
-use coracle_app::claim::Blocker;
+use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
 use coracle_store::{Cause, Millis, Session, SessionId};

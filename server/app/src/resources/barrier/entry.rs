@@ -5,10 +5,10 @@ use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Out
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Attach, Key, Selection, SessionId, Store, Timestamp};
 
-use super::{broken, missing};
-use crate::claim::{
-    Claim, ClaimConflict, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session,
-};
+use super::missing;
+use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
+use crate::error::barrier::broken;
+use crate::error::claim::ClaimConflict;
 use crate::error::rejection::session_expired;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;

@@ -10,7 +10,8 @@ use coracle_recipes::queue::{
 use coracle_store::{Revision, SessionId, Store};
 use tokio::time::Instant;
 
-use super::{QUEUES, QueueSnapshot, moved, rejection_error};
+use super::{QUEUES, QueueSnapshot, moved};
+use crate::error::queue::rejection_error;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 

@@ -14,7 +14,8 @@ use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
 use super::receive::{requeue_uncounted, undo_receive, with_this_node};
 use super::{QueueReceived, watch_stable};
-use crate::claim::{Blocker, WaitPosition};
+use crate::claim::WaitPosition;
+use crate::error::claim::Blocker;
 use crate::request::delivery::DeliveryReply;
 use crate::request::undo::UndoGuard;
 use crate::request::write::AppReply;

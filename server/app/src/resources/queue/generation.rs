@@ -7,7 +7,8 @@ use coracle_store::{Revision, View};
 use tokio::time::Instant;
 
 use super::item::has_delivery_mode;
-use super::{config, rejection_error, watch_stable};
+use super::{config, watch_stable};
+use crate::error::queue::rejection_error;
 use crate::wait::deferred::Deferred;
 use crate::wait::wakeup::WakeReason;
 use crate::{ApiError, App, Caller};

@@ -6,7 +6,8 @@ use coracle_recipes::queue::{self, Kind, MessageId, Outcome, OwnItemState, Recei
 use coracle_store::{Revision, Selection, SessionId, View};
 use tokio::time::Instant;
 
-use super::{config, rejection_error, watch_stable};
+use super::{config, watch_stable};
+use crate::error::queue::rejection_error;
 use crate::request::write::AppReply;
 use crate::stream::hold::{
     HoldOptions, HoldSession, HoldState, HoldStream, HoldStreamFrame, HoldTarget, session_end_reason,

@@ -6,8 +6,9 @@ use coracle_recipes::queue::{
 };
 use coracle_store::{Revision, View};
 
+use super::config;
 use super::item::has_delivery_mode;
-use super::{config, rejection_error};
+use crate::error::queue::rejection_error;
 use crate::request::objects::{ListNames, ObjectLister, ReadObject};
 use crate::{ApiError, App, Caller};
 

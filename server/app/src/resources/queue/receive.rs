@@ -17,9 +17,9 @@ use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Key, Revision, Selection, SessionId, Store};
 
 use super::generation;
-use crate::claim::{
-    Claim, ClaimConflict, ClaimResult, ClaimStatusOf, ClaimedResources, WaitOptions, WaitPosition,
-};
+use crate::claim::{Claim, ClaimResult, ClaimStatusOf, ClaimedResources, WaitOptions, WaitPosition};
+use crate::error::claim::ClaimConflict;
+use crate::error::queue::rejection_error;
 use crate::request::delivery::DeliveryUndo;
 use crate::request::undo::Undo;
 use crate::request::write::AppReply;
@@ -259,7 +259,7 @@ impl Claim for ReceiveClaim {
     }
 
     fn not_granted_error(&self, _: &App, _: ClaimConflict) -> ApiError {
-        super::rejection_error(&Rejection::TicketGone)
+        rejection_error(&Rejection::TicketGone)
     }
 
     fn ends_on_grant(&self, _: &App, delivered: &Delivered) -> bool {

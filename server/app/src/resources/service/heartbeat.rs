@@ -6,8 +6,9 @@ use coracle_recipes::service::{self, Instance, InstanceRef, InstanceUpdate, Oper
 use coracle_store::{Cause, Revision, SessionId, Store};
 use tokio::time::Instant;
 
-use super::{InstanceSnapshot, rejection_error};
+use super::InstanceSnapshot;
 use crate::error::rejection::session_expired;
+use crate::error::service::rejection_error;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 

@@ -16,7 +16,9 @@ use super::receive::{
     ReceiveAttempt, ReceiveReadiness, ReceiverScan, SubscriptionReceiver, local_queue_name, requeue_uncounted,
 };
 use crate::app::generate_session_id;
-use crate::claim::{Blocker, WaitPosition};
+use crate::claim::WaitPosition;
+use crate::error::claim::Blocker;
+use crate::error::topic::rejection_error;
 use crate::request::write::AppReply;
 use crate::stream::hold::{
     HEARTBEAT_INTERVAL, HoldOptions, HoldSession, HoldState, HoldStream, HoldStreamFrame, HoldTarget,
@@ -61,7 +63,7 @@ pub async fn hold(
     // Check first, or the stream would be opened before the missing subscription is reported.
     app.read_barrier(caller.deadline).await?;
     if app.node.read(|store| topic::subscription(store.view(), &receive.from).is_none()) {
-        return Err(super::rejection_error(&topic::Rejection::NoSubscription).at_revision(app.revision()));
+        return Err(rejection_error(&topic::Rejection::NoSubscription).at_revision(app.revision()));
     }
     let (alone, open) = (
         caller.unconditional(),

@@ -1,0 +1,91 @@
+//! Converts the rejections of queue operations into an [`ApiError`].
+
+use coracle_api::{Code, Span};
+use coracle_recipes::queue::{Kind, Rejection};
+use coracle_store::Millis;
+
+use super::claim::wait_queue_full;
+use crate::ApiError;
+
+/// Converts a queue rejection into an API error. Receipts in a rejection do not name their queue, so they are reported
+/// as message IDs.
+pub fn rejection_error(rejection: &Rejection) -> ApiError {
+    match rejection {
+        // The counts were redacted for a principal without read permission.
+        Rejection::Full(0, 0) => ApiError::new(Code::QueueFull, "the queue is full"),
+        Rejection::Full(length, max) => {
+            let detail = format!("the queue is full length={length} max={max}");
+            ApiError::new(Code::QueueFull, detail).with("length", length).with("max", max)
+        }
+        Rejection::ReceiptStale(receipt) => {
+            let detail = format!(
+                "the receipt is stale: its delivery was already settled, timed out or never existed id={}",
+                receipt.id
+            );
+            ApiError::new(Code::ReceiptStale, detail)
+                .with("id", receipt.id.to_string())
+                .with("delivery", receipt.delivery.0)
+        }
+        Rejection::MessageNotFound(id) => {
+            ApiError::new(Code::MessageNotFound, format!("the queue has no such message id={id}"))
+                .with("id", id.to_string())
+        }
+        Rejection::WrongKind(kind, what) => {
+            let kind = kind_name(*kind);
+            let detail = format!("{what} is not supported by this kind of queue kind={kind}");
+            ApiError::new(Code::QueueKindMismatch, detail).with("kind", kind).with("what", what)
+        }
+        Rejection::SessionRequired => ApiError::new(
+            Code::SessionRequired,
+            "the queue is single_active and identifies its consumer by session; give session, ttl or hold=true",
+        ),
+        Rejection::TooManyWaiters(max) => wait_queue_full(*max),
+        Rejection::NotEmpty(length) => {
+            let detail = format!("the kind of a queue can be changed only while it is empty length={length}");
+            ApiError::new(Code::QueueNotEmpty, detail).with("length", length)
+        }
+        Rejection::TicketGone => ApiError::new(
+            Code::SessionExpired,
+            "the receiver is no longer in the wait queue: it left, or its session ended",
+        ),
+        Rejection::NotActive(active) => {
+            let active = active.map(|session| session.to_string());
+            let shown = active.as_deref().unwrap_or("none");
+            ApiError::new(
+                Code::NotConsumer,
+                format!("the session is not the queue's active consumer consumer={shown}"),
+            )
+            .with("consumer", active)
+        }
+        Rejection::SignalUnknown(name) => ApiError::invalid_argument(
+            "signal",
+            format!("the queue does not wait for this signal signal={name}"),
+        ),
+        Rejection::NotInCharge(claim) => {
+            let detail =
+                format!("only the holder of the configured claim can control the queue claim={claim}");
+            ApiError::new(Code::FenceStale, detail).with("claim", claim)
+        }
+        Rejection::DelayPastRetention(delay, most) => delay_too_long(*delay, "retention", *most),
+        Rejection::DelayPastTtl(delay, most) => delay_too_long(*delay, "ttl", *most),
+        Rejection::NotFound => ApiError::new(Code::QueueNotFound, "no such queue"),
+    }
+}
+
+fn delay_too_long(delay: Millis, bound: &str, most: Millis) -> ApiError {
+    let [delay, most] = [delay, most].map(|span| Span::from_millis_saturating(span.0));
+    let advice = format!("shorten the delay, or raise the {bound}, which starts when the message is sent");
+    ApiError::invalid_argument(
+        "delay",
+        format!("the message would be dropped before it is due: {advice} delay={delay} {bound}={most}"),
+    )
+}
+
+/// The API name of a kind of queue.
+fn kind_name(kind: Kind) -> &'static str {
+    match kind {
+        Kind::Fifo => "fifo",
+        Kind::Priority => "priority",
+        Kind::Barrier => "barrier",
+    }
+}

@@ -1,0 +1,55 @@
+//! Converts the rejections of topic operations into an [`ApiError`].
+
+use coracle_api::Code;
+use coracle_recipes::topic::Rejection;
+
+use crate::ApiError;
+
+/// Converts a topic or subscription rejection into an API error.
+pub fn rejection_error(rejection: &Rejection) -> ApiError {
+    match rejection {
+        Rejection::NoSubject(text) => {
+            let detail = format!("invalid topic name or pattern: use parts separated by dots; in a pattern, * and > replace whole parts actual={text:?}");
+            ApiError::invalid_argument("name", detail)
+        }
+        Rejection::Stale => ApiError::new(Code::ReceiptStale, "the receipt is stale: its message was already settled, or has been redelivered"),
+        Rejection::LastSeq(actual) => {
+            let detail = format!("precondition failed: the topic has a different last seq last_seq={actual}");
+            ApiError::new(Code::SeqMismatch, detail).with("last_seq", actual)
+        }
+        // The counts were redacted for a principal without read permission.
+        Rejection::Full(0, 0) => ApiError::new(Code::TopicFull, "the topic is full: the publish would exceed its retention limits"),
+        Rejection::Full(messages, bytes) => {
+            let detail = format!("the topic is full: the publish would exceed its retention limits messages={messages} bytes={bytes}");
+            ApiError::new(Code::TopicFull, detail).with("messages", messages).with("bytes", bytes)
+        }
+        Rejection::TooLarge => {
+            ApiError::new(Code::TooLarge, "the publish is larger than the topic's whole retention; publish less at once, or raise the retention limit=retention")
+                .with("limit", "retention")
+        }
+        Rejection::NoTopic => {
+            ApiError::new(Code::TopicNotFound, "no such topic: it has no messages, settings or subscriptions")
+        }
+        Rejection::NoSubscription => ApiError::new(Code::SubscriptionNotFound, "no such subscription"),
+        Rejection::Consumed(session, since) => {
+            let detail = format!("the subscription is exclusive, and another session is its consumer session={session} since={since}");
+            ApiError::new(Code::SubscriptionBusy, detail)
+                .with("session", session.to_string())
+                .with("since", since.0)
+        }
+        Rejection::NeedsSession => ApiError::new(
+            Code::SessionRequired,
+            "an exclusive subscription identifies its consumer by session; give session or ttl",
+        ),
+        Rejection::TooManyInFlight(most) => {
+            let detail = format!("too many deliveries are in flight; ack or nack some first max={most}");
+            ApiError::new(Code::TooManyInFlight, detail).with("max", most)
+        }
+        Rejection::TooManySubscriptions(most) => {
+            let detail = format!(
+                "the topic has too many subscriptions; delete unused ones (see their last_read), or share one between consumers limit=subscriptions_per_topic max={most}"
+            );
+            ApiError::new(Code::TooLarge, detail).with("limit", "subscriptions_per_topic").with("max", most)
+        }
+    }
+}
