@@ -15,6 +15,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::auth::AuthState;
+use crate::cache::assignments::AssignmentCache;
+use crate::cache::pools::PoolCache;
 use crate::cluster::backup::Backups;
 use crate::error::ApiError;
 use crate::etcd::EtcdState;
@@ -22,8 +24,6 @@ use crate::etcd_v2::V2Counters;
 use crate::metrics::capacity::CapacityRejections;
 use crate::request::body_budget::BodyBudget;
 use crate::request::legacy_aliases::LegacyAliases;
-use crate::resources::group::AssignmentCache;
-use crate::resources::service::PoolCache;
 use crate::wait::local_queue::LocalWaitQueues;
 use crate::wait::renewals::RenewalTracker;
 use crate::wait::wakeup::EvictionReason;

@@ -4,6 +4,7 @@
 //! crate, and serializes the result. Each protocol maps [`ApiError`] to its own error format in one place.
 
 mod app;
+mod cache;
 pub mod error;
 pub mod metrics;
 pub mod request;

@@ -1,7 +1,5 @@
 //! Groups: their live members, and the assignment of work slots to those members.
 
-mod assignments;
-
 use coracle_api::{Code, Span};
 use coracle_recipes::group::{self, GroupSummary, Join, Leave, Operation, Outcome};
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
@@ -11,8 +9,6 @@ use crate::request::objects::{self, ObjectAtRevision, ObjectReader};
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App, Caller, UndoGuard};
-
-pub use assignments::AssignmentCache;
 
 /// Lists groups without their members.
 pub static GROUPS: ObjectReader<GroupSummary> = ObjectReader {

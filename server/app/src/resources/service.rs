@@ -1,7 +1,6 @@
 //! Service discovery: registers the instances of a service and picks one to call. Reads are in [`read`].
 
 mod heartbeat;
-mod pools;
 mod read;
 
 use coracle_api::{Code, Span};
@@ -18,7 +17,6 @@ use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller, UndoGuard};
 
 pub use heartbeat::{renew, report};
-pub use pools::PoolCache;
 pub use read::{
     MatchingInstances, all, instance, instance_selection, instances, not_found, pick, read, wait,
 };

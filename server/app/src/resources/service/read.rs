@@ -10,8 +10,8 @@ use coracle_recipes::service::{
 use coracle_store::{Revision, Selection, Store, View};
 use tokio::time::Instant;
 
-use super::pools::{InstanceRows, read_rows};
 use super::{InstanceSnapshot, SERVICES};
+use crate::cache::pools::{InstanceRows, read_rows};
 use crate::request::objects::{ListNames, ObjectAtRevision, ObjectLister, ReadObject, one_or};
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App};

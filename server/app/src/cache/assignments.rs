@@ -38,12 +38,12 @@ impl AssignmentCache {
         if ids.len() as u64 * slots < INLINE_LIMIT {
             return Ok(Arc::new(group::assign_slots(&ids, slots)));
         }
-        let division = self.find(ids, slots);
-        let dividing = || {
-            let division = division.clone();
-            runtime::spawn_blocking(move || Arc::new(group::assign_slots(&division.ids, division.slots)))
+        let assignment = self.find(ids, slots);
+        let compute = || {
+            let assignment = assignment.clone();
+            runtime::spawn_blocking(move || Arc::new(group::assign_slots(&assignment.ids, assignment.slots)))
         };
-        let owners = division.owners.get_or_try_init(dividing).await;
+        let owners = assignment.owners.get_or_try_init(compute).await;
         owners.cloned().map_err(|_| {
             ApiError::new(Code::Internal, "the task that assigns the group's slots did not finish")
         })
@@ -51,15 +51,15 @@ impl AssignmentCache {
 
     fn find(&self, ids: Vec<String>, slots: u64) -> Arc<CachedAssignment> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(division) = known.iter().rev().find(|it| it.slots == slots && it.ids == ids) {
-            return division.clone();
+        if let Some(assignment) = known.iter().rev().find(|it| it.slots == slots && it.ids == ids) {
+            return assignment.clone();
         }
         if known.len() == CACHE_SIZE {
             known.pop_front();
         }
-        let division = Arc::new(CachedAssignment { ids, slots, owners: OnceCell::new() });
-        known.push_back(division.clone());
-        division
+        let assignment = Arc::new(CachedAssignment { ids, slots, owners: OnceCell::new() });
+        known.push_back(assignment.clone());
+        assignment
     }
 }
 
@@ -69,18 +69,18 @@ mod tests {
 
     #[tokio::test]
     async fn assignment_is_cached_for_the_same_members() {
-        let divisions = AssignmentCache::default();
+        let cache = AssignmentCache::default();
         let ids = |many: usize| (0..many).map(|id| format!("worker-{id}")).collect::<Vec<_>>();
         let (one, other) =
-            tokio::join!(divisions.slot_owners(ids(100), 4_096), divisions.slot_owners(ids(100), 4_096));
+            tokio::join!(cache.slot_owners(ids(100), 4_096), cache.slot_owners(ids(100), 4_096));
         let (one, other) = (one.unwrap(), other.unwrap());
         assert!(Arc::ptr_eq(&one, &other), "computed once");
         assert_eq!(*one, group::assign_slots(&ids(100), 4_096));
-        let more = divisions.slot_owners(ids(101), 4_096).await.unwrap();
+        let more = cache.slot_owners(ids(101), 4_096).await.unwrap();
         assert_eq!(*more, group::assign_slots(&ids(101), 4_096));
         for slots in 0..2 * CACHE_SIZE as u64 {
-            divisions.slot_owners(ids(101), 2_000 + slots).await.unwrap();
+            cache.slot_owners(ids(101), 2_000 + slots).await.unwrap();
         }
-        assert_eq!(divisions.0.lock().unwrap().len(), CACHE_SIZE);
+        assert_eq!(cache.0.lock().unwrap().len(), CACHE_SIZE);
     }
 }

@@ -74,26 +74,26 @@ impl PoolCache {
         node: &Node,
         service: &str,
         filter: &Filter,
-        wish: &Arc<PickRequest>,
+        request: &Arc<PickRequest>,
     ) -> (PickResult, Revision) {
-        let mut followed = self.current_pool(node, service, filter).await;
+        let mut tracked = self.current_pool(node, service, filter).await;
         let log = node.read(Store::now);
-        let draw =
-            PickContext { cursor: followed.cursor, random: runtime::random(), now: followed.clock.now(log) };
-        let (picked, mut followed) = if followed.pool.is_indexed(wish) {
-            (followed.pool.pick(wish, draw), followed)
+        let context =
+            PickContext { cursor: tracked.cursor, random: runtime::random(), now: tracked.clock.now(log) };
+        let (picked, mut tracked) = if tracked.pool.is_indexed(request) {
+            (tracked.pool.pick(request, context), tracked)
         } else {
-            let wish = wish.clone();
-            runtime::run_blocking(move || (followed.pool.pick(&wish, draw), followed)).await
+            let request = request.clone();
+            runtime::run_blocking(move || (tracked.pool.pick(&request, context), tracked)).await
         };
-        followed.cursor = picked.cursor;
-        (picked, followed.revision)
+        tracked.cursor = picked.cursor;
+        (picked, tracked.revision)
     }
 
     /// Counts the healthy instances that match the filter. Also returns the revision that the pool reflects.
     pub async fn healthy(&self, node: &Node, service: &str, filter: &Filter) -> (u64, Revision) {
-        let followed = self.current_pool(node, service, filter).await;
-        (followed.pool.healthy() as u64, followed.revision)
+        let tracked = self.current_pool(node, service, filter).await;
+        (tracked.pool.healthy() as u64, tracked.revision)
     }
 
     /// Locks the pool and brings it up to date.
@@ -106,34 +106,34 @@ impl PoolCache {
         let key = (service.to_owned(), filter.clone());
         let known = {
             let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            pools.get_mut(&key).map(|kept| {
-                kept.used = Instant::now();
-                kept.pool.clone()
+            pools.get_mut(&key).map(|entry| {
+                entry.used = Instant::now();
+                entry.pool.clone()
             })
         };
         if let Some(known) = known {
-            let mut followed = known.lock_owned().await;
-            followed.catch_up(node).await;
-            return followed;
+            let mut tracked = known.lock_owned().await;
+            tracked.catch_up(node).await;
+            return tracked;
         }
-        let followed = TrackedPool::new(node, service, filter).await;
-        let absent = followed.pool.is_empty();
-        let followed = Arc::new(tokio::sync::Mutex::new(followed));
+        let tracked = TrackedPool::new(node, service, filter).await;
+        let absent = tracked.pool.is_empty();
+        let tracked = Arc::new(tokio::sync::Mutex::new(tracked));
         // Empty pools are not cached, so unregistered names cannot fill the cache.
         if !absent {
-            self.insert(key, followed.clone());
+            self.insert(key, tracked.clone());
         }
-        followed.lock_owned().await
+        tracked.lock_owned().await
     }
 
-    fn insert(&self, key: (String, Filter), followed: Arc<tokio::sync::Mutex<TrackedPool>>) {
+    fn insert(&self, key: (String, Filter), tracked: Arc<tokio::sync::Mutex<TrackedPool>>) {
         let mut pools = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if pools.len() >= MAX_POOLS
-            && let Some(oldest) = pools.iter().min_by_key(|(_, kept)| kept.used).map(|(key, _)| key.clone())
+            && let Some(oldest) = pools.iter().min_by_key(|(_, entry)| entry.used).map(|(key, _)| key.clone())
         {
             pools.remove(&oldest);
         }
-        pools.insert(key, PoolCacheEntry { pool: followed, used: Instant::now() });
+        pools.insert(key, PoolCacheEntry { pool: tracked, used: Instant::now() });
     }
 }
 
@@ -141,12 +141,12 @@ impl TrackedPool {
     async fn new(node: &Node, service: &str, filter: &Filter) -> Self {
         let prefix = service::prefix(service);
         let watch = node.watch(Selection::Prefix(prefix.clone()));
-        let (pool, taken) = build_pool(node, service, filter).await;
+        let (pool, instances) = build_pool(node, service, filter).await;
         let (service, filter) = (service.to_owned(), filter.clone());
-        let clock = LogTimeEstimate { seen: taken.log_time, at: Instant::now() };
+        let clock = LogTimeEstimate { seen: instances.log_time, at: Instant::now() };
         // Start at a random instance, so that nodes do not all pick the same one first.
         let cursor = runtime::random();
-        let revision = taken.revision;
+        let revision = instances.revision;
         Self { service, filter, pool, prefix, watch, revision, target_revision: revision, cursor, clock }
     }
 
@@ -166,8 +166,8 @@ impl TrackedPool {
         self.target_revision = node.read(Store::revision);
         while self.revision < self.target_revision {
             let Some(changes) = self.changes(node) else {
-                let (pool, taken) = build_pool(node, &self.service, &self.filter).await;
-                (self.pool, self.revision) = (pool, taken.revision);
+                let (pool, instances) = build_pool(node, &self.service, &self.filter).await;
+                (self.pool, self.revision) = (pool, instances.revision);
                 return;
             };
             for change in changes {
@@ -218,11 +218,11 @@ pub struct InstanceRows {
 /// Reads all instances of a service, in batches.
 pub async fn read_rows(node: &Node, service: &str) -> InstanceRows {
     match read_rows_in_batches(node, service, BATCH_SIZE).await {
-        Ok(taken) => taken,
+        Ok(instances) => instances,
         // The revision was compacted between two batches, so read everything at once.
         Err(_) => loop {
-            if let Ok(taken) = read_rows_in_batches(node, service, usize::MAX).await {
-                return taken;
+            if let Ok(instances) = read_rows_in_batches(node, service, usize::MAX).await {
+                return instances;
             }
         },
     }
@@ -233,31 +233,31 @@ async fn read_rows_in_batches(
     service: &str,
     slice: usize,
 ) -> Result<InstanceRows, HistoryError> {
-    let mut taken = node.read(|store| InstanceRows {
+    let mut instances = node.read(|store| InstanceRows {
         rows: service::instances(store.view(), service, None).take(slice).collect(),
         settings: service::settings(store.view(), service),
         revision: store.revision(),
         log_time: store.now(),
     });
-    let mut whole = taken.rows.len() == slice;
+    let mut whole = instances.rows.len() == slice;
     while whole {
         tokio::task::yield_now().await;
-        let last = taken.rows.last().map(StoredInstance::id);
+        let last = instances.rows.last().map(StoredInstance::id);
         let more: Vec<_> = node.read(|store| {
-            let view = store.view_at(taken.revision)?;
+            let view = store.view_at(instances.revision)?;
             Ok(service::instances(view, service, last.as_deref()).take(slice).collect())
         })?;
         whole = more.len() == slice;
-        taken.rows.extend(more);
+        instances.rows.extend(more);
     }
-    Ok(taken)
+    Ok(instances)
 }
 
 /// Builds a pool of all instances on another thread. Ten thousand instances take twenty milliseconds.
 async fn build_pool(node: &Node, service: &str, filter: &Filter) -> (Pool, InstanceRows) {
-    let mut taken = read_rows(node, service).await;
-    let (rows, filter) = (std::mem::take(&mut taken.rows), filter.clone());
-    let settings = taken.settings.clone().unwrap_or_default();
-    let lay_out = move || Pool::new(settings, rows, filter);
-    (runtime::run_blocking(lay_out).await, taken)
+    let mut instances = read_rows(node, service).await;
+    let (rows, filter) = (std::mem::take(&mut instances.rows), filter.clone());
+    let settings = instances.settings.clone().unwrap_or_default();
+    let build = move || Pool::new(settings, rows, filter);
+    (runtime::run_blocking(build).await, instances)
 }
