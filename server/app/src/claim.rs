@@ -1,14 +1,15 @@
-//! The shared logic for claims with a wait queue: locks, semaphores, elections, barriers and queue receivers. A request
-//! can try once, wait, or keep its position beyond the wait.
+//! The shared logic for claims with a wait queue: locks, semaphores, elections and barriers. A request can try once,
+//! wait, or keep its position beyond the wait.
 //!
 //! Each resource type implements [`Claim`] to define how its claim is proposed, found in the state and withdrawn.
 //! Everything else is in this module. A claim that has to wait becomes a `ClaimWaiter`, which no longer depends on the
-//! protocol request that it came from.
+//! protocol request that it came from. Queue receivers are not claims, but wait in the same `WaitLoop`.
 
 mod claim_watch;
 mod identity;
 mod request;
 mod submit;
+mod wait_loop;
 mod wait_queue;
 mod waiter;
 
@@ -19,12 +20,12 @@ use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
 
 use crate::error::claim::ClaimConflict;
-use crate::request::delivery::DeliveryUndo;
 use crate::{ApiError, App};
 
 pub use claim_watch::{ClaimWatch, change_at, claim_end_reason};
 pub use identity::ClaimedResources;
 pub(crate) use submit::SubmittedClaim;
+pub(crate) use wait_loop::{WaitLoop, leave_before_reporting};
 pub use wait_queue::{
     NO_SESSION, RenewedHold, WaitOptions, WaitPosition, claiming_session, wait_queue_selection,
 };
@@ -50,9 +51,8 @@ pub trait Claim: Send + Sync + 'static {
     /// Empty if other requests cannot share the claim.
     fn claimed_resources(&self, session: SessionId) -> ClaimedResources;
 
-    /// Whether the session still holds what an earlier request was granted. Removes the parts that have ended from
-    /// `grant`.
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool;
+    /// Whether the session still holds what an earlier request was granted.
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool;
 
     /// The claim's status according to a log entry's outcome. `None` if the outcome belongs to another operation.
     fn status_from_outcome(&mut self, outcome: recipes::Outcome) -> Option<ClaimStatusOf<Self>>;
@@ -106,43 +106,6 @@ pub trait Claim: Send + Sync + 'static {
 
     /// Whether the request only queries a past outcome, which is allowed for a claim that has ended.
     fn queries_past_outcome(&self, _: &Store) -> bool {
-        false
-    }
-
-    // The remaining items are for deliveries: claims that receive something, as a queue receiver gets messages. Only
-    // the log's reply says what was delivered or which position the claim has, so [`Claim::withdraw_operation`] is
-    // called after that reply. A waiter collects what was assigned to it by proposing [`Claim::operation`] again before
-    // it responds.
-
-    /// Whether this claim is a delivery.
-    const IS_DELIVERY: bool = false;
-
-    /// Builds the undo that returns what the next operation delivers, in case the client has disconnected.
-    fn delivery_undo(&self) -> Option<DeliveryUndo> {
-        None
-    }
-
-    /// Whether the response needs state beyond the log's reply. If so, this node catches up while the delivery can
-    /// still be undone.
-    fn response_needs_state(&self, _: &Self::Grant) -> bool {
-        false
-    }
-
-    /// Whether the error means that the claim lost its position, because it did not collect its assignment in time.
-    fn is_position_lost(&self, _: &ApiError) -> bool {
-        false
-    }
-
-    /// Resets the claim so that it can join the wait queue again.
-    fn reset_for_retry(&mut self, _: &App) {}
-
-    /// The result of a wait that timed out. `None` makes the timeout an error.
-    fn timeout_result(&self) -> Option<Self::Grant> {
-        None
-    }
-
-    /// Whether a part of the request's effect remains after the claim is withdrawn.
-    fn has_lasting_effect(&self) -> bool {
         false
     }
 }

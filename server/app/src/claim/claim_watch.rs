@@ -10,7 +10,7 @@ use crate::wait::wakeup::WaiterWatches;
 pub struct ClaimWatch<C> {
     pub claim: C,
     pub session: SessionId,
-    watches: WaiterWatches,
+    pub(super) watches: WaiterWatches,
     /// The claim's first key when it last had one. That key may no longer exist.
     last: Option<Key>,
 }
@@ -69,7 +69,7 @@ pub fn claim_end_reason(app: &App, keys: &[Key]) -> (&'static str, Option<String
         })
     });
     match end {
-        Some((Cause::Broken, said)) => ("broken", said),
+        Some((Cause::Broken, reason)) => ("broken", reason),
         Some((Cause::SessionExpired, _)) => (crate::wait::renewals::SESSION_EXPIRED, None),
         Some((Cause::SessionClosed, _)) => ("session_closed", None),
         Some((Cause::Command, _)) => ("released", None),

@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{
-    ClaimStep, ClaimedResource, InjectedBug, Operation, Outcome, Rejection, Requester, Revision, SessionId,
+    ClaimStep, ClaimedResource, InjectedBug, Outcome, Rejection, Requester, Revision, SessionId,
 };
 
 use super::{Claim, ClaimStatusOf, WaitOptions};
-use crate::request::delivery::{DeliveryReply, DeliveryUndo};
 use crate::request::undo::{Undo, UndoGuard};
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -47,7 +46,7 @@ impl ClaimRequest {
             .map(|requester| Requester { request: requester.request.filter(|_| !options.keep), ..requester });
         let by = |undo| UndoGuard::new(app, caller.unconditional(), undo);
         let undo_guard = match requester {
-            _ if C::IS_DELIVERY || options.keep || InjectedBug::GhostInLine.is_on() => by(None),
+            _ if options.keep || InjectedBug::GhostInLine.is_on() => by(None),
             // With an idempotency key, the session stays for a retry to find, or else expires.
             _ if is_private => by(is_alone.then_some(Undo::Close(session))),
             Some(requester) => app.abandon_guard(&caller, requester, resources),
@@ -60,70 +59,25 @@ impl ClaimRequest {
     /// an earlier request's.
     pub async fn propose<C: Claim>(&mut self, app: &App, claim: &mut C) -> ProposalResult<C> {
         loop {
-            let caller = self.next_entry::<C>(app);
-            let done = match claim.delivery_undo() {
-                Some(give_back) => self.propose_delivery(app, claim, caller, give_back).await?,
-                None => self.propose_claim(app, claim, caller).await?,
-            };
-            if let Some(done) = done {
+            let caller = self.next_entry(app);
+            if let Some(done) = self.propose_entry(app, claim, caller).await? {
                 return Ok(done);
             }
         }
     }
 
-    fn next_entry<C: Claim>(&mut self, app: &App) -> Caller {
+    fn next_entry(&mut self, app: &App) -> Caller {
         self.entries += 1;
         if self.entries == 1 {
             return self.caller.clone();
         }
         self.waited = self.caller.received.elapsed();
         // A retry goes through the same derived keys, and so finds what this request got.
-        let mut caller = self.caller.part(self.entries - 1);
-        if C::IS_DELIVERY {
-            caller.guards.clear();
-        }
-        caller.with_deadline(app.deadline())
+        self.caller.part(self.entries - 1).with_deadline(app.deadline())
     }
 
-    /// Proposes one entry of a delivery. `None` means that the caller must propose again.
-    async fn propose_delivery<C: Claim>(
-        &mut self,
-        app: &App,
-        claim: &mut C,
-        caller: Caller,
-        give_back: DeliveryUndo,
-    ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
-        let DeliveryReply { done, undo_guard, was_undone: was_given_back } =
-            match app.deliver(caller, &claim.operation(), give_back).await {
-                Err(error) if claim.is_position_lost(&error) => {
-                    claim.reset_for_retry(app);
-                    return Ok(None);
-                }
-                handed => handed?,
-            };
-        std::mem::replace(&mut self.undo_guard, undo_guard).disarm();
-        let mut done = done.and_then(|outcome| status_of(claim, outcome))?;
-        match &mut done.outcome {
-            ClaimState::Granted(_) if was_given_back => {
-                claim.reset_for_retry(app);
-                return Ok(None);
-            }
-            ClaimState::Granted(grant) if done.replayed => {
-                app.node.read(|store| claim.revalidate_grant(store, grant));
-            }
-            ClaimState::Waiting(_) if done.replayed => {
-                self.undo_guard.arm(Some(Undo::Program(claim.withdraw_operation(self.session).into())));
-            }
-            _ => {}
-        }
-        if matches!(&done.outcome, ClaimState::Granted(grant) if claim.response_needs_state(grant)) {
-            app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
-        }
-        Ok(Some(done))
-    }
-
-    /// Proposes one entry of a claim that is granted or queued. `None` means that the caller must propose again.
-    async fn propose_claim<C: Claim>(
+    /// Proposes one entry. `None` means that the caller must propose again.
+    async fn propose_entry<C: Claim>(
         &mut self,
         app: &App,
         claim: &mut C,
@@ -165,13 +119,13 @@ impl ClaimRequest {
         &self,
         app: &App,
         claim: &mut C,
-        mut done: AppReply<ClaimStatusOf<C>>,
+        done: AppReply<ClaimStatusOf<C>>,
     ) -> Result<Option<AppReply<ClaimStatusOf<C>>>, ApiError> {
         app.read_barrier(app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
-        match &mut done.outcome {
+        match &done.outcome {
             ClaimState::Granted(grant) if !claim.ends_on_grant(app, grant) => {
                 let holder = claim.holder(grant);
-                if !app.node.read(|store| claim.revalidate_grant(store, grant))
+                if !app.node.read(|store| claim.is_still_held(store, grant))
                     || !self.join(app, claim, holder).await?
                 {
                     return if app.was_abandoned(&self.caller).await? {
@@ -206,7 +160,7 @@ impl ClaimRequest {
         let Some(requester) = self.requester.filter(|_| !self.is_private) else { return true };
         let counts =
             |other: &Requester| *other == requester || *other == Requester { request: None, ..requester };
-        let is_among = |askers: &[Requester]| askers.is_empty() || askers.iter().any(counts);
+        let is_among = |requesters: &[Requester]| requesters.is_empty() || requesters.iter().any(counts);
         let resources = self.claimed_resources(claim, self.session);
         app.node.read(|store| resources.iter().all(|resource| is_among(store.requesters(resource))))
     }
@@ -219,16 +173,9 @@ impl ClaimRequest {
         claim: &C,
         session: SessionId,
     ) -> Result<(Revision, bool), ApiError> {
-        // A delivery that a retry has taken over must not be undone. See `App::deliver`.
-        let caller =
-            if C::IS_DELIVERY { self.undo_guard.caller.clone() } else { self.caller.unconditional() };
-        let operation = if C::IS_DELIVERY && self.undo_guard.closes_session() {
-            Operation::CloseSession(session)
-        } else {
-            claim.withdraw_operation(session).encode()
-        };
-        let (caller, resources) =
-            (caller.with_deadline(app.deadline()), self.claimed_resources(claim, session));
+        let operation = claim.withdraw_operation(session).encode();
+        let caller = self.caller.unconditional().with_deadline(app.deadline());
+        let resources = self.claimed_resources(claim, session);
         let reply = app
             .propose_claim_step(caller, (ClaimStep::Withdraw, self.requester), resources, operation)
             .await?;

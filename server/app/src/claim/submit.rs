@@ -6,10 +6,11 @@ use coracle_store::{ClaimId, ClaimedResource, Revision, SessionId, Store};
 
 use super::request::ClaimRequest;
 use super::waiter::ClaimWaiter;
-use super::{Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold, WaitOptions};
+use super::{
+    Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold, WaitLoop, WaitOptions,
+};
 use crate::error::claim::{Blocker, ClaimConflict, claim_ended};
 use crate::wait::deferred::Deferred;
-use crate::wait::renewals::SessionRenewer;
 use crate::{ApiError, App, AppReply, Caller};
 
 /// A claim that is in the log, and the request that submitted it.
@@ -42,19 +43,15 @@ impl App {
                 return Err(claim.not_granted_error(self, ClaimConflict::default()).at_revision(revision));
             }
             ClaimState::Waiting(_) => {
-                let renewal =
-                    options.private.map(|(_, ttl)| SessionRenewer::new(session, ttl.as_duration(), received));
-                let waiting = ClaimWaiter {
+                let waiter = ClaimWaiter {
                     app: self.clone(),
                     claim_watch: ClaimWatch::new(claim, session),
-                    renewal: renewal.map(|renewal| renewal.resumed_if(replayed)),
                     request,
-                    end: received + options.wait.unwrap_or_default().as_duration(),
+                    wait_loop: WaitLoop::new(&options, session, received, replayed),
                     keep: options.keep,
                     replayed,
-                    slot: None,
                 };
-                return waiting.start(revision).await;
+                return waiter.start(revision).await;
             }
         };
         let valid_for = if claim.ends_on_grant(self, &grant) {

@@ -1,34 +1,29 @@
-//! The wait loop of a queued claim: read its status, sleep until its keys change, and undo it on timeout or error.
+//! Takes a queued claim to its result: waits for the grant, and withdraws the claim on timeout or error.
 
-use coracle_api::{Effect, Span};
+use coracle_api::Span;
 use coracle_recipes::ClaimState;
 use coracle_store::{Cause, InjectedBug, Revision, session};
-use tokio::time::Instant;
 
 use super::request::ClaimRequest;
-use super::{Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, change_at};
+use super::{
+    Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, WaitLoop, change_at,
+    leave_before_reporting,
+};
 use crate::error::claim::{ClaimConflict, claim_ended};
 use crate::error::rejection::session_expired;
 use crate::request::write::AppReply;
 use crate::wait::deferred::Deferred;
-use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
-use crate::wait::wakeup::WakeReason;
-use crate::{AdmissionSlot, ApiError, App};
+use crate::{ApiError, App};
 
 /// A queued claim whose client is waiting. Thousands exist at once, so rarely used futures are boxed at their call
 /// sites.
 pub struct ClaimWaiter<C: Claim> {
     pub app: App,
     pub claim_watch: ClaimWatch<C>,
-    /// Renews the private session, if there is one.
-    pub renewal: Option<SessionRenewer>,
     pub request: ClaimRequest,
-    /// When the wait times out.
-    pub end: Instant,
+    pub wait_loop: WaitLoop,
     pub keep: bool,
     pub replayed: bool,
-    /// This waiter's slot under the node's limit of waiters.
-    pub slot: Option<AdmissionSlot>,
 }
 
 type WaitResult<C> = Result<AppReply<ClaimResult<C>>, ApiError>;
@@ -45,7 +40,7 @@ impl<C: Claim> ClaimWaiter<C> {
         }
         // Admit the waiter only now, because an immediate grant needs no slot.
         match self.app.admit_waiter() {
-            Ok(place) => self.slot = Some(place),
+            Ok(slot) => self.wait_loop.slot = Some(slot),
             // Only this node is full. The position is replicated and may predate this request, so it stays.
             Err(_) if self.keep => return self.on_timeout().await.map(Deferred::Ready),
             Err(full) => return self.give_up(full).await.map(Deferred::Ready),
@@ -57,7 +52,7 @@ impl<C: Claim> ClaimWaiter<C> {
     async fn run(mut self) -> WaitResult<C> {
         let status = self.wait().await;
         match Box::pin(self.resolve(status)).await {
-            Ok(answer) => Ok(answer),
+            Ok(reply) => Ok(reply),
             Err(error) => Box::pin(self.on_error(error)).await,
         }
     }
@@ -71,11 +66,10 @@ impl<C: Claim> ClaimWaiter<C> {
             status if !self.claim_watch.claim.matches_request(&status) => ClaimState::Gone,
             // The grant may have been undone before this retry arrived: a double barrier remembers the parties that
             // left.
-            ClaimState::Granted(mut grant)
+            ClaimState::Granted(grant)
                 if self.replayed && !self.claim_watch.claim.ends_on_grant(&self.app, &grant) =>
             {
-                let has_it =
-                    self.app.node.read(|store| self.claim_watch.claim.revalidate_grant(store, &mut grant));
+                let has_it = self.app.node.read(|store| self.claim_watch.claim.is_still_held(store, &grant));
                 if has_it { ClaimState::Granted(grant) } else { ClaimState::Gone }
             }
             status => status,
@@ -84,33 +78,16 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Waits until the claim is granted or gone. Returns `Ok(None)` on timeout.
     async fn wait(&mut self) -> Result<Option<ClaimStatusOf<C>>, ApiError> {
-        // The status may have changed since the log replied.
-        let mut status = self.status();
         loop {
-            match status {
-                ClaimState::Waiting(_) if Instant::now() >= self.end => return Ok(None),
+            // Read before the first sleep too, because the status may have changed since the log replied.
+            match self.status() {
                 ClaimState::Waiting(_) => {}
-                ClaimState::Granted(_) | ClaimState::Gone => return Ok(Some(status)),
+                status => return Ok(Some(status)),
             }
-            status = loop {
-                let wake_at = self.renewal.as_ref().map_or(self.end, |renewal| self.end.min(renewal.next));
-                match self.app.wait_for_wakeup(self.claim_watch.changed(), Some(wake_at)).await {
-                    WakeReason::Changed(()) => {
-                        self.claim_watch.refresh(&self.app);
-                        break self.status();
-                    }
-                    WakeReason::Evicted(why) => return Err(why.into()),
-                    WakeReason::Timeout => {}
-                }
-                if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
-                    && let RenewalAttempt::Lost(_) = Box::pin(renewal.renew(&self.app)).await
-                {
-                    return Err(session_expired(self.claim_watch.session));
-                }
-                if Instant::now() >= self.end {
-                    return Ok(None);
-                }
-            };
+            if !self.wait_loop.next_change(&self.app, &self.claim_watch.watches).await? {
+                return Ok(None);
+            }
+            self.claim_watch.refresh(&self.app);
         }
     }
 
@@ -118,14 +95,14 @@ impl<C: Claim> ClaimWaiter<C> {
         loop {
             match status? {
                 None => {
-                    self.slot = None;
+                    self.wait_loop.slot = None;
                     return self.on_timeout().await;
                 }
                 Some(ClaimState::Granted(grant)) => return self.granted(grant).await,
                 Some(ClaimState::Waiting(_)) => {}
                 Some(ClaimState::Gone) => {
-                    if let Some(answer) = self.requeue().await? {
-                        return Ok(answer);
+                    if let Some(reply) = self.requeue().await? {
+                        return Ok(reply);
                     }
                 }
             }
@@ -142,17 +119,10 @@ impl<C: Claim> ClaimWaiter<C> {
 
     async fn granted_at(&mut self, revision: Revision, grant: C::Grant) -> WaitResult<C> {
         let holder = self.claim_watch.claim.holder(&grant);
-        let valid_for = match &mut self.renewal {
-            _ if self.claim_watch.claim.ends_on_grant(&self.app, &grant) => Span::ZERO,
-            Some(renewal) => match renewal.renew(&self.app).await {
-                // The delivered messages may stay in flight until the session has definitely ended.
-                RenewalAttempt::Lost(_) if C::IS_DELIVERY => {
-                    return Err(session_expired(holder).with_unknown_effect());
-                }
-                RenewalAttempt::Lost(_) => return Err(session_expired(holder)),
-                RenewalAttempt::Renewed | RenewalAttempt::RetryLater => renewal.valid_for().into(),
-            },
-            None => self.app.remaining_ttl(holder).await,
+        let valid_for = if self.claim_watch.claim.ends_on_grant(&self.app, &grant) {
+            Span::ZERO
+        } else {
+            self.wait_loop.ttl_at_grant(&self.app, holder).await?
         };
         Ok(self.succeed(
             revision,
@@ -168,18 +138,11 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Queues the claim again after it was withdrawn by a later request that timed out, or by the session itself. This
     /// needs a live session. Returns the result if the claim is granted immediately.
-    ///
-    /// A delivery leaves the wait queue when something is assigned to it, and collects that here.
     async fn requeue(&mut self) -> Result<Option<AppReply<ClaimResult<C>>>, ApiError> {
         let session = self.claim_watch.session;
         let is_alive = self.app.node.read(|store| store.session(session).is_some());
-        let may_go_on = if C::IS_DELIVERY {
-            // A private session ends with its last position. A retry receives what the earlier request was delivered.
-            self.replayed || self.renewal.is_some()
-        } else {
-            self.replayed && self.renewal.is_some()
-        };
-        if !is_alive && !may_go_on {
+        let opens_new_session = self.replayed && self.wait_loop.renewal.is_some();
+        if !is_alive && !opens_new_session {
             return Err(self.ended_error());
         }
         let claim = &mut self.claim_watch.claim;
@@ -195,10 +158,7 @@ impl<C: Claim> ClaimWaiter<C> {
                     .at_revision(revision));
             }
         };
-        if let Some(mut renewal) = self.renewal.take() {
-            renewal.session = session;
-            self.renewal = Some(renewal.resumed_if(replayed));
-        }
+        self.wait_loop.set_session(session, replayed);
         if let ClaimState::Granted(grant) = outcome {
             return self.granted_at(revision, grant).await.map(Some);
         }
@@ -220,10 +180,6 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Handles the timeout of a claim that is still queued.
     async fn on_timeout(&mut self) -> WaitResult<C> {
-        if let Some(nothing) = self.claim_watch.claim.timeout_result() {
-            let (revision, _) = self.leave().await?;
-            return Ok(self.succeed(revision, ClaimResult::Granted(nothing, GrantValidity::default())));
-        }
         // Another claim of the session may have recreated the position, or this node has not applied the request yet.
         let is_foreign = |it: &Self| it.keep && !it.request.is_requester(&it.app, &it.claim_watch.claim);
         if is_foreign(self) {
@@ -243,7 +199,7 @@ impl<C: Claim> ClaimWaiter<C> {
         let mut wait_position = self.claim_watch.claim.wait_position(&place);
         if self.keep {
             let waited = self.request.caller.received.elapsed();
-            let valid_for = match &mut self.renewal {
+            let valid_for = match &mut self.wait_loop.renewal {
                 Some(renewal) => {
                     if renewal.is_due() {
                         renewal.renew(&self.app).await;
@@ -290,18 +246,12 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Makes the error match the claim's state: either the claim is withdrawn, or the error's effect is `unknown`.
     async fn on_error(&mut self, error: ApiError) -> WaitResult<C> {
-        if self.request.undo_guard.is_disarmed() || error.effect == Effect::Unknown {
-            return Err(error);
-        }
-        if self.request.undo_guard.stays_for_retry() || self.app.is_cut_off() {
-            return Err(error.with_unknown_effect());
-        }
+        let error = leave_before_reporting(&self.app, &self.request.undo_guard, error)?;
         self.give_up(error).await
     }
 
     async fn give_up(&mut self, error: ApiError) -> WaitResult<C> {
         match self.leave().await {
-            Ok((_, None)) if self.claim_watch.claim.has_lasting_effect() => Err(error.with_unknown_effect()),
             Ok((_, None)) => Err(error),
             Ok((_, Some(grant))) => self.granted(grant).await,
             // The undo guard keeps trying in the background.

@@ -37,35 +37,35 @@ impl App {
         &self,
         caller: Caller,
         operation: &recipes::Operation,
-        give_back: DeliveryUndo,
+        build_undo: DeliveryUndo,
     ) -> Result<DeliveryReply, ApiError> {
         let (app, operation) = (self.clone(), operation.encode());
         // A separate task outlives a client that disconnects. Its result is then dropped, which undoes the delivery.
         let task = runtime::spawn(request_trace::scope(request_trace::current(), async move {
-            let back = caller.for_undo();
+            let undo_caller = caller.for_undo();
             let done = app.write(caller, operation).await?.any_recipe()?;
             // Only the first request knows whether its client got the response, so a replay undoes nothing.
             let stays = done.replayed || InjectedBug::GoneCallerKeepsMessage.is_on();
-            let undo = if stays { None } else { give_back(&done.outcome) };
+            let undo = if stays { None } else { build_undo(&done.outcome) };
             Ok::<_, ApiError>(DeliveryReply {
                 done,
-                undo_guard: UndoGuard::new(&app, back, undo),
+                undo_guard: UndoGuard::new(&app, undo_caller, undo),
                 was_undone: false,
             })
         }));
-        let mut handed =
+        let mut delivery =
             task.await.map_err(|_| ApiError::from(Unavailable::ShuttingDown).with_unknown_effect())??;
-        if handed.done.replayed && !InjectedBug::GivenBackDespiteRetry.is_on() {
-            Box::pin(self.take_over_delivery(&mut handed)).await.map_err(ApiError::with_unknown_effect)?;
+        if delivery.done.replayed && !InjectedBug::GivenBackDespiteRetry.is_on() {
+            Box::pin(self.take_over_delivery(&mut delivery)).await.map_err(ApiError::with_unknown_effect)?;
         }
-        Ok(handed)
+        Ok(delivery)
     }
 
-    async fn take_over_delivery(&self, handed: &mut DeliveryReply) -> Result<(), ApiError> {
-        let back = &mut handed.undo_guard.caller;
-        let reply = self.propose(back.clone(), Action::Noop).await?;
-        handed.was_undone = reply.result != Ok(Outcome::None);
-        *back = back.unconditional();
-        self.read_barrier(back.deadline).await
+    async fn take_over_delivery(&self, delivery: &mut DeliveryReply) -> Result<(), ApiError> {
+        let undo_caller = &mut delivery.undo_guard.caller;
+        let reply = self.propose(undo_caller.clone(), Action::Noop).await?;
+        delivery.was_undone = reply.result != Ok(Outcome::None);
+        *undo_caller = undo_caller.unconditional();
+        self.read_barrier(undo_caller.deadline).await
     }
 }

@@ -132,7 +132,7 @@ impl Claim for ElectionClaim {
         vec![(election::claimed_resource(&held.election, session), Operation::Resign(held, false).into())]
     }
 
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {
         matches!(self.current_status(store, grant.session, None), ClaimState::Granted(now) if now.token == grant.token)
     }
 

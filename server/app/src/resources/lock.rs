@@ -156,7 +156,7 @@ impl Claim for LockClaim {
         if self.0.convert { Vec::new() } else { vec![claimed_lock(&self.0.lock, session)] }
     }
 
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {
         matches!(self.current_status(store, grant.session, None), ClaimState::Granted(now) if now.token == grant.token)
     }
 
@@ -267,7 +267,7 @@ impl Claim for MultiLockClaim {
         self.0.locks.iter().map(|(name, _)| claimed_lock(name, session)).collect()
     }
 
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {
         let tokens = |holds: &Self::Grant| holds.iter().map(|(_, hold)| hold.token).collect::<Vec<_>>();
         matches!(self.current_status(store, holder_of(grant), None), ClaimState::Granted(now) if tokens(&now) == tokens(grant))
     }

@@ -156,7 +156,7 @@ impl Claim for SemaphoreClaim {
         vec![(semaphore::claimed_resource(&held.semaphore, session), Operation::Release(held).into())]
     }
 
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {
         let Ok(hold) = grant else { return false };
         matches!(self.current_status(store, hold.session, None), ClaimState::Granted(Ok(now)) if now.token == hold.token)
     }

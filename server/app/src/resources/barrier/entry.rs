@@ -147,7 +147,7 @@ impl Claim for BarrierClaim {
         )]
     }
 
-    fn revalidate_grant(&mut self, store: &Store, grant: &mut Self::Grant) -> bool {
+    fn is_still_held(&mut self, store: &Store, grant: &Self::Grant) -> bool {
         let Ok(passed) = &grant.passed else { return false };
         let resource = barrier::claimed_resource(&self.enter.barrier, &passed.id, passed.session);
         store.has_resource(&resource) && !is_past(store, &self.enter.barrier, passed.generation)

@@ -1,0 +1,96 @@
+//! The wait loop that queued claims and queue receivers share. It sleeps until the waiter's keys change or the wait
+//! times out, and keeps a private session alive meanwhile.
+
+use coracle_api::{Effect, Span};
+use coracle_store::SessionId;
+use tokio::time::Instant;
+
+use super::WaitOptions;
+use crate::error::rejection::session_expired;
+use crate::wait::renewals::{RenewalAttempt, SessionRenewer};
+use crate::wait::wakeup::{WaiterWatches, WakeReason};
+use crate::{AdmissionSlot, ApiError, App, UndoGuard};
+
+/// The timeout, private session and admission slot of one request in a replicated wait queue.
+pub struct WaitLoop {
+    /// When the wait times out.
+    end: Instant,
+    /// Renews the private session, if there is one.
+    pub renewal: Option<SessionRenewer>,
+    /// This waiter's slot under the node's limit of waiters.
+    pub slot: Option<AdmissionSlot>,
+}
+
+impl WaitLoop {
+    /// Prepares the wait of a request that arrived at `received`. If its reply was `replayed`, an earlier request opened
+    /// the session.
+    pub fn new(options: &WaitOptions, session: SessionId, received: Instant, replayed: bool) -> Self {
+        let renewal =
+            options.private.map(|(_, ttl)| SessionRenewer::new(session, ttl.as_duration(), received));
+        Self {
+            end: received + options.wait.unwrap_or_default().as_duration(),
+            renewal: renewal.map(|renewal| renewal.resumed_if(replayed)),
+            slot: None,
+        }
+    }
+
+    /// Sleeps until one of the watches reports a change. Returns false if the wait times out first.
+    ///
+    /// # Errors
+    /// The node is draining or cut off, or the private session is lost.
+    pub async fn next_change(&mut self, app: &App, watches: &WaiterWatches) -> Result<bool, ApiError> {
+        while Instant::now() < self.end {
+            let wake_at = self.renewal.as_ref().map_or(self.end, |renewal| self.end.min(renewal.next));
+            match app.wait_for_wakeup(watches.changed(), Some(wake_at)).await {
+                WakeReason::Changed(()) => return Ok(true),
+                WakeReason::Evicted(why) => return Err(why.into()),
+                WakeReason::Timeout => {}
+            }
+            if let Some(renewal) = self.renewal.as_mut().filter(|renewal| renewal.is_due())
+                && let RenewalAttempt::Lost(_) = Box::pin(renewal.renew(app)).await
+            {
+                return Err(session_expired(renewal.session));
+            }
+        }
+        Ok(false)
+    }
+
+    /// Continues with the session that a repeated proposal returned.
+    pub fn set_session(&mut self, session: SessionId, replayed: bool) {
+        if let Some(mut renewal) = self.renewal.take() {
+            renewal.session = session;
+            self.renewal = Some(renewal.resumed_if(replayed));
+        }
+    }
+
+    /// The remaining TTL to report with a grant to `holder`. A private session is renewed first.
+    ///
+    /// # Errors
+    /// The private session is lost.
+    pub async fn ttl_at_grant(&mut self, app: &App, holder: SessionId) -> Result<Span, ApiError> {
+        let Some(renewal) = &mut self.renewal else { return Ok(app.remaining_ttl(holder).await) };
+        match renewal.renew(app).await {
+            RenewalAttempt::Lost(_) => Err(session_expired(holder)),
+            RenewalAttempt::Renewed | RenewalAttempt::RetryLater => Ok(renewal.valid_for().into()),
+        }
+    }
+}
+
+/// Decides what follows an error during a wait. `Ok` returns the error to a waiter that must leave the wait queue
+/// before it reports it.
+///
+/// # Errors
+/// The error to report at once. Its effect is `unknown` if the waiter may still be queued.
+pub fn leave_before_reporting(
+    app: &App,
+    undo_guard: &UndoGuard,
+    error: ApiError,
+) -> Result<ApiError, ApiError> {
+    if undo_guard.is_disarmed() || error.effect == Effect::Unknown {
+        return Err(error);
+    }
+    if undo_guard.stays_for_retry() || app.is_cut_off() {
+        return Err(error.with_unknown_effect());
+    }
+    Ok(error)
+}
