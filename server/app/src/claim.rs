@@ -26,9 +26,7 @@ pub use claim_watch::{ClaimWatch, change_at, claim_end_reason};
 pub use identity::ClaimedResources;
 pub(crate) use submit::SubmittedClaim;
 pub(crate) use wait_loop::{WaitLoop, leave_before_reporting};
-pub use wait_queue::{
-    NO_SESSION, RenewedHold, WaitOptions, WaitPosition, claiming_session, wait_queue_selection,
-};
+pub use wait_queue::{NO_SESSION, WaitOptions, WaitPosition, claiming_session, wait_queue_selection};
 
 /// One request's claim on a resource, implemented once per resource type.
 ///

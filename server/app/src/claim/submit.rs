@@ -1,15 +1,13 @@
-//! Submits and renews claims, and determines how long a grant is valid.
+//! Submits claims, and determines how long a grant is valid.
 
-use coracle_api::{Code, Effect, Span};
+use coracle_api::{Effect, Span};
 use coracle_recipes::ClaimState;
-use coracle_store::{ClaimId, ClaimedResource, Revision, SessionId, Store};
+use coracle_store::{Revision, SessionId};
 
 use super::request::ClaimRequest;
 use super::waiter::ClaimWaiter;
-use super::{
-    Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, RenewedHold, WaitLoop, WaitOptions,
-};
-use crate::error::claim::{Blocker, ClaimConflict, claim_ended};
+use super::{Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, WaitLoop, WaitOptions};
+use crate::error::claim::{Blocker, ClaimConflict};
 use crate::wait::deferred::Deferred;
 use crate::{ApiError, App, AppReply, Caller};
 
@@ -101,43 +99,6 @@ impl App {
             let _ = Box::pin(self.catch_up(revision)).await;
         }
         claim.not_granted_error(self, conflict).at_revision(revision)
-    }
-
-    /// Renews a session if it has a certain hold. `token` reads the hold's fencing token, and `otherwise` is the error
-    /// message if there is no such hold.
-    ///
-    /// # Errors
-    /// The session has no hold, its token differs from `expected`, or the session has ended.
-    pub async fn renew_hold(
-        &self,
-        caller: &Caller,
-        (session, resource): (SessionId, ClaimedResource),
-        expected: Option<Revision>,
-        token: impl Fn(&Store) -> Option<Revision>,
-        (code, otherwise): (Code, &str),
-    ) -> Result<AppReply<RenewedHold>, ApiError> {
-        self.node.unless_cut_off(self.read_barrier(caller.deadline)).await?;
-        let (held, is_alive, revision) =
-            self.node.read(|store| (token(store), store.session(session).is_some(), store.revision()));
-        let is_asked = |store: &Store| {
-            store.requesters(&resource).iter().any(|requester| requester.claim == caller.claim)
-        };
-        if is_alive && caller.claim != ClaimId::UNNAMED && self.tracks_claims() && !self.node.read(is_asked) {
-            return Err(claim_ended().at_revision(revision));
-        }
-        let token = match held {
-            Some(token) if expected.is_none_or(|expected| expected == token) => token,
-            _ if !is_alive => return Err(self.session_gone_error(session)),
-            _ => {
-                return Err(
-                    ApiError::new(code, format!("{otherwise} session={session}")).at_revision(revision)
-                );
-            }
-        };
-        let valid_for = self.node.renew(session, caller.deadline).await?;
-        self.renewals.record(session, caller.received, valid_for);
-        let outcome = RenewedHold { token, valid_for: valid_for.into() };
-        Ok(AppReply { revision, replayed: false, outcome })
     }
 
     /// The remaining TTL of the session of a claim that was granted immediately.

@@ -2,7 +2,7 @@
 
 use coracle_api::Span;
 use coracle_recipes::{self as recipes, ClaimTerms};
-use coracle_store::{Attach, Revision, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Attach, Selection, SessionId, Store, Timestamp};
 
 use crate::error::claim::Blocker;
 
@@ -26,13 +26,6 @@ pub struct WaitOptions {
     pub wait: Option<Span>,
     /// Keep the position in the wait queue after the wait times out.
     pub keep: bool,
-}
-
-/// A hold whose session was renewed.
-#[derive(Debug, Clone, Copy)]
-pub struct RenewedHold {
-    pub token: Revision,
-    pub valid_for: Span,
 }
 
 /// What to watch for a session's claim: its key, or the whole wait queue while it has no key.

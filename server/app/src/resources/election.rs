@@ -7,7 +7,8 @@ use coracle_recipes::election::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{ContentType, Key, Revision, Selection, SessionId, Store, Value};
 
-use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use super::holder::RenewedHold;
+use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::{Blocker, ClaimConflict};
 use crate::error::election::blocker;
 use crate::request::objects::ObjectReader;
@@ -30,13 +31,10 @@ pub struct ElectionClaim(pub election::Campaign);
 /// # Errors
 /// The election has no leader.
 pub fn proclaimed_value(app: &App, name: &str) -> Result<AppReply<(Candidacy, Revision)>, ApiError> {
-    let (said, revision) =
+    let (value, revision) =
         app.node.read(|store| (election::leader_value(store.view(), name), store.revision()));
-    let vacant = || {
-        let detail = format!("the election has no leader election={name}");
-        ApiError::new(Code::ElectionVacant, detail).with("election", name).at_revision(revision)
-    };
-    Ok(AppReply { revision, replayed: false, outcome: said.ok_or_else(vacant)? })
+    let vacant = || not_found(name).at_revision(revision);
+    Ok(AppReply { revision, replayed: false, outcome: value.ok_or_else(vacant)? })
 }
 
 /// Changes the leader's proclaimed value.
@@ -50,29 +48,7 @@ pub async fn proclaim(
     value: Value,
     content_type: ContentType,
 ) -> Result<AppReply<RenewedHold>, ApiError> {
-    run_for_leader(app, caller, Operation::Proclaim(held, value, content_type)).await
-}
-
-/// Makes another session the leader. Returns its fencing token and remaining TTL.
-///
-/// # Errors
-/// The session is not the leader, the fencing token does not match, or the other session cannot lead.
-pub async fn transfer(
-    app: &App,
-    caller: Caller,
-    held: Held,
-    to: SessionId,
-) -> Result<AppReply<RenewedHold>, ApiError> {
-    run_for_leader(app, caller, Operation::Transfer(held, to)).await
-}
-
-/// Runs an operation whose outcome is a leader, and returns that leader's fencing token and remaining TTL.
-async fn run_for_leader(
-    app: &App,
-    caller: Caller,
-    operation: Operation,
-) -> Result<AppReply<RenewedHold>, ApiError> {
-    let done = app.run_recipe(caller, operation).await?;
+    let done = app.run_recipe(caller, Operation::Proclaim(held, value, content_type)).await?;
     let Outcome::Elected(leader) = &done.outcome else {
         return Err(ApiError::unexpected_outcome(&done.outcome));
     };
@@ -99,20 +75,6 @@ pub async fn resign(
             other => Err(ApiError::unexpected_outcome(&other)),
         }
     })
-}
-
-/// Renews the session if it is the leader.
-///
-/// # Errors
-/// The session is not the leader, or the fencing token does not match.
-pub async fn renew(app: &App, caller: &Caller, held: &Held) -> Result<AppReply<RenewedHold>, ApiError> {
-    let token = |store: &Store| {
-        let leader = election::leader(store.view(), &held.election);
-        leader.filter(|leader| leader.session == held.session).map(|leader| leader.token)
-    };
-    let otherwise = (Code::NotLeader, "the session is not the leader, or the fencing token does not match");
-    let resource = election::claimed_resource(&held.election, held.session);
-    app.renew_hold(caller, (held.session, resource), held.token, token, otherwise).await
 }
 
 impl Claim for ElectionClaim {

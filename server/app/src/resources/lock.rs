@@ -7,7 +7,7 @@ use coracle_recipes::lock::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{ClaimedResource, Key, Selection, SessionId, Store, Timestamp};
 
-use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::ClaimConflict;
 use crate::error::lock::{blocker, closed_error};
 use crate::request::objects::ObjectReader;
@@ -60,45 +60,6 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<AppReply<
         Some(Outcome::StillHeld(hold)) => Ok(LockReleased::StillHeld(hold)),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
-}
-
-/// Renews the session if it holds the lock.
-///
-/// # Errors
-/// The session does not hold the lock, or the fencing token does not match.
-pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<AppReply<RenewedHold>, ApiError> {
-    let token = |store: &Store| match lock::poll(store.view(), &claim.lock, claim.session) {
-        ClaimState::Granted(hold) => Some(hold.token),
-        ClaimState::Waiting(_) | ClaimState::Gone => None,
-    };
-    let otherwise =
-        (Code::NotHolder, "the session does not hold the lock, or the fencing token does not match");
-    let resource = lock::claimed_resource(&claim.lock, claim.session);
-    app.renew_hold(caller, (claim.session, resource), claim.token, token, otherwise).await
-}
-
-/// Transfers a hold to another session, bypassing the wait queue. Returns that session's fencing token and remaining
-/// TTL.
-///
-/// # Errors
-/// The session does not hold the lock, the fencing token does not match, or the other session cannot hold it.
-pub async fn transfer(
-    app: &App,
-    caller: Caller,
-    claim: Held,
-    to: SessionId,
-) -> Result<AppReply<RenewedHold>, ApiError> {
-    let done =
-        app.run_recipe(caller, Operation::Transfer(claim, to)).await?.and_then(|outcome| match &outcome {
-            Outcome::Held(hold) => Ok(hold.token),
-            Outcome::Freed(_, granted) => {
-                let hold = granted.iter().find(|hold| hold.session == to);
-                hold.map(|hold| hold.token).ok_or_else(|| ApiError::unexpected_outcome(&outcome))
-            }
-            _ => Err(ApiError::unexpected_outcome(&outcome)),
-        })?;
-    let valid_for = app.remaining_ttl(to).await;
-    Ok(done.map(|token| RenewedHold { token, valid_for }))
 }
 
 /// Breaks every hold, and ends any period in which `min_hold` or `lock_delay` keeps the lock closed.

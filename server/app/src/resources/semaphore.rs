@@ -7,7 +7,7 @@ use coracle_recipes::semaphore::{
 use coracle_recipes::{self as recipes, ClaimState};
 use coracle_store::{Key, Selection, SessionId, Store};
 
-use crate::claim::{Claim, ClaimedResources, RenewedHold, WaitPosition, wait_queue_selection};
+use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::ClaimConflict;
 use crate::error::semaphore::{blocker, rejection_error};
 use crate::request::objects::ObjectReader;
@@ -49,42 +49,6 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<AppReply<
         Some(Outcome::Freed(_, granted)) => Ok(granted),
         other => Err(ApiError::unexpected_outcome(&other)),
     })
-}
-
-/// Renews the session if it holds permits.
-///
-/// # Errors
-/// The session holds no permits, or the fencing token does not match.
-pub async fn renew(app: &App, caller: &Caller, claim: &Held) -> Result<AppReply<RenewedHold>, ApiError> {
-    let token = |store: &Store| match semaphore::poll(store.view(), &claim.semaphore, claim.session) {
-        ClaimState::Granted(hold) => Some(hold.token),
-        ClaimState::Waiting(_) | ClaimState::Gone => None,
-    };
-    let otherwise = (Code::NotHolder, "the session holds no permits, or the fencing token does not match");
-    let resource = semaphore::claimed_resource(&claim.semaphore, claim.session);
-    app.renew_hold(caller, (claim.session, resource), claim.token, token, otherwise).await
-}
-
-/// Transfers permits to another session, bypassing the wait queue. Returns that session's fencing token and remaining
-/// TTL.
-///
-/// # Errors
-/// The session holds no permits, the fencing token does not match, or the other session cannot hold them.
-pub async fn transfer(
-    app: &App,
-    caller: Caller,
-    claim: Held,
-    to: SessionId,
-) -> Result<AppReply<RenewedHold>, ApiError> {
-    let done = app.run_recipe(caller, Operation::Transfer(claim, to)).await?.and_then(|outcome| {
-        let granted = match &outcome {
-            Outcome::Freed(_, granted) => granted.iter().find(|hold| hold.session == to),
-            _ => None,
-        };
-        granted.map(|hold| hold.token).ok_or_else(|| ApiError::unexpected_outcome(&outcome))
-    })?;
-    let valid_for = app.remaining_ttl(to).await;
-    Ok(done.map(|token| RenewedHold { token, valid_for }))
 }
 
 /// Breaks every hold. The limit is removed with the last waiter.

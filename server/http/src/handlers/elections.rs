@@ -5,6 +5,7 @@ mod body;
 use bytes::Bytes;
 use coracle_api as api;
 use coracle_app::resources::election::{self as app, ELECTIONS};
+use coracle_app::resources::holder::HoldKind;
 use coracle_recipes::election::{Campaign, Candidacy, CandidateRef, ElectionDetails, MAX_VALUE_BYTES};
 use coracle_store::Value;
 use http::StatusCode;
@@ -101,16 +102,11 @@ pub async fn resign(mut call: HttpCall) -> HandlerResult {
 }
 
 /// `POST /v1/elections/{name}/renew`: renews the session, if it leads.
-pub async fn renew(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let caller = call.renewal_caller(claim.session).await?;
-    Ok(renewed(&app::renew(&call.state, &caller, &claim).await?))
+pub async fn renew(call: HttpCall) -> HandlerResult {
+    claims::renew(call, HoldKind::Election).await
 }
 
 /// `POST /v1/elections/{name}/transfer`
-pub async fn transfer(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let to = call.session("to")?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(renewed(&app::transfer(&call.state, caller, claim, to).await?))
+pub async fn transfer(call: HttpCall) -> HandlerResult {
+    claims::transfer(call, HoldKind::Election).await
 }

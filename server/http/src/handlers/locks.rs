@@ -3,6 +3,7 @@
 mod body;
 
 use coracle_api::{self as api, Span};
+use coracle_app::resources::holder::HoldKind;
 use coracle_app::resources::lock::{self as app, LOCKS};
 use coracle_recipes::lock::{
     Acquire, AcquireMany, Config, LockClaimRef, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, MAX_LOCKS_PER_CLAIM, Mode,
@@ -10,7 +11,7 @@ use coracle_recipes::lock::{
 use coracle_store::Millis;
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams, note, owner, renewed};
+use crate::handlers::common::claims::{self, ClaimParams, note, owner};
 use crate::handlers::common::objects::ResourceReader;
 use crate::request::call::HttpCall;
 use crate::request::names::{self, NAME_SEGMENT};
@@ -88,14 +89,10 @@ pub async fn acquire_many(mut call: HttpCall) -> HandlerResult {
     claims::make_claim(call, params, &bytes, claim).await
 }
 
-fn claim(call: &mut HttpCall) -> HandlerResult<LockClaimRef> {
-    let (lock, session, token) = claims::parse_claim_ref(call)?;
-    Ok(LockClaimRef { lock, session, token })
-}
-
 /// `POST /v1/locks/{name}/release`
 pub async fn release(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
+    let (lock, session, token) = claims::parse_claim_ref(&mut call)?;
+    let claim = LockClaimRef { lock, session, token };
     call.claim_name(true)?;
     let caller = call.write_caller_no_body().await?;
     let released = app::release(&call.state, caller, claim).await?;
@@ -103,18 +100,13 @@ pub async fn release(mut call: HttpCall) -> HandlerResult {
 }
 
 /// `POST /v1/locks/{name}/renew`: renews the session, if it holds the lock.
-pub async fn renew(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let caller = call.renewal_caller(claim.session).await?;
-    Ok(renewed(&app::renew(&call.state, &caller, &claim).await?))
+pub async fn renew(call: HttpCall) -> HandlerResult {
+    claims::renew(call, HoldKind::Lock).await
 }
 
 /// `POST /v1/locks/{name}/transfer`
-pub async fn transfer(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let to = call.session("to")?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(renewed(&app::transfer(&call.state, caller, claim, to).await?))
+pub async fn transfer(call: HttpCall) -> HandlerResult {
+    claims::transfer(call, HoldKind::Lock).await
 }
 
 /// `DELETE /v1/locks/{name}`: breaks the lock by ending every hold.

@@ -4,11 +4,12 @@
 mod body;
 
 use coracle_api as api;
+use coracle_app::resources::holder::HoldKind;
 use coracle_app::resources::semaphore::{self as app, SEMAPHORES};
 use coracle_recipes::semaphore::{Acquire, MAX_PERMITS, PermitClaimRef, SemaphoreDetails};
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams, note, owner, renewed};
+use crate::handlers::common::claims::{self, ClaimParams, note, owner};
 use crate::handlers::common::objects::ResourceReader;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
@@ -49,14 +50,10 @@ pub async fn acquire(mut call: HttpCall) -> HandlerResult {
     claims::make_claim(call, params, &bytes, claim).await
 }
 
-fn claim(call: &mut HttpCall) -> HandlerResult<PermitClaimRef> {
-    let (semaphore, session, token) = claims::parse_claim_ref(call)?;
-    Ok(PermitClaimRef { semaphore, session, token })
-}
-
 /// `POST /v1/semaphores/{name}/release`
 pub async fn release(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
+    let (semaphore, session, token) = claims::parse_claim_ref(&mut call)?;
+    let claim = PermitClaimRef { semaphore, session, token };
     call.claim_name(true)?;
     let caller = call.write_caller_no_body().await?;
     let done = app::release(&call.state, caller, claim).await?;
@@ -66,18 +63,13 @@ pub async fn release(mut call: HttpCall) -> HandlerResult {
 }
 
 /// `POST /v1/semaphores/{name}/renew`: renews the session, if it holds permits.
-pub async fn renew(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let caller = call.renewal_caller(claim.session).await?;
-    Ok(renewed(&app::renew(&call.state, &caller, &claim).await?))
+pub async fn renew(call: HttpCall) -> HandlerResult {
+    claims::renew(call, HoldKind::Semaphore).await
 }
 
 /// `POST /v1/semaphores/{name}/transfer`
-pub async fn transfer(mut call: HttpCall) -> HandlerResult {
-    let claim = claim(&mut call)?;
-    let to = call.session("to")?;
-    let caller = call.write_caller_no_body().await?;
-    Ok(renewed(&app::transfer(&call.state, caller, claim, to).await?))
+pub async fn transfer(call: HttpCall) -> HandlerResult {
+    claims::transfer(call, HoldKind::Semaphore).await
 }
 
 /// `DELETE /v1/semaphores/{name}`: ends every hold. The limit is removed when the last waiter is gone.

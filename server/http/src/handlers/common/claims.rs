@@ -1,7 +1,9 @@
-//! Parses the parameters that all claims share, makes the claim, and builds the response.
+//! Parses the parameters that all claims share, makes the claim, and builds the response. Also renews and transfers
+//! holds.
 
 use coracle_api::{self as api, Span};
-use coracle_app::claim::{Claim, ClaimResult, RenewedHold, WaitOptions, WaitPosition};
+use coracle_app::claim::{Claim, ClaimResult, WaitOptions, WaitPosition};
+use coracle_app::resources::holder::{self, HoldKind, HoldRef, RenewedHold};
 use coracle_app::stream::hold::HoldOptions;
 use coracle_app::{App, AppReply};
 use coracle_store::{Attach, Revision, SessionId, Timestamp, limits};
@@ -29,16 +31,16 @@ pub trait ClaimResponse: Claim {
         _: &App,
         revision: Revision,
         _: &Self::Position,
-        standing: WaitPosition,
+        wait_position: WaitPosition,
         valid_for: Span,
     ) -> Response {
-        respond::json(StatusCode::ACCEPTED, revision, &waiting(standing, valid_for))
+        respond::json(StatusCode::ACCEPTED, revision, &waiting(wait_position, valid_for))
     }
 }
 
 /// Converts a position in the wait queue to its JSON representation.
-fn waiting(standing: WaitPosition, valid_for: Span) -> api::Waiting {
-    let WaitPosition { session, position, blockers, closed_until } = standing;
+fn waiting(wait_position: WaitPosition, valid_for: Span) -> api::Waiting {
+    let WaitPosition { session, position, blockers, closed_until } = wait_position;
     let blockers = blockers.iter().map(wire::blocker).collect();
     let closed_until = closed_until.map(|Timestamp(at)| api::Instant::from_unix_ms(at));
     api::Waiting { session: wire::session(session), position, valid_for, blockers, closed_until }
@@ -108,22 +110,37 @@ pub async fn make_claim<C: ClaimResponse>(
     let app = call.state.app.clone();
     if let Some(prepared) = prepared {
         let stream = app.hold(caller, prepared.hold, &wait_options, prepared.slot, claim).await?;
-        let told = |frames: &mut FrameBuffer, (grant, valid_for): (C::Grant, Span)| {
+        let write_grant = |frames: &mut FrameBuffer, (grant, valid_for): (C::Grant, Span)| {
             C::acquired_frame(frames, &grant, valid_for);
         };
-        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, told));
+        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_grant));
     }
     let deferred = app.claim(caller, wait_options, claim).await?;
     Ok(respond::from_deferred(deferred, move |done: AppReply<ClaimResult<C>>| {
         let AppReply { revision, replayed, outcome } = done;
         let (response, valid) = match outcome {
             ClaimResult::Granted(grant, valid) => (C::granted(revision, &grant, valid.valid_for), valid),
-            ClaimResult::Queued(place, standing, valid) => {
-                (C::queued(&app, revision, &place, standing, valid.valid_for), valid)
+            ClaimResult::Queued(place, wait_position, valid) => {
+                (C::queued(&app, revision, &place, wait_position, valid.valid_for), valid)
             }
         };
         respond::with_claim_name(respond::waited(respond::replayed(response, replayed), valid.waited), name)
     }))
+}
+
+/// Renews the session, if it holds the named resource.
+pub async fn renew(mut call: HttpCall, kind: HoldKind) -> HandlerResult {
+    let (name, session, token) = parse_claim_ref(&mut call)?;
+    let caller = call.renewal_caller(session).await?;
+    Ok(renewed(&holder::renew(&call.state, &caller, &HoldRef { kind, name, session, token }).await?))
+}
+
+/// Transfers the session's hold on the named resource to the session in `to=`.
+pub async fn transfer(mut call: HttpCall, kind: HoldKind) -> HandlerResult {
+    let (name, session, token) = parse_claim_ref(&mut call)?;
+    let to = call.session("to")?;
+    let caller = call.write_caller_no_body().await?;
+    Ok(renewed(&holder::transfer(&call.state, caller, HoldRef { kind, name, session, token }, to).await?))
 }
 
 /// Parses what identifies an existing claim: the name in the path, `session=` and the optional `token=`.

@@ -38,14 +38,14 @@ pub struct HoldClient {
 pub fn prepare(call: &mut HttpCall, hold: HoldOptions) -> HandlerResult<PreparedHold> {
     let format = call.format(&[("ndjson", ResponseFormat::Ndjson), ("sse", ResponseFormat::Sse)])?;
     let idle_timeout = call.state.config.idle_timeout.as_duration();
-    let reader = HoldClient {
+    let client = HoldClient {
         sse: format == Some(ResponseFormat::Sse),
         socket: call.client.socket.clone(),
         auth: call.auth.clone(),
         idle_timeout,
     };
     call.auth.count_usage(&call.state, UsageKind::Stream)?;
-    Ok(PreparedHold { hold, client: reader, slot: call.state.admit_stream()? })
+    Ok(PreparedHold { hold, client, slot: call.state.admit_stream()? })
 }
 
 /// Like [`prepare`], for a stream of message deliveries. Returns `None` without a `hold`.
@@ -70,13 +70,13 @@ pub fn prepare_deliveries(
 
 /// Turns a hold stream into a response. `own` writes the frames that are specific to the resource type.
 pub fn response<H: HoldTarget>(
-    reader: HoldClient,
+    client: HoldClient,
     revision: Revision,
     mut stream: HoldStream<H>,
     own: impl Fn(&mut FrameBuffer, H::Update) + Send + Copy + 'static,
 ) -> Response {
-    let HoldClient { sse, socket: link, auth, idle_timeout } = reader;
-    stream.set_client_probe(ClientPresence::holding(link, stream.ttl().as_duration(), idle_timeout));
+    let HoldClient { sse, socket, auth, idle_timeout } = client;
+    stream.set_client_probe(ClientPresence::holding(socket, stream.ttl().as_duration(), idle_timeout));
     let session = stream.session();
     stream.set_auth(auth);
     let frames = futures::stream::unfold(
@@ -96,12 +96,12 @@ pub fn response<H: HoldTarget>(
 fn write_frame<T>(
     frames: &mut FrameBuffer,
     session: SessionId,
-    told: HoldStreamFrame<T>,
+    frame: HoldStreamFrame<T>,
     own: impl Fn(&mut FrameBuffer, T),
 ) {
     let session = wire::session(session);
-    let (kind, frame) = match told {
-        HoldStreamFrame::Resource(news) => return own(frames, news),
+    let (kind, frame) = match frame {
+        HoldStreamFrame::Resource(update) => return own(frames, update),
         HoldStreamFrame::Error(error) => return frames.error(&HttpError::from(error).0),
         HoldStreamFrame::Opened { ttl, valid_for } => {
             ("opened", HoldFrame::Opened { session, ttl, valid_for })

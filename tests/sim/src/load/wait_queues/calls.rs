@@ -1,5 +1,6 @@
 //! Maps the workload's generic calls to lock, semaphore and election operations.
 
+use coracle_app::resources::holder::{self, HoldKind, HoldRef};
 use coracle_app::resources::{election, fence, kv, lock, semaphore};
 use coracle_app::{ApiError, App, Caller};
 use coracle_recipes::election::{Campaign, Candidacy};
@@ -68,18 +69,20 @@ impl HolderAction {
         let lock = recipes::lock::LockClaimRef { lock: name.into(), session, token };
         let permits = recipes::semaphore::PermitClaimRef { semaphore: name.into(), session, token };
         let lead = recipes::election::CandidateRef { election: name.into(), session, token };
+        let kind = match of {
+            Lock(_) => HoldKind::Lock,
+            Permits(_) => HoldKind::Semaphore,
+            Priority(_) => HoldKind::Election,
+        };
+        let hold = HoldRef { kind, name: name.into(), session, token };
         let token = token.unwrap_or_default();
         let (value, content_type) = (Value::from(token.to_string().as_bytes()), ContentType::Text);
         match (self, of) {
-            (Self::Renew, Lock(_)) => lock::renew(app, &caller, &lock).await.map(drop),
-            (Self::Renew, Permits(_)) => semaphore::renew(app, &caller, &permits).await.map(drop),
-            (Self::Renew, Priority(_)) => election::renew(app, &caller, &lead).await.map(drop),
+            (Self::Renew, _) => holder::renew(app, &caller, &hold).await.map(drop),
             (Self::Release, Lock(_)) => lock::release(app, caller, lock).await.map(drop),
             (Self::Release, Permits(_)) => semaphore::release(app, caller, permits).await.map(drop),
             (Self::Release, Priority(_)) => election::resign(app, caller, lead, false).await.map(drop),
-            (Self::Transfer(to), Lock(_)) => lock::transfer(app, caller, lock, to).await.map(drop),
-            (Self::Transfer(to), Permits(_)) => semaphore::transfer(app, caller, permits, to).await.map(drop),
-            (Self::Transfer(to), Priority(_)) => election::transfer(app, caller, lead, to).await.map(drop),
+            (Self::Transfer(to), _) => holder::transfer(app, caller, hold, to).await.map(drop),
             (Self::Break, Lock(_)) => lock::break_all(app, caller, name, "stuck".into()).await.map(drop),
             (Self::Break, Permits(_)) => semaphore::break_all(app, caller, name, "".into()).await.map(drop),
             (Self::Proclaim, Priority(_)) => {
