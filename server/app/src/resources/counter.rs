@@ -1,6 +1,5 @@
 //! Counters: signed integers that clients add to, set and read atomically.
 
-use coracle_api::Code;
 use coracle_recipes::counter::{self, Add, Counter, Operation, Outcome, Set};
 use coracle_store::Revision;
 use coracle_store::command::Precondition;

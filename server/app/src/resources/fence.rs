@@ -1,6 +1,5 @@
 //! Fences: each records the highest fencing token seen for an external store that cannot check tokens itself.
 
-use coracle_api::Code;
 use coracle_recipes::fence::{self, Fence, Operation, Outcome};
 use coracle_store::Revision;
 

@@ -7,10 +7,10 @@ mod item;
 mod messages;
 pub mod receive;
 
-use coracle_api::{Code, Span};
+use coracle_api::Code;
 use coracle_recipes::queue::{
-    self, BarrierProgress, Config, Kind, MessageId, Nack, Operation, Outcome, Receipts, Rejection, Send,
-    Sent, Statistics, WaitingReceiver,
+    self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipts, Send, Sent, Statistics,
+    WaitingReceiver,
 };
 use coracle_store::{Millis, Selection, View};
 

@@ -3,7 +3,7 @@
 mod heartbeat;
 mod read;
 
-use coracle_api::{Code, Span};
+use coracle_api::Span;
 use coracle_raft::runtime;
 use coracle_recipes::service::{
     self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, Register, Settings,

@@ -61,7 +61,7 @@ pub async fn receive(
     }
     let terms = if wait { with_this_node(app, terms) } else { terms };
     let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks };
-    let received = caller.received;
+    let arrival = caller.received;
     let mut receiver = QueueReceiver::new(app, caller, request);
     let AppReply { revision, replayed, outcome } = receiver.propose().await.inspect_err(|error| {
         if error.effect == Effect::None {
@@ -71,14 +71,14 @@ pub async fn receive(
     match outcome {
         ReceiveStatus::Delivered(delivered) => {
             let valid_for = match delivered.session {
-                Some(session) => Some(app.initial_ttl(options.private, session, received).await),
+                Some(session) => Some(app.initial_ttl(options.private, session, arrival).await),
                 None => None,
             };
             let outcome = receiver.finish(delivered, valid_for);
             Ok(Deferred::Ready(AppReply { revision, replayed, outcome }))
         }
         ReceiveStatus::Waiting(session) => {
-            let wait_loop = WaitLoop::new(&options, session, received, replayed);
+            let wait_loop = WaitLoop::new(&options, session, arrival, replayed);
             ReceiveWaiter::new(receiver, wait_loop, session, replayed).start(revision).await
         }
     }
