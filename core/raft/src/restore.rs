@@ -133,7 +133,7 @@ pub async fn restore_cluster(
 async fn write_restored_member(
     data: &Path,
     disk: &StateStorage,
-    SourceState { mut store, position, term, own }: SourceState,
+    SourceState { mut store, position, incarnation, term, own }: SourceState,
     options: RestoreOptions,
     amend: &mut impl RestoreAmendment,
 ) -> Result<RestoreReport, StartError> {
@@ -145,7 +145,7 @@ async fn write_restored_member(
     if options.replacement != Replacement::Trial {
         predecessors.extend(store.predecessors());
         let declared_at = (options.replacement == Replacement::Declared).then_some(nominal);
-        predecessors.push(Predecessor::new(position.cluster, declared_at));
+        predecessors.push(Predecessor::new(position.cluster, incarnation, declared_at));
     }
     let operations = amend.plan(&store);
     let arguments =

@@ -87,6 +87,14 @@ impl std::str::FromStr for SessionId {
 #[cbor(transparent)]
 pub struct Incarnation(#[n(0)] pub u64);
 
+impl Incarnation {
+    /// Whether both are known and differ. An unknown incarnation may be any.
+    #[must_use]
+    pub fn conflict(one: Option<Self>, other: Option<Self>) -> bool {
+        one.zip(other).is_some_and(|(one, other)| one != other)
+    }
+}
+
 impl fmt::Display for Incarnation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:016x}", self.0)

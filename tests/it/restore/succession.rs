@@ -190,6 +190,49 @@ async fn a_declared_replacement_stops_only_restores_that_began_before_it() {
     }
 }
 
+/// Regression test: the recovered directory named only the cluster ID, which the new cluster shares.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_abandoned_recovery_does_not_stop_a_cluster_that_was_bootstrapped_again() {
+    const IGNORED: &str = "it was created by a restore or recovery";
+    let mut cluster = started_with_a_key(Cluster::prepare(3)).await;
+    cluster.nodes.iter_mut().for_each(Node::kill9);
+    let source = cluster.nodes[2].data();
+    let abandoned = source.with_extension("abandoned");
+    result(&coracle(["recover", "--from", text(source), "--data", text(&abandoned)]));
+    for node in &cluster.nodes {
+        fs::remove_dir_all(node.data()).unwrap();
+    }
+
+    let mut cluster = started_with_a_key(cluster).await;
+    let [live @ .., last] = &mut cluster.nodes[..] else { unreachable!() };
+    last.kill9();
+    let current = last.data().with_extension("current");
+    fs::rename(last.data(), &current).unwrap();
+    fs::rename(abandoned, last.data()).unwrap();
+    last.clear_arguments();
+    last.restart().await;
+    for node in &*live {
+        logs(node, IGNORED).await;
+    }
+    put(&live[0], "running").await;
+
+    // A member that restarts alone has no leader and no checkpoint, so only its identity file has the incarnation.
+    live.iter_mut().for_each(Node::kill9);
+    for node in &mut *live {
+        node.start();
+        logs(node, IGNORED).await;
+    }
+    put(&live[0], "restarted").await;
+
+    // A recovery of the current incarnation still stops it.
+    lose(last);
+    result(&coracle(["recover", "--from", text(&current), "--data", text(last.data())]));
+    last.restart().await;
+    for node in live {
+        stops_as_replaced(node).await;
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn lost_members_of_the_previous_release_stop_as_removed() {
     let Some(binary) = Release::V0_1_1.binary() else { return };

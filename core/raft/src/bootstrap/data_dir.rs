@@ -57,6 +57,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
             votes: *votes,
             origin: 0,
             epoch: None,
+            incarnation: None,
         },
     };
     identity
@@ -212,6 +213,7 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
         votes: false,
         origin: 0,
         epoch: None,
+        incarnation: None,
     })
 }
 

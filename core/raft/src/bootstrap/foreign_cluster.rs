@@ -149,6 +149,7 @@ mod tests {
             votes: false,
             origin: 0,
             epoch: None,
+            incarnation: None,
         })
     }
 

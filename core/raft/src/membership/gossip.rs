@@ -69,7 +69,7 @@ impl NodeInner {
             return;
         }
         if let Some(successor) = gossip.successor {
-            self.peer_tracker.succession.met_successor(successor);
+            self.peer_tracker.on_gossiped_successor(successor);
         }
         self.peer_tracker.mark_verified(gossip.from);
         if let Some(at) = gossip.reached_at {

@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_store::{Epoch, InjectedBug, Store};
+use coracle_store::{Epoch, Incarnation, InjectedBug, Store};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -33,8 +33,8 @@ use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
 use crate::storage::wal::Wal;
 use crate::timing::Timing;
 use crate::transport::{
-    self, BoxFuture, ClusterRelation, Hello, LocalInfo, LocalNode, PeerService, RaftService, RaftUnavailable,
-    RejectReason, ReplySender, RestoredCluster,
+    self, BoxFuture, ClusterRelation, Hello, LineageRoot, LocalInfo, LocalNode, PeerService, RaftService,
+    RaftUnavailable, RejectReason, ReplySender, RestoredCluster,
 };
 use crate::types::{LogId, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 
@@ -49,8 +49,9 @@ const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 pub struct PeerTracker {
     id: NodeId,
     cluster: u128,
-    /// As the data directory recorded it before this start.
+    /// The epoch and the incarnation as the data directory recorded them before this start.
     epoch: Option<Epoch>,
+    incarnation: Option<Incarnation>,
     pub succession: Succession,
     /// A random ID of this process, generated at each start.
     process: u64,
@@ -91,6 +92,7 @@ impl PeerTracker {
             id: identity.node,
             cluster: identity.cluster,
             epoch: identity.epoch,
+            incarnation: identity.incarnation,
             succession: Succession::new(data.clone()),
             process: runtime::random::<u64>().max(1),
             foreign_clusters: ForeignClusters::new(identity),
@@ -200,6 +202,18 @@ impl PeerTracker {
         self.epoch.or_else(|| store.restored_epoch())
     }
 
+    fn incarnation(&self, store: &Store) -> Option<Incarnation> {
+        store.incarnation().or(self.incarnation)
+    }
+
+    /// Records a successor that another member has met, unless it replaces another incarnation of this cluster.
+    pub fn on_gossiped_successor(&self, successor: Successor) {
+        let own = self.incarnation(&self.shared.read().store);
+        if !Incarnation::conflict(successor.replaces, own) {
+            self.succession.met_successor(successor);
+        }
+    }
+
     /// Whether this node has more than the first entry, which each initial member writes for itself.
     fn has_data(&self) -> bool {
         [self.wal.stamp().last, self.shared.read().position].iter().flatten().any(|last| last.index > 0)
@@ -220,8 +234,16 @@ impl PeerTracker {
             None => self.foreign_clusters.describe_member(by),
         };
         let epoch = self.epoch(&applied.store);
-        let succeeds = theirs.succeeds(transport::root(&applied.store, self.cluster), epoch);
-        succeeds.then(|| Successor::new(theirs.cluster, theirs.is_declared_for(epoch), member))
+        let theirs = theirs.clone().seen_by(self.incarnation(&applied.store));
+        let succeeds = theirs.succeeds(LineageRoot::of(&applied.store, self.cluster), epoch);
+        succeeds.then(|| {
+            Successor::new(
+                theirs.cluster,
+                theirs.is_declared_for(epoch),
+                member,
+                theirs.predecessor_incarnation,
+            )
+        })
     }
 
     /// Returns the lowest last log index that a member may have. An initial member announces its address only once it
@@ -275,7 +297,8 @@ impl LocalNode for PeerTracker {
     fn restored(&self, peer: &Hello) -> Option<RestoredCluster> {
         let store = &self.shared.read().store;
         let epoch = self.epoch(store);
-        let relation = match store.predecessors().iter().find(|it| it.cluster() == peer.cluster) {
+        let predecessor = store.predecessors().iter().find(|it| it.cluster() == peer.cluster);
+        let relation = match predecessor {
             Some(predecessor) if predecessor.declared_at.is_some() => ClusterRelation::Replaced,
             Some(_) => ClusterRelation::Predecessor,
             None => ClusterRelation::Unknown,
@@ -284,7 +307,7 @@ impl LocalNode for PeerTracker {
         if (relation != ClusterRelation::Unknown || is_earlier_restore) && peer.last_log > 0 {
             self.succession.met_predecessor(peer.cluster, peer.from);
         }
-        let (cluster, root) = (self.cluster, transport::root(store, self.cluster));
+        let (cluster, root) = (self.cluster, LineageRoot::of(store, self.cluster));
         let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
         let declared_at = store.predecessors().last().and_then(|it| it.declared_at);
         is_restored.then(|| RestoredCluster {
@@ -293,6 +316,7 @@ impl LocalNode for PeerTracker {
             epoch,
             declared_at,
             relation,
+            predecessor_incarnation: predecessor.and_then(|it| it.incarnation),
             initial_cluster: self.initial_cluster(),
         })
     }

@@ -5,7 +5,9 @@ use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use coracle_store::{Change, Epoch, FeatureLevel, InjectedBug, Reply, Revision, SessionId, Store};
+use coracle_store::{
+    Change, Epoch, FeatureLevel, Incarnation, InjectedBug, Reply, Revision, SessionId, Store,
+};
 use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
@@ -28,31 +30,31 @@ pub struct StateMachine {
     disk: Arc<StateStorage>,
     /// The indexes of log entries that are rejected instead of applied (ADR 0016).
     skipped_entries: Vec<u64>,
-    /// The data directory. `marked` is the feature level and the epoch that its identity file is known to record.
+    /// The data directory. `marked` is what its identity file is known to record.
     data: PathBuf,
-    marked: (FeatureLevel, Option<Epoch>),
+    marked: (FeatureLevel, Option<Epoch>, Option<Incarnation>),
 }
 
 impl StateMachine {
     #[must_use]
     pub fn new(shared: Arc<NodeShared>, disk: Arc<StateStorage>, refused: Vec<u64>, data: PathBuf) -> Self {
-        Self { shared, disk, skipped_entries: refused, data, marked: (FeatureLevel::FIRST, None) }
+        Self { shared, disk, skipped_entries: refused, data, marked: (FeatureLevel::FIRST, None, None) }
     }
 
-    /// Records a new feature level or epoch in the identity file. This happens before any response that depends on
-    /// it, so that older builds can no longer open the directory by then.
+    /// Records a new feature level, epoch or incarnation in the identity file. This happens before any response that
+    /// depends on it, so that older builds can no longer open the directory by then.
     fn update_identity_file(&mut self) {
-        let (level, epoch) = {
+        let (level, epoch, incarnation) = {
             let store = &self.shared.read().store;
             self.shared.set_epoch_pending(store.pending_epoch().is_some());
-            (store.level(), store.restored_epoch())
+            (store.level(), store.restored_epoch(), store.incarnation())
         };
-        if (level, epoch) > self.marked {
-            match identity::record_level_and_epoch(&self.data, level, epoch) {
-                Ok(()) => self.marked = (level, epoch),
+        if (level, epoch, incarnation) != self.marked {
+            match identity::record_applied(&self.data, level, epoch, incarnation) {
+                Ok(()) => self.marked = (level, epoch, incarnation),
                 // Retried with the next entry.
                 Err(error) => {
-                    tracing::warn!(%error, "cannot record the feature level and epoch in the data directory; retrying with the next entry");
+                    tracing::warn!(%error, "cannot record the feature level, epoch and incarnation in the data directory; retrying with the next entry");
                 }
             }
         }

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_store::{Program, Store};
+use coracle_store::{Incarnation, Program, Store};
 use openraft::storage::RaftLogReader;
 
 use super::{data_error, open_log, unfinished_restore_error};
@@ -31,6 +31,8 @@ pub enum RestoreSource<'a> {
 pub(super) struct SourceState {
     pub store: Store,
     pub position: CheckpointPosition,
+    /// The incarnation, if it is known to be committed.
+    pub incarnation: Option<Incarnation>,
     /// The highest known term.
     pub term: u64,
     /// The member that owned the source, if the source records it.
@@ -63,7 +65,8 @@ fn read_snapshot(
         StartError::Data(error.to_string())
     })?;
     let term = position.applied.map_or(0, |id| id.leader_id.term);
-    Ok((disk, SourceState { store, position, term, own: Member::default() }))
+    let incarnation = store.incarnation();
+    Ok((disk, SourceState { store, position, incarnation, term, own: Member::default() }))
 }
 
 async fn read_directory(
@@ -79,6 +82,8 @@ async fn read_directory(
 
     let (disk, store, CheckpointPosition { applied, membership, .. }) =
         StateStorage::open(data, program).map_err(StartError::Data)?;
+    // Not from the log: its entry may be uncommitted, and the other members may have committed another incarnation.
+    let incarnation = store.incarnation().or(old.incarnation);
     let shared = NodeShared::new(AppliedState { store, position: applied, membership, unsaved: 0 });
     let end = log.stamp().last.map_or(0, |last| last.index + 1);
     let mut next = applied.map_or(0, |id| id.index + 1);
@@ -109,6 +114,7 @@ async fn read_directory(
         SourceState {
             store,
             position: CheckpointPosition { cluster: old.cluster, applied, membership },
+            incarnation,
             term,
             own,
         },

@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use coracle_store::Incarnation;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use minicbor::bytes::ByteArray;
@@ -50,11 +51,15 @@ pub struct Successor {
     /// The member at whose address it responded, for use in messages.
     #[n(2)]
     member: String,
+    /// The incarnation that it replaces, if it names one. A member that does not know its own incarnation yet may
+    /// gossip a successor that the others can rule out.
+    #[n(3)]
+    pub replaces: Option<Incarnation>,
 }
 
 impl Successor {
-    pub fn new(cluster: u128, is_declared: bool, member: String) -> Self {
-        Self { cluster: cluster.to_be_bytes().into(), is_declared, member }
+    pub fn new(cluster: u128, is_declared: bool, member: String, replaces: Option<Incarnation>) -> Self {
+        Self { cluster: cluster.to_be_bytes().into(), is_declared, member, replaces }
     }
 
     fn cluster(&self) -> u128 {
@@ -135,7 +140,7 @@ impl Succession {
             tracing::error!(
                 other = format_args!("{cluster:032x}"),
                 member,
-                "a member of the cluster that this one replaces is running, and was rejected. If it does not stop by itself, stop it: the old members can form a second cluster"
+                "a member of the cluster that this one replaces is running, and was rejected. If it does not stop by itself, stop it: the old members can form a second cluster. But if that cluster was bootstrapped again since this restore, and is the one in use, stop this node instead"
             );
         }
     }

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::io;
 use std::path::Path;
 
-use coracle_store::{Epoch, FeatureLevel};
+use coracle_store::{Epoch, FeatureLevel, Incarnation};
 
 use crate::bootstrap::data_dir;
 use crate::storage::files;
@@ -15,19 +15,26 @@ use crate::types::{Member, NodeId};
 pub const FORMAT: u32 = 2;
 pub(crate) const FILE: &str = "IDENTITY";
 
-/// Raises the format, so that builds without this feature level cannot open the directory, and records the epoch of a
-/// restored cluster.
+/// Raises the format, so that builds without this feature level cannot open the directory, and records the incarnation
+/// and the epoch of a restored cluster.
 ///
 /// # Errors
 /// If the file cannot be read or written. It is unchanged in that case.
-pub fn record_level_and_epoch(data: &Path, level: FeatureLevel, epoch: Option<Epoch>) -> io::Result<()> {
+pub fn record_applied(
+    data: &Path,
+    level: FeatureLevel,
+    epoch: Option<Epoch>,
+    incarnation: Option<Incarnation>,
+) -> io::Result<()> {
     let format = if level.data_format_2() { 2 } else { 1 };
-    match NodeIdentity::read(data).map_err(io::Error::other)? {
-        Some(old) if old.format < format || old.epoch < epoch => {
-            NodeIdentity { format: format.max(old.format), epoch: epoch.max(old.epoch), ..old }.write(data)
-        }
-        _ => Ok(()),
-    }
+    let Some(old) = NodeIdentity::read(data).map_err(io::Error::other)? else { return Ok(()) };
+    let new = NodeIdentity {
+        format: format.max(old.format),
+        epoch: epoch.max(old.epoch),
+        incarnation: incarnation.or(old.incarnation),
+        ..old.clone()
+    };
+    if new == old { Ok(()) } else { new.write(data) }
 }
 
 /// Derives the cluster ID from the cluster token and the initial members, which must be sorted by name.
@@ -56,6 +63,9 @@ pub struct NodeIdentity {
     /// The epoch of a restored cluster, once it has begun. It tells two restores with the same cluster id apart, also
     /// before the log is replayed.
     pub epoch: Option<Epoch>,
+    /// The cluster's incarnation, once this node has applied it. Like the epoch, it is needed before the log is
+    /// replayed. Releases 0.1.0 and 0.1.1 skip both lines.
+    pub incarnation: Option<Incarnation>,
 }
 
 impl NodeIdentity {
@@ -98,6 +108,9 @@ impl NodeIdentity {
         if let Some(epoch) = self.epoch {
             let _ = writeln!(text, "epoch {epoch}");
         }
+        if let Some(incarnation) = self.incarnation {
+            let _ = writeln!(text, "incarnation {:016x}", incarnation.0);
+        }
         for (id, member) in &self.members {
             let _ = writeln!(text, "member {id}\t{}\t{}\t{}", member.name, member.peer, member.client);
         }
@@ -115,6 +128,7 @@ impl NodeIdentity {
             votes: false,
             origin: 0,
             epoch: None,
+            incarnation: None,
         };
         for line in text.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
             let (word, rest) = line.split_once(' ').ok_or_else(|| format!("damaged line {line:?}"))?;
@@ -124,6 +138,10 @@ impl NodeIdentity {
                 "cluster" => identity.cluster = u128::from_str_radix(rest, 16).map_err(|_| damaged())?,
                 "origin" => identity.origin = u128::from_str_radix(rest, 16).map_err(|_| damaged())?,
                 "epoch" => identity.epoch = Some(Epoch(rest.parse().map_err(|_| damaged())?)),
+                "incarnation" => {
+                    identity.incarnation =
+                        Some(Incarnation(u64::from_str_radix(rest, 16).map_err(|_| damaged())?));
+                }
                 "node" => identity.node = rest.parse().map_err(|_| damaged())?,
                 "founder" => identity.is_initial_member = rest.parse().map_err(|_| damaged())?,
                 "votes" => identity.votes = rest.parse().map_err(|_| damaged())?,
@@ -164,6 +182,7 @@ mod tests {
             votes: true,
             origin: 9,
             epoch: Some(Epoch(5)),
+            incarnation: Some(Incarnation(0xab)),
         }
     }
 
@@ -177,10 +196,10 @@ mod tests {
     fn format_rises_with_feature_level_and_never_falls() {
         let folder = tempfile::tempdir().unwrap();
         identity().write(folder.path()).unwrap();
-        record_level_and_epoch(folder.path(), FeatureLevel::FIRST, None).unwrap();
+        record_applied(folder.path(), FeatureLevel::FIRST, None, None).unwrap();
         assert_eq!(NodeIdentity::read(folder.path()).unwrap(), Some(identity()));
-        record_level_and_epoch(folder.path(), FeatureLevel::UNIQUE_TOKENS, None).unwrap();
-        record_level_and_epoch(folder.path(), FeatureLevel::FIRST, None).unwrap();
+        record_applied(folder.path(), FeatureLevel::UNIQUE_TOKENS, None, None).unwrap();
+        record_applied(folder.path(), FeatureLevel::FIRST, None, None).unwrap();
         assert_eq!(
             NodeIdentity::read(folder.path()).unwrap(),
             Some(NodeIdentity { format: 2, ..identity() })

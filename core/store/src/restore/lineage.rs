@@ -4,6 +4,7 @@ use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
 use crate::command::Operation;
+use crate::ids::Incarnation;
 use crate::restore::epoch::Epoch;
 use crate::store::Store;
 
@@ -25,12 +26,16 @@ pub struct Predecessor {
     /// serve.
     #[n(1)]
     pub declared_at: Option<Epoch>,
+    /// Its incarnation, if it had committed one. A cluster that is bootstrapped again has the same ID, but is not
+    /// replaced by this state.
+    #[n(2)]
+    pub incarnation: Option<Incarnation>,
 }
 
 impl Predecessor {
     #[must_use]
-    pub fn new(cluster: u128, declared_at: Option<Epoch>) -> Self {
-        Self { cluster: cluster.to_be_bytes().into(), declared_at }
+    pub fn new(cluster: u128, incarnation: Option<Incarnation>, declared_at: Option<Epoch>) -> Self {
+        Self { cluster: cluster.to_be_bytes().into(), declared_at, incarnation }
     }
 
     #[must_use]

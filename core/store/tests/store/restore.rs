@@ -1,7 +1,9 @@
 //! Tests that a restored state is unchanged until its epoch begins, and that the epoch begins only once.
 
 use coracle_store::program::NoProgram;
-use coracle_store::{Action, Command, Epoch, FeatureLevel, Loader, Predecessor, Principal, Revision, Store};
+use coracle_store::{
+    Action, Command, Epoch, FeatureLevel, Incarnation, Loader, Predecessor, Principal, Revision, Store,
+};
 
 fn begin(store: &mut Store, epoch: u64) {
     let (principal, action) = (Principal("cluster".into()), Action::BeginEpoch(Epoch(epoch)));
@@ -15,7 +17,10 @@ fn only_the_first_entry_after_a_restore_begins_an_epoch() {
     begin(&mut store, 50);
     assert_eq!((store.epoch(), store.restored_epoch()), (Epoch::FIRST, None), "it was not restored");
 
-    let predecessors = vec![Predecessor::new(u128::MAX, Some(Epoch(9))), Predecessor::new(7, None)];
+    let predecessors = vec![
+        Predecessor::new(u128::MAX, Some(Incarnation(3)), Some(Epoch(9))),
+        Predecessor::new(7, None, None),
+    ];
     store.prepare_restore(Epoch(100), predecessors.clone(), Vec::new());
     let mut loader = Loader::new(Box::new(NoProgram));
     for row in store.rows() {

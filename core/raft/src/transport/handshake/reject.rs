@@ -3,10 +3,10 @@
 use std::fmt;
 
 use bytes::BufMut;
-use coracle_store::Epoch;
+use coracle_store::{Epoch, Incarnation};
 
 use super::hello::PROTOCOL;
-use super::restored::{ClusterRelation, RestoredCluster};
+use super::restored::{ClusterRelation, LineageRoot, RestoredCluster};
 use crate::codec::{Input, Malformed};
 use crate::transport::wire::{FrameKind, put_frame};
 use crate::types::NodeId;
@@ -68,7 +68,11 @@ impl RejectReason {
     }
 
     fn put_as(&self, id: u64, out: &mut Vec<u8>) {
-        let put = |out: &mut Vec<u8>| match self {
+        put_frame(out, FrameKind::Reject, id, |out| self.put_body(out)).expect("a rejection fits in a frame");
+    }
+
+    pub(super) fn put_body(&self, out: &mut Vec<u8>) {
+        match self {
             Self::ForeignCluster { theirs, founders: None } => {
                 out.put_u8(1);
                 out.put_u128_le(*theirs);
@@ -98,14 +102,15 @@ impl RejectReason {
             Self::Restored(restored) => {
                 out.put_u8(8);
                 out.put_u128_le(restored.cluster);
-                out.put_u128_le(restored.root);
+                out.put_u128_le(restored.root.cluster);
+                put_incarnation(out, restored.root.incarnation);
                 out.put_u64_le(restored.epoch.map_or(0, |epoch| epoch.0));
                 out.put_u64_le(restored.declared_at.map_or(0, |epoch| epoch.0));
                 out.put_u8(restored.relation as u8);
+                put_incarnation(out, restored.predecessor_incarnation);
                 put_text(out, &restored.initial_cluster);
             }
-        };
-        put_frame(out, FrameKind::Reject, id, put).expect("a rejection fits in a frame");
+        }
     }
 
     pub(crate) fn read(body: &[u8]) -> Result<Self, Malformed> {
@@ -120,7 +125,7 @@ impl RejectReason {
             7 => Self::ForeignCluster { theirs: input.u128()?, founders: Some(text(&mut input)?) },
             8 => Self::Restored(Box::new(RestoredCluster {
                 cluster: input.u128()?,
-                root: input.u128()?,
+                root: LineageRoot { cluster: input.u128()?, incarnation: incarnation(&mut input)? },
                 epoch: Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0),
                 declared_at: Some(Epoch(input.u64()?)).filter(|epoch| epoch.0 > 0),
                 relation: match input.u8()? {
@@ -129,6 +134,7 @@ impl RejectReason {
                     2 => ClusterRelation::Replaced,
                     _ => return Err(Malformed("relation of two clusters")),
                 },
+                predecessor_incarnation: incarnation(&mut input)?,
                 initial_cluster: text(&mut input)?,
             })),
             _ => return Err(Malformed("reason to reject")),
@@ -136,6 +142,16 @@ impl RejectReason {
         input.end()?;
         Ok(reject)
     }
+}
+
+fn put_incarnation(out: &mut Vec<u8>, incarnation: Option<Incarnation>) {
+    out.put_u8(u8::from(incarnation.is_some()));
+    out.put_u64_le(incarnation.map_or(0, |id| id.0));
+}
+
+fn incarnation(input: &mut Input<'_>) -> Result<Option<Incarnation>, Malformed> {
+    let (is_known, id) = (input.u8()? != 0, input.u64()?);
+    Ok(is_known.then_some(Incarnation(id)))
 }
 
 /// The longest text in a rejection, in bytes. The whole frame must fit within the handshake's frame size limit.
