@@ -12,7 +12,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use coracle_raft::storage::files;
+use coracle_raft::runtime::files;
 use coracle_raft::storage::wal::{Options, Wal, WalIdentity};
 use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, RaftTypes};
 use coracle_store::Timestamp;

@@ -2,5 +2,4 @@
 //! restarts.
 
 pub(crate) mod data_dir;
-pub(crate) mod foreign_cluster;
 mod new_cluster;

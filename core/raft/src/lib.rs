@@ -4,14 +4,19 @@
 //! The server uses this crate through a [`Node`], which applies committed entries to a [`coracle_store::Store`]. No
 //! other crate depends on openraft or redb.
 
+pub mod backup;
 mod bootstrap;
 pub mod codec;
+mod errors;
 pub mod leader;
+mod maintenance;
 mod membership;
+pub(crate) mod messages;
 pub mod node;
 mod request;
 pub mod restore;
 pub mod runtime;
+mod state;
 pub mod storage;
 pub mod telemetry;
 mod timing;

@@ -1,14 +1,8 @@
 //! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
-mod connectivity;
-mod errors;
 mod heartbeat;
-mod housekeeping;
-pub(crate) mod inner;
-pub(crate) mod log_clock;
+pub(crate) mod housekeeping;
 pub(crate) mod peer_service;
-pub(crate) mod shared;
-pub(crate) mod state_machine;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,11 +14,11 @@ use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-pub use self::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
+pub use crate::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
 pub use crate::leader::settings::{PartialSettings, SettingsChange};
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerQuery, PeerResponse};
-pub use crate::request::wake::Watch;
+use crate::messages::{PeerQuery, PeerResponse};
+use crate::state::inner::NodeInner;
+pub use crate::state::wake::Watch;
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};

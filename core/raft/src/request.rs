@@ -2,9 +2,5 @@
 //! read, and waking the tasks that wait for a change.
 
 mod confirm_leader;
-pub(crate) mod forward;
 mod linger;
-pub(crate) mod progress;
 pub(crate) mod propose;
-pub(crate) mod read_barrier;
-pub mod wake;

@@ -5,7 +5,6 @@
 //! accept it as a peer, and a new epoch, so that clients can tell the clusters apart. The directory holds the old
 //! state unchanged; the first leader begins the epoch (ADR 0033).
 
-pub mod backup;
 mod epoch;
 mod source;
 pub(crate) mod succession;
@@ -27,8 +26,8 @@ pub(crate) use self::target_dir::unfinished_restore_error;
 use crate::bootstrap::data_dir;
 use crate::node::StartError;
 use crate::runtime;
+use crate::runtime::files;
 use crate::storage::checkpoint::{CheckpointPosition, CheckpointSize};
-use crate::storage::files;
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::{self, Wal};

@@ -2,7 +2,6 @@
 //! system abstraction that they all use.
 
 pub mod checkpoint;
-pub mod files;
 pub mod identity;
 pub mod member_key;
 pub mod snapshot;

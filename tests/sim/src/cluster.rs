@@ -11,7 +11,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coracle_raft::StartMode;
-use coracle_raft::storage::files::sim::SimDisk;
+use coracle_raft::runtime::files::sim::SimDisk;
 use coracle_raft::types::NodeId;
 use coracle_store::FeatureLevel;
 use tokio::time::{Instant, sleep};

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::storage::files::sim::DataLoss;
+use coracle_raft::runtime::files::sim::DataLoss;
 use futures::future::join_all;
 use futures::{FutureExt, TryFutureExt};
 use tokio::time::{sleep, sleep_until, timeout};

@@ -12,7 +12,7 @@ use coracle_app::resources::session;
 use coracle_app::stream::hold::{HoldOptions, HoldSession, HoldState, HoldStream, HoldTarget};
 use coracle_app::{ApiError, App, Caller};
 use coracle_raft::Node;
-use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_store::command::OpenSession;
 use coracle_store::{FeatureLevel, Millis, Principal, SessionId};
 use tokio::time::{Instant, sleep, timeout};

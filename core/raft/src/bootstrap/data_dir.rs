@@ -7,12 +7,12 @@ use std::sync::Arc;
 use coracle_store::Program;
 
 use crate::membership::MAX_INITIAL_MEMBERS;
-use crate::node::shared::AppliedState;
 use crate::node::{Options, StartError, StartMode};
 use crate::restore;
 use crate::restore::succession;
 use crate::runtime;
-use crate::storage::files::{self, OpenMode};
+use crate::runtime::files::{self, OpenMode};
+use crate::state::shared::AppliedState;
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::member_key;
 use crate::storage::state_storage::StateStorage;

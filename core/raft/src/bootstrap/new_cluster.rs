@@ -6,8 +6,8 @@ use std::time::Duration;
 use openraft::errors::InitializeError;
 
 use crate::bootstrap::data_dir;
-use crate::node::inner::NodeInner;
 use crate::node::{Options, StartError};
+use crate::state::inner::NodeInner;
 use crate::storage::identity::NodeIdentity;
 use crate::types::{Member, NodeId};
 

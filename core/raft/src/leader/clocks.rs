@@ -12,10 +12,10 @@ use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
-use crate::node::log_clock::reached_by_majority;
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::wall_clock;
+use crate::state::inner::NodeInner;
+use crate::state::log_clock::reached_by_majority;
 use crate::types::{NodeId, StoredMembership};
 
 /// How often the leader polls the clocks.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coracle_store::{Action, Command, Millis, Principal, Revision, Store, Timestamp};
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(100);
 /// The changes discarded by one entry. Applying an entry blocks everything else, and this many take a fraction of a

@@ -9,7 +9,7 @@ use coracle_store::{Action, Command, Epoch, Principal};
 use tokio::time::{sleep, timeout};
 
 use super::clocks;
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::transport::KeyedLogThrottle;
 use crate::types::Payload;
 

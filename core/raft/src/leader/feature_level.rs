@@ -14,10 +14,10 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::Unavailable;
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime;
+use crate::state::inner::NodeInner;
 use crate::types::{NodeId, Payload};
 
 /// How often the leader polls members that were unreachable or too old.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(500);
 /// The minimum time between two transfers, so that leadership does not circulate when all disks are full.

@@ -10,8 +10,8 @@ use coracle_store::{Action, Command, Incarnation, Principal};
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{sleep, timeout};
 
-use crate::node::inner::NodeInner;
 use crate::runtime;
+use crate::state::inner::NodeInner;
 use crate::types::Payload;
 
 const TICK: Duration = Duration::from_millis(250);

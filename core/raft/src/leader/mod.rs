@@ -4,28 +4,26 @@
 //! level, and the handover of leadership on a full disk. Checkpoints, the disk monitor and the hash check run on every
 //! node.
 
-mod checkpoints;
 pub mod clocks;
 mod compaction;
-mod disk_monitor;
 pub mod epoch;
 pub mod feature_level;
 mod handover;
-mod hash_check;
 pub mod incarnation;
-mod log_retention;
-pub mod session_deadlines;
 mod session_expiry;
 mod session_renewals;
 pub mod settings;
 mod timers;
 
-pub use checkpoints::{CheckpointMetrics, CheckpointRequests, write as checkpoint_now};
+pub use crate::maintenance::checkpoints::{CheckpointMetrics, CheckpointRequests, write as checkpoint_now};
 pub use session_renewals::RenewalQueue;
 
 use std::sync::Arc;
 
-use crate::node::inner::NodeInner;
+use crate::maintenance::checkpoints;
+use crate::maintenance::disk_monitor;
+use crate::maintenance::hash_check;
+use crate::state::inner::NodeInner;
 
 /// Returns the background tasks of a node, as futures that run concurrently until the node stops.
 pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture<'static, ()>> {

@@ -12,8 +12,8 @@ use futures::stream::FuturesUnordered;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
-use super::session_deadlines::{DueSessions, SessionDeadlines};
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
+use crate::state::session_deadlines::{DueSessions, SessionDeadlines};
 use crate::types::{CommittedLeaderId, Payload, WriteResponder, WriteResult};
 
 /// How often deadlines are checked. This is the δ in "a session expires at most TTL + δ after its last renewal".

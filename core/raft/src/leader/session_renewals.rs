@@ -9,11 +9,11 @@ use std::time::Duration;
 use coracle_store::{InjectedBug, Millis, SessionId};
 use tokio::time::Instant;
 
-use super::session_deadlines::RenewalOutcome;
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerFailure, PeerResponse};
+use crate::messages::{PeerFailure, PeerResponse};
 use crate::runtime;
 use crate::runtime::batch::{ALL, BatchQueue};
+use crate::state::inner::NodeInner;
+use crate::state::session_deadlines::RenewalOutcome;
 
 /// How soon to retry the renewal of a session whose expiry is being decided.
 const EXPIRING_PAUSE: Duration = Duration::from_millis(20);

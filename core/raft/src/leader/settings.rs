@@ -15,9 +15,9 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::node::inner::NodeInner;
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::{SettingsError, Unavailable};
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_secs(1);
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

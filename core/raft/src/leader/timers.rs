@@ -6,7 +6,7 @@ use std::time::Duration;
 use coracle_store::{Action, Command, Principal};
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 /// How often timers are checked. A timer fires at most this much late, plus the time to commit the entry.
 const TICK: Duration = Duration::from_millis(50);

@@ -13,10 +13,10 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::is_loopback;
-use super::notice::AddressNotice;
 use crate::bootstrap::data_dir;
-use crate::node::inner::NodeInner;
+use crate::messages::notice::AddressNotice;
 use crate::node::{MemberError, Options, StartError};
+use crate::state::inner::NodeInner;
 use crate::storage::identity::NodeIdentity;
 use crate::types::{Member, Membership, NodeId};
 

@@ -17,10 +17,10 @@ use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::{MAX_INITIAL_MEMBERS, is_loopback};
-use crate::node::inner::NodeInner;
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::{MemberError, MemberStatus, Unavailable};
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime;
+use crate::state::inner::NodeInner;
 use crate::types::{Member, NodeId, Payload, RaftTypes};
 
 /// A member that lags by at most this many entries counts as caught up.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
 /// A connection that is restored within this time is not logged.

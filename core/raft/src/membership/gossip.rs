@@ -11,11 +11,11 @@ use minicbor::{Decode, Encode};
 use tokio::time::{Instant, sleep};
 
 use super::MAX_INITIAL_MEMBERS;
-use super::notice::AddressNotice;
-use crate::node::inner::NodeInner;
+use crate::messages::notice::AddressNotice;
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::peer_service::BOOTSTRAPPED_AGAIN;
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::restore::succession::Successor;
+use crate::state::inner::NodeInner;
 use crate::storage::member_key::PublicKey;
 use crate::types::NodeId;
 

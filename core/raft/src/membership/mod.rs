@@ -5,7 +5,6 @@ mod change;
 mod event_log;
 pub mod gossip;
 pub mod no_leader;
-mod notice;
 mod promotion;
 pub mod rejoin;
 pub(crate) mod round_trip;
@@ -18,9 +17,9 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::messages::{PeerQuery, PeerResponse};
 use crate::node::{MemberError, MemberStatus, PendingMemberChange, Unavailable};
-use crate::request::forward::{PeerQuery, PeerResponse};
+use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
 pub use change::finish_joint_consensus;

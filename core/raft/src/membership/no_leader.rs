@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use super::event_log::MemberEventLog;
 use crate::node::MemberStatus;
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_secs(1);
 /// How long the cluster may have no leader before a warning is logged. An election takes less.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::messages::PeerQuery;
 use crate::node::MemberError;
-use crate::node::inner::NodeInner;
-use crate::request::forward::PeerQuery;
+use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(500);
 /// How long one promotion attempt may take.

@@ -5,7 +5,7 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 #[derive(Debug, Default)]
 pub struct RejoinState {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::transport::KeyedLogThrottle;
 use crate::types::NodeId;
 

@@ -13,8 +13,8 @@ use openraft::{Instant as _, ServerState};
 use tokio::time::Instant;
 
 use crate::leader::{clocks, epoch, feature_level, incarnation, settings};
-use crate::node::inner::NodeInner;
 use crate::runtime;
+use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
 /// How often waiters are checked for expired deadlines.

@@ -25,9 +25,9 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftState, ServerState};
 use tokio::time::{Instant, timeout};
 
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::Unavailable;
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::state::inner::NodeInner;
 use crate::types::{LogId, NodeId, RaftTypes, StoredMembership, Vote};
 
 /// This node's leadership state at the start of a round.

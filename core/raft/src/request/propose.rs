@@ -14,11 +14,11 @@ use openraft::errors::ClientWriteError;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::node::Unavailable;
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::request::linger::LingerPolicy;
 use crate::runtime::batch::ALL;
+use crate::state::inner::NodeInner;
 use crate::telemetry::entry_timing::{EntryStopwatch, EntryTiming};
 use crate::telemetry::request_trace::{self, TraceStage};
 use crate::transport::CallError;

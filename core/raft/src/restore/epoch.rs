@@ -11,7 +11,7 @@ const EPOCH_TOLERANCE_SECONDS: u64 = 3600;
 const CLOCK_SKEW_SECONDS: u64 = 60;
 
 /// Runs the checks of `--epoch` and the clock that do not need the source.
-pub(super) fn check_requested_epoch(options: &RestoreOptions, now: Timestamp) -> Result<(), String> {
+pub(crate) fn check_requested_epoch(options: &RestoreOptions, now: Timestamp) -> Result<(), String> {
     let now = next_second(now);
     match options.epoch {
         None if options.initial_members.len() > 1 => Err(format!(
@@ -26,7 +26,7 @@ pub(super) fn check_requested_epoch(options: &RestoreOptions, now: Timestamp) ->
 }
 
 /// Chooses the epoch for a state that was last modified at `written` and whose next epoch is at least `earliest`.
-pub(super) fn choose(
+pub(crate) fn choose(
     requested: Option<Epoch>,
     now: Timestamp,
     written: Timestamp,
@@ -49,11 +49,11 @@ pub(super) fn choose(
 
 /// The earliest second that a correct clock can show when the new cluster starts. All initial members get the same
 /// result.
-pub(super) fn earliest(nominal: Epoch, is_given: bool) -> Epoch {
+pub(crate) fn earliest(nominal: Epoch, is_given: bool) -> Epoch {
     Epoch(nominal.0.saturating_sub(CLOCK_SKEW_SECONDS + if is_given { EPOCH_TOLERANCE_SECONDS } else { 0 }))
 }
 
-pub(super) fn next_second(time: Timestamp) -> Epoch {
+pub(crate) fn next_second(time: Timestamp) -> Epoch {
     Epoch(time.0 / 1000 + 1)
 }
 

@@ -9,10 +9,10 @@ use openraft::storage::RaftLogReader;
 
 use super::{data_error, open_log, unfinished_restore_error};
 use crate::node::StartError;
-use crate::node::shared::{AppliedState, NodeShared};
-use crate::node::state_machine::apply_entry;
+use crate::runtime::files::{self, OpenMode};
+use crate::state::shared::{AppliedState, NodeShared};
+use crate::state::state_machine::apply_entry;
 use crate::storage::checkpoint::CheckpointPosition;
-use crate::storage::files::{self, OpenMode};
 use crate::storage::identity::NodeIdentity;
 use crate::storage::snapshot;
 use crate::storage::state_storage::{RaftSnapshotData, StateStorage};
@@ -28,7 +28,7 @@ pub enum RestoreSource<'a> {
 }
 
 /// The state of the old cluster. The checkpoint of the new directory lacks only the store's next delta.
-pub(super) struct SourceState {
+pub(crate) struct SourceState {
     pub store: Store,
     pub position: CheckpointPosition,
     /// The incarnation, if it is known to be committed.
@@ -40,7 +40,7 @@ pub(super) struct SourceState {
 }
 
 impl RestoreSource<'_> {
-    pub(super) async fn read(
+    pub(crate) async fn read(
         self,
         data: &Path,
         program: fn() -> Box<dyn Program>,

@@ -24,11 +24,11 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use crate::bootstrap::data_dir;
-use crate::node::inner::NodeInner;
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse};
 use crate::node::{StartError, Unavailable};
-use crate::request::forward::{PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime;
-use crate::storage::files;
+use crate::runtime::files;
+use crate::state::inner::NodeInner;
 use crate::transport::KeyedLogThrottle;
 
 /// A node does not start on a directory that has this file. The file contains the reason.

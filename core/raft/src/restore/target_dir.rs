@@ -10,7 +10,7 @@ use std::path::Path;
 use super::data_error;
 use crate::bootstrap::data_dir;
 use crate::node::StartError;
-use crate::storage::files::{self, OpenMode};
+use crate::runtime::files::{self, OpenMode};
 use crate::storage::{identity, member_key};
 
 const MARKER_FILE: &str = "RESTORING";
@@ -23,14 +23,14 @@ pub(crate) fn unfinished_restore_error(data: &Path) -> Option<StartError> {
 }
 
 /// A directory that is locked and marked as the target of a restore.
-pub(super) struct TargetDir<'a> {
+pub(crate) struct TargetDir<'a> {
     data: &'a Path,
     _lock: Box<dyn Any + Send + Sync>,
 }
 
 impl<'a> TargetDir<'a> {
     /// Locks, marks and clears a directory that is absent, empty or unfinished. Fails without changing any other.
-    pub(super) fn acquire(data: &'a Path) -> Result<Self, StartError> {
+    pub(crate) fn acquire(data: &'a Path) -> Result<Self, StartError> {
         let (files, mark) = (files::current(), data.join(MARKER_FILE));
         data_dir::create_private(data).map_err(|error| data_error(data, &error))?;
         check_empty(data)?;
@@ -49,12 +49,12 @@ impl<'a> TargetDir<'a> {
     }
 
     /// Removes the marker. A failure is harmless, because the marker is ignored once there is an identity.
-    pub(super) fn finish(self) {
+    pub(crate) fn finish(self) {
         let _ = files::current().remove(&self.data.join(MARKER_FILE));
     }
 
     /// Empties the directory. If that fails, the marker stays.
-    pub(super) fn abandon(self) {
+    pub(crate) fn abandon(self) {
         if self.clear().is_ok() {
             self.finish();
         }

@@ -7,6 +7,7 @@
 //! `tests/tests/tidy` checks that this crate and `server/app` do not bypass this module (ADR 0021).
 
 pub(crate) mod batch;
+pub mod files;
 pub(crate) mod priority;
 mod raft_runtime;
 mod socket;
@@ -25,7 +26,7 @@ use rand::distr::{Distribution, StandardUniform};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 
-use crate::storage::files::FileSystem;
+use crate::runtime::files::FileSystem;
 use crate::types::Entry;
 
 pub use priority::{in_background, shorten_pauses};

@@ -11,7 +11,7 @@ use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
 use crate::bootstrap::data_dir::{create_private, write_atomically};
 use crate::runtime;
-use crate::storage::files;
+use crate::runtime::files;
 
 /// The name of the key file in the data directory. It holds 32 secret bytes, and only the owner can read it.
 pub const FILE: &str = "KEY";

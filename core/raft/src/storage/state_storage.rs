@@ -10,11 +10,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_store::{Delta, FeatureLevel, Loader, Program, Store};
 
+use crate::runtime::files;
 use crate::runtime::{self, priority};
 use crate::storage::checkpoint::{
     self, Checkpoint, CheckpointPosition, CheckpointSize, Checkpointer, new_file_bytes,
 };
-use crate::storage::files;
 use crate::storage::snapshot::{self, SnapshotDir};
 use crate::transport;
 use crate::types::{LogId, SnapshotMeta};

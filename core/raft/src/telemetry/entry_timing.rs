@@ -6,7 +6,7 @@ use std::time::Duration;
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
-use crate::node::shared::NodeShared;
+use crate::state::shared::NodeShared;
 use crate::storage::wal::{AppendTimes, WalStats};
 use crate::telemetry::request_trace::TraceStage;
 

@@ -9,7 +9,7 @@ use coracle_store::{FeatureLevel, Timestamp};
 use tokio::time::Instant;
 
 use crate::leader::CheckpointMetrics;
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::storage::state_storage::SnapshotMetrics;
 use crate::storage::wal::{Histogram, WalStats};
 use crate::transport::{ConnectionClass, PeerTraffic};

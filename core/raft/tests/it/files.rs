@@ -4,9 +4,9 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
+use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
+use coracle_raft::runtime::files::{DiskSpace, File, FileSystem, NativeFileSystem, OpenMode};
 use coracle_raft::storage::checkpoint::{Checkpoint, DatabaseOpener, Options};
-use coracle_raft::storage::files::sim::{DataLoss, Operation, SimDisk};
-use coracle_raft::storage::files::{DiskSpace, File, FileSystem, NativeFileSystem, OpenMode};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 

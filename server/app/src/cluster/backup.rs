@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use coracle_api::Code;
-pub use coracle_raft::restore::backup::{Backup, BackupError};
+pub use coracle_raft::backup::{Backup, BackupError};
 use coracle_store::{Principal, Selection, Store};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coracle_raft::node::{NodeMetrics, Unavailable};
 use coracle_raft::runtime;
-use coracle_raft::storage::files::{self, DiskSpace};
+use coracle_raft::runtime::files::{self, DiskSpace};
 use coracle_store::{HistorySize, ResourceType, Store};
 use tokio::time::Instant;
 

@@ -8,7 +8,7 @@ use coracle_app::auth::exposure;
 use coracle_app::cluster::health;
 use coracle_host::{logging, memory};
 use coracle_raft::node::{NodeMetrics, NodeStatus};
-use coracle_raft::storage::files::DiskSpace;
+use coracle_raft::runtime::files::DiskSpace;
 
 use super::samples::Samples;
 

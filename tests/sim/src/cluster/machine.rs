@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_host::Config;
-use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::identity::NodeIdentity;
 use coracle_raft::storage::member_key::MemberKey;
 use coracle_raft::types::Member;

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::types::NodeId;
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::time::Duration;
 
-use coracle_raft::storage::files::sim::{DataLoss, Operation};
+use coracle_raft::runtime::files::sim::{DataLoss, Operation};
 use tokio::time::timeout;
 
 use super::{FaultContext, trace_fault};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coracle_app::App;
 use coracle_raft::Node;
-use coracle_raft::storage::files::sim::DataLoss;
+use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_store::{Action, Command, Principal};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout};

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use coracle_app::App;
 use coracle_raft::Node;
-use coracle_raft::storage::files::sim::DataLoss;
+use coracle_raft::runtime::files::sim::DataLoss;
 use coracle_store::FeatureLevel;
 use futures::future::{join, join_all};
 

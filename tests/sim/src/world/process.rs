@@ -8,9 +8,9 @@ use std::sync::Arc;
 use std::task::Waker;
 use std::time::Duration;
 
+use coracle_raft::runtime::files::FileSystem;
+use coracle_raft::runtime::files::sim::SimDisk;
 use coracle_raft::runtime::{self, Connection, SimulatedConnections, SimulatedProcess};
-use coracle_raft::storage::files::FileSystem;
-use coracle_raft::storage::files::sim::SimDisk;
 use coracle_raft::types::Entry;
 use coracle_store::testing::injected_bug;
 use coracle_store::{FeatureLevel, InjectedBug, Reply, Store, Timestamp};

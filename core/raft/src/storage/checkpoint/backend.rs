@@ -10,8 +10,8 @@ use std::sync::{Arc, OnceLock};
 use coracle_store::InjectedBug;
 use redb::{BackendError, StorageBackend};
 
+use crate::runtime::files::{FileSystem, OpenMode};
 use crate::runtime::priority;
-use crate::storage::files::{FileSystem, OpenMode};
 
 /// Opens database files. Production uses [`FileSystem`]. Tests substitute a disk that fails, fills up or loses
 /// unsynced data.

@@ -9,8 +9,8 @@ use redb::{Durability, ReadableDatabase, TableDefinition, WriteTransaction};
 use super::backend::{DatabaseOpener, PacedFile};
 use super::view::ReadView;
 use super::{CheckpointPosition, Error, FORMAT, Options};
+use crate::runtime::files;
 use crate::runtime::priority;
-use crate::storage::files;
 
 type Definition = TableDefinition<'static, &'static [u8], &'static [u8]>;
 

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 use coracle_store::checkpoint::Row;
 
 use super::{Checkpoint, Error, lock, pointer};
-use crate::storage::files;
+use crate::runtime::files;
 
 /// A file is shrunk only when it is this many times larger than its rows. Commits are copy-on-write and pages are
 /// partly empty, so a file normally settles at three or four times the size of its rows.

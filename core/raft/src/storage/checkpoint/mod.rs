@@ -39,8 +39,8 @@ use self::reserve::SpaceReserve;
 pub use self::staged::StagedCheckpoint;
 use self::view::ReadView;
 pub use self::writer::{Checkpointer, MergeableRows};
+use crate::runtime::files;
 use crate::runtime::priority;
-use crate::storage::files;
 
 /// The format version of `CURRENT`, the tables, the row checksum, the position, and the rows themselves.
 pub const FORMAT: u32 = 2;

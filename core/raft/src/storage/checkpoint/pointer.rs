@@ -9,7 +9,7 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::{Error, FORMAT};
-use crate::storage::files::{self, OpenMode};
+use crate::runtime::files::{self, OpenMode};
 
 const CURRENT: &str = "CURRENT";
 const CURRENT_NEW: &str = "CURRENT.new";

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::Error;
-use crate::storage::files::{self, OpenMode};
+use crate::runtime::files::{self, OpenMode};
 
 /// The reserve file, which is either allocated or released.
 #[derive(Debug)]

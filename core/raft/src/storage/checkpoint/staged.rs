@@ -7,7 +7,7 @@ use coracle_store::checkpoint::Table;
 
 use super::database::{Database, Rows};
 use super::{Checkpoint, CheckpointPosition, Error, LiveFile, adopt, lock, pointer};
-use crate::storage::files;
+use crate::runtime::files;
 
 /// A new database file that is durable but not live. Dropping it removes the file, and [`Self::commit`] replaces the
 /// old file with it. Before that, the caller can validate what it has built from the rows.

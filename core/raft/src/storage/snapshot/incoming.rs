@@ -6,8 +6,8 @@ use std::sync::Arc;
 
 use super::reader::SnapshotReader;
 use super::{SharedSnapshot, SnapshotFile};
+use crate::runtime::files::{File, FileSystem, OpenMode};
 use crate::storage::checkpoint::Error;
-use crate::storage::files::{File, FileSystem, OpenMode};
 
 /// Collects the bytes of a snapshot in a file. Dropping it unfinished deletes the file.
 #[derive(Debug)]

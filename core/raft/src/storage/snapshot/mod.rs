@@ -8,7 +8,7 @@
 //! Invariant: a snapshot's position is that of a durable checkpoint, never later.
 //!
 //! The transport sends and rate-limits snapshots, openraft decides when one is needed, and a
-//! [backup](crate::restore::backup) has the same format. The tests are in `tests/it/snapshot.rs`.
+//! [backup](crate::backup) has the same format. The tests are in `tests/it/snapshot.rs`.
 
 mod contents;
 mod format;
@@ -31,8 +31,8 @@ pub use self::incoming::IncomingSnapshot;
 use self::reader::SnapshotReader;
 pub use self::reader::TOO_SHORT;
 pub(crate) use self::writer::SnapshotWriter;
+use crate::runtime::files::{self, FileSystem, SequentialReader};
 use crate::storage::checkpoint::{Checkpoint, CheckpointPosition, Error, StagedCheckpoint, table_name};
-use crate::storage::files::{self, FileSystem, SequentialReader};
 use crate::types::{LogId, SnapshotMeta};
 
 /// The largest piece that [`SnapshotFile::pieces`] yields, in bytes.

@@ -12,8 +12,8 @@ use super::format::{
     ROW_HEAD, SnapshotCounts, TABLES, chunk_crc,
 };
 use crate::codec::Input;
+use crate::runtime::files::{self, SequentialReader};
 use crate::storage::checkpoint::{CheckpointPosition, Error, RowRef, Rows};
-use crate::storage::files::{self, SequentialReader};
 
 /// The reason of an [`Error::Snapshot`] whose bytes end before the footer does.
 pub const TOO_SHORT: &str = "too short";

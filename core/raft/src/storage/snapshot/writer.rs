@@ -12,8 +12,8 @@ use super::format::{
     CHUNK, CHUNK_BYTES, CHUNK_BYTES_MAX, FOOTER, FOOTER_BYTES, FORMAT, MAGIC, ROW_HEAD, SnapshotCounts,
     chunk_crc, u32_of,
 };
+use crate::runtime::files::{self, OpenMode};
 use crate::storage::checkpoint::{Checkpoint, CheckpointPosition, Error};
-use crate::storage::files::{self, OpenMode};
 
 /// Writes all rows of the last durable checkpoint to a new file at `path`, from one read transaction.
 pub(super) fn write_file(checkpoint: &Checkpoint, path: &Path) -> Result<(CheckpointPosition, u64), Error> {

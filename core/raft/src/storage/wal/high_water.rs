@@ -13,7 +13,7 @@ use std::path::Path;
 
 use super::WalError;
 use crate::codec::{self, Input};
-use crate::storage::files::{File, FileSystem};
+use crate::runtime::files::{File, FileSystem};
 use crate::types::{LogId, Vote};
 
 /// A vote and a log id that have been durable.

@@ -40,7 +40,7 @@ pub use stats::{Histogram, WalStats};
 use self::queue::WalShared;
 use crate::codec::{self, Input, Malformed};
 use crate::runtime;
-use crate::storage::files::{self, FileSystem};
+use crate::runtime::files::{self, FileSystem};
 use crate::types::{LogId, NodeId, Vote};
 
 /// The cluster and node that own a log. It is written into every segment, and checked when the log is opened.

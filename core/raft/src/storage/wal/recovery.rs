@@ -19,7 +19,7 @@ use super::tail::TailCache;
 use super::writer::{ZEROS, length};
 use super::{LogSummary, Options, RecoveryReport, WalError};
 use crate::codec;
-use crate::storage::files::FileSystem;
+use crate::runtime::files::FileSystem;
 
 /// A log ready to be written to.
 pub struct OpenedLog {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 use super::{LogSummary, WalError, WalIdentity};
 use crate::codec::{self, Input, Malformed};
-use crate::storage::files::{File, FileSystem};
+use crate::runtime::files::{File, FileSystem};
 use crate::storage::wal::record::{self, WalRecord};
 
 /// Bytes of the header block; the first record starts here.

@@ -20,7 +20,7 @@ use super::segment::{HEADER, Segment, SegmentEnd, SegmentHeader, SpareSegment, s
 use super::slow_fsync::SlowFsyncThrottle;
 use super::{LogSummary, Options, recovery};
 use crate::runtime;
-use crate::storage::files::{self, FileSystem};
+use crate::runtime::files::{self, FileSystem};
 
 pub static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
 

@@ -3,7 +3,7 @@
 //! After each crash, the log must be in one of the requested states, no older than the last acknowledged one. That
 //! must still hold after further crashes and writes.
 
-use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::wal::{Options, Wal, WalError};
 use coracle_raft::types::{Entry, LogId, Vote};
 use openraft::storage::RaftLogStorage;

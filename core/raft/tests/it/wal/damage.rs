@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use coracle_raft::storage::files::sim::{DataLoss, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, SimDisk};
 use coracle_raft::storage::wal::{Options, RecoveryReport, Wal, WalError, WalIdentity};
 use openraft::storage::RaftLogStorage;
 
@@ -37,7 +37,7 @@ fn six_batches(disk: &SimDisk) -> Vec<usize> {
 
 /// A healthy disk with the same files.
 fn copy(image: &[(PathBuf, Vec<u8>)]) -> SimDisk {
-    use coracle_raft::storage::files::FileSystem;
+    use coracle_raft::runtime::files::FileSystem;
     let disk = SimDisk::new(1);
     disk.create_dir(dir()).expect("healthy");
     for (path, bytes) in image {
@@ -307,7 +307,7 @@ fn a_second_process_is_refused() {
     open(&disk).expect("opens once the first is gone");
 
     let real = tempfile::tempdir().expect("a temporary directory");
-    let files = coracle_raft::storage::files::native();
+    let files = coracle_raft::runtime::files::native();
     let (wal, _) = Wal::open(files.clone(), real.path(), options()).expect("opens");
     match Wal::open(files.clone(), real.path(), options()) {
         Err(e @ WalError::Locked { .. }) => {

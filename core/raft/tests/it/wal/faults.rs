@@ -3,7 +3,7 @@
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
 
-use coracle_raft::storage::files::sim::{DataLoss, Operation, SimDisk};
+use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::storage::wal::Options;
 use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::storage::files::FileSystem;
-use coracle_raft::storage::files::sim::SimDisk;
+use coracle_raft::runtime::files::FileSystem;
+use coracle_raft::runtime::files::sim::SimDisk;
 use coracle_raft::storage::wal::{LogSummary, Options, RecoveryReport, Wal, WalError, WalIdentity};
 use coracle_raft::types::{Entry, EntryPayload, LogId, Payload, RaftTypes, Vote};
 use coracle_store::Timestamp;

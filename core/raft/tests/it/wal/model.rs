@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
-use coracle_raft::storage::files::sim::SimDisk;
+use coracle_raft::runtime::files::sim::SimDisk;
 use coracle_raft::storage::wal::{Options, Wal};
 use coracle_raft::types::{Entry, EntryPayload, LogId};
 use futures::StreamExt;

@@ -3,7 +3,7 @@
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use coracle_raft::storage::files;
+use coracle_raft::runtime::files;
 use coracle_raft::storage::wal::{Options, Wal};
 use coracle_raft::types::{EntryPayload, LogId, RaftTypes, SnapshotMeta, StoredMembership};
 use futures::{Stream, TryStreamExt};

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::node::inner::NodeInner;
 use crate::runtime;
+use crate::state::inner::NodeInner;
 use crate::storage::checkpoint::CheckpointSize;
 
 const TICK: Duration = Duration::from_millis(100);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
 /// A member that is silent for this long is considered down. One that installs a snapshot sends a keep-alive every

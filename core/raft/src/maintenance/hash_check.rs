@@ -12,8 +12,8 @@ use std::time::Duration;
 use coracle_store::Revision;
 use tokio::time::Instant;
 
-use crate::node::inner::NodeInner;
-use crate::request::forward::{PeerQuery, PeerRequest, PeerResponse, RevisionHash};
+use crate::messages::{PeerQuery, PeerRequest, PeerResponse, RevisionHash};
+use crate::state::inner::NodeInner;
 use crate::types::NodeId;
 
 const TICK: Duration = Duration::from_secs(5);

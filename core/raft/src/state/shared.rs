@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::leader::CheckpointRequests;
-use crate::node::log_clock::LogClock;
-use crate::request::forward::RevisionHash;
-use crate::request::progress::Progress;
-use crate::request::wake::WatchHub;
+use crate::messages::RevisionHash;
+use crate::state::log_clock::LogClock;
+use crate::state::progress::Progress;
+use crate::state::wake::WatchHub;
 use crate::storage::wal::Histogram;
 use crate::telemetry::metrics::MetricsBaseline;
 use crate::telemetry::read_cost::ReadCosts;

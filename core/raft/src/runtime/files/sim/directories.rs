@@ -8,7 +8,7 @@ use std::sync::MutexGuard;
 use super::disk::{NameChange, SimDiskState};
 use super::file::SimFile;
 use super::{Operation, SimDisk};
-use crate::storage::files::{self, DiskSpace, File, FileSystem, OpenMode};
+use crate::runtime::files::{self, DiskSpace, File, FileSystem, OpenMode};
 
 impl SimDisk {
     /// Locks the disk. Fails if it has crashed.

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use crate::node::Unavailable;
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 
 /// The pause between two probes.
 const PROBE_INTERVAL: Duration = Duration::from_millis(250);

@@ -12,8 +12,8 @@ use futures::{Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 
-use crate::node::shared::{AppliedState, NodeShared};
 use crate::runtime;
+use crate::state::shared::{AppliedState, NodeShared};
 use crate::storage::checkpoint::CheckpointPosition;
 use crate::storage::identity;
 use crate::storage::state_storage::{RaftSnapshotData, StateStorage};

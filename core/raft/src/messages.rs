@@ -3,6 +3,8 @@
 //!
 //! They are the bodies of forward frames and their responses. A write is one tag byte followed by the encoded command.
 
+pub(crate) mod notice;
+
 use bytes::Bytes;
 use coracle_store::{FeatureLevel, Millis, Reply, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};

@@ -8,7 +8,7 @@ use redb::StorageBackend;
 use super::disk::{FileId, SimDiskState};
 use super::pages::PageChange;
 use super::{Operation, SimDisk};
-use crate::storage::files::File;
+use crate::runtime::files::File;
 
 #[derive(Debug)]
 pub(super) struct SimFile {

@@ -12,7 +12,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::log_retention::LogRetention;
-use crate::node::inner::NodeInner;
+use crate::state::inner::NodeInner;
 use crate::storage::checkpoint::{self, CheckpointPosition, CheckpointSize};
 use crate::storage::wal::Histogram;
 use crate::types::{NodeId, RaftTypes};

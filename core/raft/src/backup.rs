@@ -17,8 +17,8 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::node::Node;
-use crate::node::inner::NodeInner;
 use crate::runtime::{self, priority};
+use crate::state::inner::NodeInner;
 use crate::storage::checkpoint;
 use crate::storage::snapshot::{SnapshotHeadRow, SnapshotWriter};
 

@@ -1,0 +1,12 @@
+//! The in-memory state of a running node, which the request path and the background tasks share. It starts no task:
+//! `node` does.
+
+pub(crate) mod foreign_cluster;
+pub(crate) mod inner;
+pub(crate) mod log_clock;
+pub(crate) mod progress;
+pub(crate) mod read_barrier;
+pub(crate) mod session_deadlines;
+pub(crate) mod shared;
+pub(crate) mod state_machine;
+pub(crate) mod wake;
