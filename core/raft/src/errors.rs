@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::node::PartialSettings;
+use crate::options::PartialSettings;
 use crate::types::NodeId;
 
 /// Why a node cannot start. `Display` says what to do next.

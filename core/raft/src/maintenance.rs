@@ -1,8 +1,22 @@
 //! The background tasks that run on every node: checkpoints, the disk monitor, the hash check and the connectivity
 //! probe.
 
-pub(crate) mod checkpoints;
-pub(crate) mod connectivity;
-pub(crate) mod disk_monitor;
-pub(crate) mod hash_check;
+pub mod checkpoints;
+mod connectivity;
+mod disk_monitor;
+mod hash_check;
 mod log_retention;
+
+use std::sync::Arc;
+
+use crate::state::inner::NodeInner;
+
+/// Returns these tasks, as futures that run concurrently until the node stops.
+pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture<'static, ()>> {
+    vec![
+        Box::pin(checkpoints::run(node.clone())),
+        Box::pin(hash_check::run(node.clone())),
+        Box::pin(disk_monitor::run(node.clone())),
+        Box::pin(connectivity::run(node.clone())),
+    ]
+}

@@ -3,15 +3,16 @@
 //!
 //! They are the bodies of forward frames and their responses. A write is one tag byte followed by the encoded command.
 
+pub(crate) mod gossip;
 pub(crate) mod notice;
 
 use bytes::Bytes;
 use coracle_store::{FeatureLevel, Millis, Reply, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-use crate::leader::settings::{PartialSettings, SettingsChange};
-use crate::membership::gossip::Gossip;
-use crate::node::{MemberError, Unavailable};
+use crate::errors::{MemberError, Unavailable};
+use crate::messages::gossip::Gossip;
+use crate::options::{PartialSettings, SettingsChange};
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::types::{Member, NodeId};
 

@@ -1,167 +1,32 @@
 //! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
 mod heartbeat;
-pub(crate) mod housekeeping;
-pub(crate) mod peer_service;
+mod housekeeping;
+mod lifecycle;
+mod metrics;
+mod peer_service;
+mod snapshot_transfer;
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Settings, Store};
+use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Store};
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
+use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
 pub use crate::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
-pub use crate::leader::settings::{PartialSettings, SettingsChange};
 use crate::messages::{PeerQuery, PeerResponse};
+pub use crate::options::{Options, PartialSettings, SettingsChange, StartMode};
 use crate::state::inner::NodeInner;
 pub use crate::state::wake::Watch;
+pub use crate::status::{MemberStatus, NodeStatus, PendingMemberChange};
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};
 use crate::timing::Timing;
-use crate::transport::tls::Keyring;
 use crate::types::{Member, NodeId};
-
-/// The configuration with which a node starts.
-#[derive(Debug, Clone)]
-pub struct Options {
-    /// The data directory, which holds the log, the checkpoints and the identity. Created if it does not exist.
-    pub data: PathBuf,
-    /// This node's name and addresses, as other members will see them. `member.peer` may have port 0 only in tests.
-    pub member: Member,
-    /// Whether the operator set `member.peer` explicitly. Otherwise it is only derived from the listen address.
-    pub is_advertised: bool,
-    /// The address on which this node listens for peers.
-    pub peer_listen: SocketAddr,
-    /// How peers authenticate to each other. The default is plain TCP without authentication.
-    pub keyring: Keyring,
-    /// Whether to bootstrap or join a cluster if the data directory is empty.
-    pub start: StartMode,
-    /// The cluster settings given by this node's flags. A setting takes effect when all voters have the same value.
-    pub settings_flags: PartialSettings,
-    /// The quota, in bytes, that this node sets as the leader of a new cluster if the members' flags do not set one.
-    pub bootstrap_quota: u64,
-    /// A checkpoint is written after about this many bytes of log. Voters stagger their checkpoints.
-    pub checkpoint_bytes: u64,
-    /// A checkpoint is also written after this much time, if anything has changed.
-    pub checkpoint_interval: Duration,
-    /// The size of a log segment file in bytes. `None` derives it from the size of the disk.
-    pub segment_bytes: Option<u64>,
-    /// How much log is retained behind the checkpoint for lagging members, in entries and in bytes. The smaller limit
-    /// applies. A member that is further behind receives a snapshot.
-    pub keep_entries: u64,
-    pub keep_bytes: u64,
-    /// The indexes of log entries to reject instead of applying them. Must be the same on all nodes (ADR 0016).
-    pub refuse_entries: Vec<u64>,
-    /// Keeps the feature level from rising while this node is a member, so that a downgrade stays possible (ADR 0015).
-    pub holds_feature_level: bool,
-    /// Heartbeat interval and election timeout.
-    pub timing: Timing,
-}
-
-impl Options {
-    /// Creates options with default values for everything but the arguments.
-    #[must_use]
-    pub fn new(data: PathBuf, member: Member, peer_listen: SocketAddr, start: StartMode) -> Self {
-        Self {
-            data,
-            member,
-            is_advertised: false,
-            peer_listen,
-            keyring: Keyring::default(),
-            start,
-            settings_flags: PartialSettings::default(),
-            bootstrap_quota: Settings::default().quota_bytes,
-            checkpoint_bytes: 64 << 20,
-            checkpoint_interval: Duration::from_secs(30),
-            segment_bytes: None,
-            keep_entries: 100_000,
-            keep_bytes: 128 << 20,
-            refuse_entries: Vec::new(),
-            holds_feature_level: false,
-            timing: Timing::DEFAULT,
-        }
-    }
-}
-
-/// How a node with an empty data directory becomes a cluster member.
-#[derive(Debug, Clone)]
-pub enum StartMode {
-    /// Bootstraps a new cluster as one of its initial members. All initial members are given the same list and token,
-    /// from which the cluster ID is derived. A single-node cluster lists only itself and generates a random ID.
-    Bootstrap { members: Vec<Member>, token: String },
-    /// Joins a running cluster, with the values that `POST /v1/members` returned.
-    Join {
-        id: NodeId,
-        cluster: u128,
-        members: Vec<(NodeId, Member)>,
-        /// Whether to request promotion to a voter as soon as this node has caught up.
-        votes: bool,
-    },
-}
-
-/// A node's view of itself and its cluster. It is cheap to obtain.
-#[derive(Debug, Clone)]
-#[expect(clippy::struct_excessive_bools, reason = "each flag is an independent alarm")]
-pub struct NodeStatus {
-    pub id: NodeId,
-    pub cluster: u128,
-    pub term: u64,
-    pub leader: Option<NodeId>,
-    pub last_log: u64,
-    pub committed: u64,
-    pub applied: u64,
-    /// Log index up to which the checkpoint is durable.
-    pub checkpointed: u64,
-    /// Log index up to which the log has been purged.
-    pub purged: u64,
-    pub revision: Revision,
-    pub compact_revision: Revision,
-    pub epoch: u64,
-    pub incarnation: Option<coracle_store::Incarnation>,
-    /// State hash at `revision`.
-    pub hash: u128,
-    pub live_bytes: u64,
-    pub settings: Settings,
-    /// A replica has reported a different state hash for the same revision.
-    pub diverged: bool,
-    /// Replicas have diverged, and no majority of the voters is known to have this node's state.
-    pub lacks_hash_majority: bool,
-    /// The disk has no space for the log.
-    pub full: bool,
-    /// The disk has no space for checkpoints, or for a snapshot that is being installed.
-    pub state_full: bool,
-    /// The reason, if the node has stopped itself.
-    pub stopped: Option<Arc<str>>,
-}
-
-/// One member, as seen by this node. Replication progress is known only on the leader.
-#[derive(Debug, Clone)]
-pub struct MemberStatus {
-    pub id: NodeId,
-    pub member: Member,
-    pub voter: bool,
-    pub leader: bool,
-    /// The last log index that the member is known to have stored.
-    pub matched: Option<u64>,
-    /// Whether a connection to the member works. `None` if none has been tried.
-    pub reachable: Option<bool>,
-    /// The membership change that is in progress for this member, if any.
-    pub change: Option<PendingMemberChange>,
-}
-
-/// A membership change that is in progress. The leader completes it even if the requester disconnects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum PendingMemberChange {
-    /// The member is becoming a voter.
-    Promotion,
-    /// The member is being removed.
-    Removal,
-}
 
 /// A handle to a running node. Clones are cheap and refer to the same node.
 #[derive(Clone)]
@@ -301,6 +166,17 @@ impl Node {
     #[must_use]
     pub fn watch(&self, selection: Selection) -> Watch {
         self.0.shared.hub.watch(selection)
+    }
+
+    /// Ready at the next change of roles, users or tokens after this call.
+    pub fn access_changed(&self) -> OwnedNotified {
+        self.0.shared.hub.access_changed()
+    }
+
+    /// The timing that this node runs with.
+    #[must_use]
+    pub fn timing(&self) -> Timing {
+        self.0.timing
     }
 
     #[must_use]

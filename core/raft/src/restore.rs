@@ -22,15 +22,12 @@ use openraft::vote::RaftLeaderId;
 pub use self::source::RestoreSource;
 use self::source::SourceState;
 use self::target_dir::TargetDir;
-pub(crate) use self::target_dir::unfinished_restore_error;
-use crate::bootstrap::data_dir;
-use crate::node::StartError;
+use crate::bootstrap::data_dir::{self, data_error, open_log};
+use crate::errors::StartError;
 use crate::runtime;
-use crate::runtime::files;
 use crate::storage::checkpoint::{CheckpointPosition, CheckpointSize};
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::state_storage::StateStorage;
-use crate::storage::wal::{self, Wal};
 use crate::types::{LeaderId, Member, Membership, StoredMembership, Vote};
 
 /// Describes the cluster that a restore creates.
@@ -184,17 +181,4 @@ async fn create_log(data: &Path, identity: &NodeIdentity, term: u64) -> Result<(
     let mut log = open_log(data, identity)?;
     let vote = Vote { leader_id: LeaderId::new(term, identity.node), committed: false };
     log.save_vote(&vote).await.map_err(|error| data_error(data, &error))
-}
-
-pub(crate) fn open_log(data: &Path, identity: &NodeIdentity) -> Result<Wal, StartError> {
-    let mut options = wal::Options::new(wal::WalIdentity { cluster: identity.cluster, node: identity.node });
-    options.segment_bytes =
-        u32::try_from(data_dir::default_segment_bytes(data)).unwrap_or(options.segment_bytes);
-    options.high_water = Some(data.join("HIGH-WATER"));
-    let opened = Wal::open(files::current(), &data.join("log"), options);
-    opened.map(|(log, _)| log).map_err(|error| data_error(data, &error))
-}
-
-fn data_error(path: &Path, reason: &dyn std::fmt::Display) -> StartError {
-    StartError::Data(format!("{}: {reason}", path.display()))
 }

@@ -1,12 +1,17 @@
 //! The in-memory state of a running node, which the request path and the background tasks share. It starts no task:
 //! `node` does.
 
+pub(crate) mod addresses;
+pub(crate) mod connectivity;
 pub(crate) mod foreign_cluster;
 pub(crate) mod inner;
 pub(crate) mod log_clock;
+pub(crate) mod peer_tracker;
 pub(crate) mod progress;
+pub(crate) mod queues;
 pub(crate) mod read_barrier;
 pub(crate) mod session_deadlines;
 pub(crate) mod shared;
 pub(crate) mod state_machine;
+pub(crate) mod succession;
 pub(crate) mod wake;

@@ -1,7 +1,7 @@
-//! Durable storage of a node: the write-ahead log, checkpoints, snapshots, the identity and key files, and the file
-//! system abstraction that they all use.
+//! Durable storage of a node: the write-ahead log, checkpoints, snapshots, and the identity and key files.
 
 pub mod checkpoint;
+pub(crate) mod data_dir;
 pub mod identity;
 pub mod member_key;
 pub mod snapshot;

@@ -9,8 +9,6 @@
 
 use std::time::Duration;
 
-use crate::node::Node;
-
 /// The Raft timing of one node, in whole milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Timing {
@@ -92,14 +90,6 @@ impl Timing {
             quorum_loss_probe_interval: Some(millis(self.election_timeout * 4)),
             ..openraft::Config::default()
         }
-    }
-}
-
-impl Node {
-    /// The timing that this node runs with.
-    #[must_use]
-    pub fn timing(&self) -> Timing {
-        self.0.timing
     }
 }
 

@@ -7,15 +7,18 @@ use std::fmt;
 
 use bytes::Bytes;
 use coracle_store::{Reply, Timestamp};
+use minicbor::bytes::ByteArray;
 use openraft::raft::ClientWriteResult;
 use openraft::{OptionalSend, RaftTypeConfig};
 
 use crate::runtime;
-use crate::storage::member_key::PublicKey;
 
 /// The ID of a node. Initial members have 1 to 100. A later member has 100 plus the log index of the entry that
 /// admitted it. IDs are never reused, even after removal.
 pub type NodeId = u64;
+
+/// Node IDs up to this belong to initial members. A later member's ID is this plus the log index that admitted it.
+pub const MAX_INITIAL_MEMBERS: NodeId = 100;
 
 /// The name, addresses and key of a cluster member. Stored in the membership entries of the log.
 #[derive(Debug, Clone, PartialEq, Eq, Default, minicbor::Encode, minicbor::Decode)]
@@ -122,3 +125,6 @@ pub type StoredMembership = openraft::type_config::alias::StoredMembershipOf<Raf
 pub type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<RaftTypes>;
 /// What a write responder receives.
 pub type WriteResult = ClientWriteResult<RaftTypes>;
+
+/// An Ed25519 public key.
+pub type PublicKey = ByteArray<32>;

@@ -1,28 +1,24 @@
 //! Opens a node's data directory: reads or creates its identity, and checks that the log and the checkpoint belong
 //! together.
 
+use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
 use coracle_store::Program;
 
-use crate::membership::MAX_INITIAL_MEMBERS;
-use crate::node::{Options, StartError, StartMode};
-use crate::restore;
-use crate::restore::succession;
-use crate::runtime;
-use crate::runtime::files::{self, OpenMode};
+use crate::errors::StartError;
+use crate::options::{Options, StartMode};
+use crate::runtime::{self, files};
 use crate::state::shared::AppliedState;
+use crate::storage::data_dir::{
+    REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
+};
 use crate::storage::identity::{self, NodeIdentity};
 use crate::storage::member_key;
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::{self, Wal};
-use crate::types::{LogId, Member, Membership, NodeId};
-
-/// The files that a node keeps in its data directory, except for its key.
-const NODE_FILES: [&str; 6] =
-    ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", succession::REPLACED, succession::TRIALS];
-const NODE_FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
+use crate::types::{LogId, MAX_INITIAL_MEMBERS, Member, Membership, NodeId};
 
 /// Returns the identity of the data directory. An empty directory gets a new identity from the options.
 pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartError> {
@@ -30,7 +26,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
     create_private(data)
         .map_err(|error| StartError::Data(format!("cannot create {}: {error}", data.display())))?;
     if let Some(identity) = NodeIdentity::read(data).map_err(StartError::Data)? {
-        succession::check_not_replaced(data)?;
+        check_not_replaced(data)?;
         check_identity_matches(&identity, options)?;
         return Ok(identity);
     }
@@ -38,7 +34,7 @@ pub fn read_or_create_identity(options: &Options) -> Result<NodeIdentity, StartE
         .list(data)
         .map_err(|error| StartError::Data(format!("cannot read {}: {error}", data.display())))?;
     if let Some(foreign) = names.iter().find(|name| !member_key::is_ignorable_file(name.as_ref())) {
-        if let Some(unfinished) = restore::unfinished_restore_error(data) {
+        if let Some(unfinished) = unfinished_restore_error(data) {
             return Err(unfinished);
         }
         return Err(StartError::Data(format!(
@@ -99,16 +95,6 @@ fn check_identity_matches(identity: &NodeIdentity, options: &Options) -> Result<
     Ok(())
 }
 
-/// Removes the files that a failed start has created, except for the key.
-pub fn remove_node_files(data: &Path) {
-    for file in NODE_FILES {
-        let _ = files::current().remove(&data.join(file));
-    }
-    for folder in NODE_FOLDERS {
-        let _ = files::current().remove_dir(&data.join(folder));
-    }
-}
-
 /// Empty the directory of an initial member that never got an entry from a leader, for example because the other
 /// members rejected its bootstrap, so that it can join under a new id. Any other directory stays as it is. Blocks.
 pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) {
@@ -119,7 +105,7 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
     // The first entry is the one that each initial member writes for itself.
     let is_unused = |last: Option<LogId>| last.is_none_or(|last| last.index == 0);
     // The open log keeps the directory locked.
-    let Ok(log) = restore::open_log(data, &identity) else { return };
+    let Ok(log) = open_log(data, &identity) else { return };
     if !is_unused(log.stamp().last) {
         return;
     }
@@ -129,11 +115,6 @@ pub fn discard_unused_bootstrap(data: &Path, program: fn() -> Box<dyn Program>) 
         tracing::info!("discarding a bootstrap that never received data, to join instead");
         remove_node_files(data);
     }
-}
-
-/// Returns whether [`remove_node_files`] removes the file or folder with this name.
-pub fn is_node_file(name: &str) -> bool {
-    NODE_FILES.contains(&name) || NODE_FOLDERS.contains(&name)
 }
 
 /// Returns the members whose peer address in `--initial-cluster` differs from the membership, with the new address.
@@ -217,29 +198,6 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
     })
 }
 
-pub fn create_private(data: &Path) -> std::io::Result<()> {
-    files::current().create_dir(data)
-}
-
-/// Writes a small file into a data directory, atomically and durably. Only the owner can read it.
-pub fn write_atomically(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
-    let (files, new) = (files::current(), data.join(format!("{name}.new")));
-    let file = files.open_as(&new, OpenMode::Truncate)?;
-    file.write_at(&[bytes], 0)?;
-    file.sync_all()?;
-    files.rename(&new, &data.join(name))?;
-    files.sync_dir(data)
-}
-
-/// Returns the default size of a log segment. The log always has two or three segment files, which must not fill
-/// half of a small disk.
-pub fn default_segment_bytes(data: &Path) -> u64 {
-    const PART: u64 = 32;
-    const BLOCK: u64 = 4096;
-    let part = files::current().space(data).map_or(u64::MAX, |disk| disk.size / PART);
-    part.clamp(4 << 20, 64 << 20) / BLOCK * BLOCK
-}
-
 /// Opens the log and the checkpoint, and checks that they belong together.
 pub fn open_storage(
     data: &Path,
@@ -282,4 +240,41 @@ pub fn open_storage(
     let applied =
         AppliedState { store, position: position.applied, membership: position.membership, unsaved: 0 };
     Ok((wal, disk, applied))
+}
+
+pub fn open_log(data: &Path, identity: &NodeIdentity) -> Result<Wal, StartError> {
+    let mut options = wal::Options::new(wal::WalIdentity { cluster: identity.cluster, node: identity.node });
+    options.segment_bytes = u32::try_from(default_segment_bytes(data)).unwrap_or(options.segment_bytes);
+    options.high_water = Some(data.join("HIGH-WATER"));
+    let opened = Wal::open(files::current(), &data.join("log"), options);
+    opened.map(|(log, _)| log).map_err(|error| data_error(data, &error))
+}
+
+pub fn data_error(path: &Path, reason: &dyn std::fmt::Display) -> StartError {
+    StartError::Data(format!("{}: {reason}", path.display()))
+}
+
+/// Returns the error for a directory without an identity, if a restore into it has not finished.
+pub fn unfinished_restore_error(data: &Path) -> Option<StartError> {
+    let reason = "a `coracle snapshot restore` or `coracle recover` into this directory has not finished. Unless it is still running, run it again to start over";
+    let names = files::current().list(data).ok()?;
+    names.iter().any(|name| name == RESTORING).then(|| data_error(data, &reason))
+}
+
+/// Fails for a directory whose cluster is known to be replaced.
+pub fn check_not_replaced(data: &Path) -> Result<(), StartError> {
+    let path = data.join(REPLACED);
+    match files::read_text(&*files::current(), &path) {
+        Ok(cause) => Err(StartError::Refused(with_advice(cause.trim(), data))),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(StartError::Data(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+/// Adds what the operator should do to the reason why a replaced node stops.
+pub fn with_advice(cause: &str, data: &Path) -> String {
+    format!(
+        "{cause}. This node stays stopped, so that there are not two clusters. Its data directory may hold writes that the new cluster lacks. To join the new cluster, move the directory aside, and start with an empty one and --join. If the replacement was a mistake, stop all members of the new cluster, delete {} on each old member, and start the old members again",
+        data.join(REPLACED).display()
+    )
 }

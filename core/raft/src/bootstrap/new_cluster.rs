@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use openraft::errors::InitializeError;
 
-use crate::bootstrap::data_dir;
-use crate::node::{Options, StartError};
+use crate::errors::StartError;
+use crate::options::Options;
 use crate::state::inner::NodeInner;
+use crate::storage::data_dir;
 use crate::storage::identity::NodeIdentity;
 use crate::types::{Member, NodeId};
 

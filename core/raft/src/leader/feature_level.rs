@@ -14,8 +14,8 @@ use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::{Instant, timeout};
 
+use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::Unavailable;
 use crate::runtime;
 use crate::state::inner::NodeInner;
 use crate::types::{NodeId, Payload};

@@ -1,8 +1,5 @@
-//! The background tasks that drive the replicated state and its storage.
-//!
-//! Only the leader acts on session expiry and renewals, timers, log time, compaction, cluster settings, the feature
-//! level, and the handover of leadership on a full disk. Checkpoints, the disk monitor and the hash check run on every
-//! node.
+//! The background tasks that act only on the leader: session expiry and renewals, timers, log time, compaction, cluster
+//! settings, the feature level, the incarnation, and the handover of leadership on a full disk.
 
 pub mod clocks;
 mod compaction;
@@ -15,17 +12,11 @@ mod session_renewals;
 pub mod settings;
 mod timers;
 
-pub use crate::maintenance::checkpoints::{CheckpointMetrics, CheckpointRequests, write as checkpoint_now};
-pub use session_renewals::RenewalQueue;
-
 use std::sync::Arc;
 
-use crate::maintenance::checkpoints;
-use crate::maintenance::disk_monitor;
-use crate::maintenance::hash_check;
 use crate::state::inner::NodeInner;
 
-/// Returns the background tasks of a node, as futures that run concurrently until the node stops.
+/// Returns these tasks, as futures that run concurrently until the node stops.
 pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture<'static, ()>> {
     vec![
         Box::pin(session_expiry::run(node.clone())),
@@ -36,9 +27,6 @@ pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture
         Box::pin(settings::run(node.clone())),
         Box::pin(timers::run(node.clone())),
         Box::pin(clocks::run(node.clone())),
-        Box::pin(checkpoints::run(node.clone())),
-        Box::pin(hash_check::run(node.clone())),
         Box::pin(handover::run(node.clone())),
-        Box::pin(disk_monitor::run(node.clone())),
     ]
 }

@@ -6,42 +6,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{InjectedBug, Millis, SessionId};
+use coracle_store::{InjectedBug, Millis};
 use tokio::time::Instant;
 
 use crate::messages::{PeerFailure, PeerResponse};
 use crate::runtime;
-use crate::runtime::batch::{ALL, BatchQueue};
+use crate::runtime::batch::ALL;
 use crate::state::inner::NodeInner;
+use crate::state::queues::PendingRenewal;
 use crate::state::session_deadlines::RenewalOutcome;
 
 /// How soon to retry the renewal of a session whose expiry is being decided.
 const EXPIRING_PAUSE: Duration = Duration::from_millis(20);
 /// How long applying up to the read index may take.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// Renewals waiting for the next round.
-pub type RenewalQueue = BatchQueue<PendingRenewal>;
-
-pub struct PendingRenewal {
-    session: SessionId,
-    arrival: Instant,
-    deadline: Instant,
-    done: Box<dyn FnOnce(PeerResponse) + Send>,
-}
-
-impl BatchQueue<PendingRenewal> {
-    /// Queues a renewal that counts from now. `done` receives [`PeerResponse::Renewed`],
-    /// [`PeerResponse::SessionExpired`] or [`PeerResponse::Failed`].
-    pub fn enqueue(
-        &self,
-        session: SessionId,
-        deadline: Instant,
-        done: impl FnOnce(PeerResponse) + Send + 'static,
-    ) {
-        self.push(PendingRenewal { session, arrival: Instant::now(), deadline, done: Box::new(done) });
-    }
-}
 
 /// Processes batches of renewals until the node stops.
 pub async fn run(node: Arc<NodeInner>) {

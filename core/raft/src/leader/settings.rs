@@ -7,16 +7,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::command::Condition;
-use coracle_store::{Action, Command, IdempotencyKey, Millis, Principal, Reply, Revision, Settings};
+use coracle_store::{Action, Command, Millis, Principal, Reply, Revision, Settings};
 use futures::future::join_all;
-use minicbor::{Decode, Encode};
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{OwnedMutexGuard, oneshot};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use crate::errors::{SettingsError, Unavailable};
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::{SettingsError, Unavailable};
+use crate::options::{PartialSettings, SettingsChange};
 use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_secs(1);
@@ -28,67 +27,6 @@ const FIRST_QUERY_TIMEOUT: Duration = Duration::from_millis(300);
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// A flag that differs from the cluster's setting for this long is logged. Unanimous flags take effect sooner.
 const WARN_AFTER: Duration = Duration::from_secs(3);
-
-/// Settings that were given explicitly, by a node's flags or by a command. `None` means unset, not the default value.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct PartialSettings {
-    #[n(0)]
-    pub quota_bytes: Option<u64>,
-    #[n(1)]
-    pub history_age: Option<Millis>,
-    #[n(2)]
-    pub history_count: Option<u64>,
-    #[n(3)]
-    pub history_bytes: Option<u64>,
-}
-
-/// A request to change cluster settings.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct SettingsChange {
-    #[n(0)]
-    pub principal: Principal,
-    #[n(1)]
-    pub idempotency: Option<IdempotencyKey>,
-    #[n(2)]
-    pub guards: Vec<Condition>,
-    #[n(3)]
-    pub values: PartialSettings,
-}
-
-impl PartialSettings {
-    /// Returns `settings` with the values that are set here replaced.
-    fn apply_to(&self, settings: &Settings) -> Settings {
-        Settings {
-            quota_bytes: self.quota_bytes.unwrap_or(settings.quota_bytes),
-            history_age: self.history_age.unwrap_or(settings.history_age),
-            history_count: self.history_count.unwrap_or(settings.history_count),
-            history_bytes: self.history_bytes.unwrap_or(settings.history_bytes),
-        }
-    }
-
-    /// Returns the values that both set identically.
-    fn intersection(&self, other: &Self) -> Self {
-        fn same<T: PartialEq + Copy>(one: Option<T>, other: Option<T>) -> Option<T> {
-            one.filter(|one| Some(*one) == other)
-        }
-        Self {
-            quota_bytes: same(self.quota_bytes, other.quota_bytes),
-            history_age: same(self.history_age, other.history_age),
-            history_count: same(self.history_count, other.history_count),
-            history_bytes: same(self.history_bytes, other.history_bytes),
-        }
-    }
-
-    /// Returns the values that are set here and differ from `settings`.
-    fn differing_from(&self, settings: &Settings) -> Self {
-        Self {
-            quota_bytes: self.quota_bytes.filter(|value| *value != settings.quota_bytes),
-            history_age: self.history_age.filter(|value| *value != settings.history_age),
-            history_count: self.history_count.filter(|value| *value != settings.history_count),
-            history_bytes: self.history_bytes.filter(|value| *value != settings.history_bytes),
-        }
-    }
-}
 
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);

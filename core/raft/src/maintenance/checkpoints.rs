@@ -2,19 +2,17 @@
 //!
 //! The leader also retains the entries that [lagging members](super::log_retention) need.
 
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_store::InjectedBug;
 use openraft::RaftMetrics;
-use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::log_retention::LogRetention;
 use crate::state::inner::NodeInner;
 use crate::storage::checkpoint::{self, CheckpointPosition, CheckpointSize};
-use crate::storage::wal::Histogram;
 use crate::types::{NodeId, RaftTypes};
 
 const TICK: Duration = Duration::from_millis(100);
@@ -24,43 +22,6 @@ const FULL_RETRY: Duration = Duration::from_secs(1);
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(1);
 /// The bytes of log that are retained on a full disk. A member that lags by more receives a snapshot.
 const KEEP_BYTES_WHEN_FULL: u64 = 1 << 20;
-
-/// Checkpoint counters since the node started.
-#[derive(Debug, Default)]
-pub struct CheckpointMetrics {
-    pub written: AtomicU64,
-    /// The time from taking the delta until it is durable, in microseconds.
-    pub micros: Histogram,
-    whole_at: Mutex<Option<Instant>>,
-}
-
-impl CheckpointMetrics {
-    /// Returns the last moment at which the durable checkpoint is known to have had every change.
-    pub(crate) fn whole_at(&self) -> Option<Instant> {
-        *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn mark_complete(&self, at: Instant) {
-        *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
-    }
-}
-
-/// Requests for an immediate checkpoint. Only the checkpoint task takes deltas, so they are written in order.
-#[derive(Default)]
-pub struct CheckpointRequests(Mutex<Vec<oneshot::Sender<bool>>>);
-
-impl CheckpointRequests {
-    /// Requests a checkpoint. Yields `true` once everything applied so far is durable, or `false` if the disk is full.
-    pub fn request(&self) -> oneshot::Receiver<bool> {
-        let (done, written) = oneshot::channel();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(done);
-        written
-    }
-
-    fn take(&self) -> Vec<oneshot::Sender<bool>> {
-        std::mem::take(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
-    }
-}
 
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);

@@ -1,16 +1,14 @@
-//! Tracks when this node was last known to be up to date, and whether it is cut off from the cluster.
+//! Probes when this node was last known to be up to date, and whether it is cut off from the cluster.
 //!
 //! Both are determined by a read-index probe several times a second. Heartbeats prove neither, because a deposed
 //! leader still sends them to the followers on its side of a partition.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use crate::node::Unavailable;
+use crate::errors::Unavailable;
 use crate::state::inner::NodeInner;
 
 /// The pause between two probes.
@@ -22,32 +20,6 @@ const NO_MAJORITY_TIMEOUT: Duration = Duration::from_millis(2500);
 const NO_LEADER_TIMEOUT: Duration = Duration::from_secs(6);
 /// The most time that one failed probe counts for, because this process may have been paused during the probe.
 const MAX_PROBE_WEIGHT: Duration = Duration::from_millis(1500);
-
-/// The result of the connectivity probes: this node's staleness, and whether it is cut off.
-#[derive(Default)]
-pub struct Connectivity {
-    /// This node has applied every write that was acknowledged before this moment.
-    fresh: Mutex<Option<Instant>>,
-    is_cut_off: AtomicBool,
-    /// Notified after each probe that finds the node cut off.
-    pub cut_off: Notify,
-}
-
-impl Connectivity {
-    pub fn staleness(&self) -> Duration {
-        let fresh = *self.fresh.lock().unwrap_or_else(PoisonError::into_inner);
-        fresh.map_or(Duration::MAX, |fresh| fresh.elapsed())
-    }
-
-    pub fn mark_fresh(&self, at: Instant) {
-        let mut fresh = self.fresh.lock().unwrap_or_else(PoisonError::into_inner);
-        *fresh = fresh.max(Some(at));
-    }
-
-    pub fn is_cut_off(&self) -> bool {
-        self.is_cut_off.load(Ordering::Acquire)
-    }
-}
 
 /// Probes the cluster until the node stops.
 pub async fn run(node: Arc<NodeInner>) {
@@ -67,11 +39,7 @@ pub async fn run(node: Arc<NodeInner>) {
             // The cluster is reachable but slow. Rejected clients would retry, which would add to the load.
             (Duration::ZERO, leaderless)
         };
-        let is_cut_off = alone >= max_alone || leaderless >= max_leaderless;
-        node.connectivity.is_cut_off.store(is_cut_off, Ordering::Release);
-        if is_cut_off {
-            node.connectivity.cut_off.notify_waiters();
-        }
+        node.connectivity.set_cut_off(alone >= max_alone || leaderless >= max_leaderless);
     }
 }
 

@@ -16,12 +16,13 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::{MAX_INITIAL_MEMBERS, is_loopback};
+use super::is_loopback;
+use crate::errors::{MemberError, Unavailable};
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::{MemberError, MemberStatus, Unavailable};
 use crate::runtime;
 use crate::state::inner::NodeInner;
-use crate::types::{Member, NodeId, Payload, RaftTypes};
+use crate::status::MemberStatus;
+use crate::types::{MAX_INITIAL_MEMBERS, Member, NodeId, Payload, RaftTypes};
 
 /// A member that lags by at most this many entries counts as caught up.
 const MAX_LAG_ENTRIES: u64 = 1000;

@@ -7,48 +7,20 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
-use minicbor::{Decode, Encode};
 use tokio::time::{Instant, sleep};
 
-use super::MAX_INITIAL_MEMBERS;
+use crate::messages::gossip::Gossip;
 use crate::messages::notice::AddressNotice;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::peer_service::BOOTSTRAPPED_AGAIN;
-use crate::restore::succession::Successor;
 use crate::state::inner::NodeInner;
-use crate::storage::member_key::PublicKey;
-use crate::types::NodeId;
+use crate::state::peer_tracker::BOOTSTRAPPED_AGAIN;
+use crate::types::{MAX_INITIAL_MEMBERS, NodeId, PublicKey};
 
 const TICK: Duration = Duration::from_secs(1);
 /// The gossip interval while some member has not responded yet, because consensus waits for that.
 const FAST_INTERVAL: Duration = Duration::from_millis(50);
 /// Every live member that can reach this node gossips with it within this time.
 const UNREACHED_TIMEOUT: Duration = Duration::from_millis(2500);
-
-/// One gossip message. Requests and responses have the same form.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
-pub struct Gossip {
-    #[n(0)]
-    pub notices: Vec<AddressNotice>,
-    /// The highest committed log index that each member has acknowledged.
-    #[n(1)]
-    pub acknowledged: Vec<(NodeId, u64)>,
-    /// The keys of the initial members. They differ if the same cluster ID was bootstrapped a second time.
-    #[n(2)]
-    pub initial_member_keys: Vec<(NodeId, PublicKey)>,
-    /// Whether the sender has a leader.
-    #[n(3)]
-    pub has_leader: bool,
-    /// The sender.
-    #[n(4)]
-    pub from: NodeId,
-    /// The address at which the sender has reached the recipient.
-    #[n(5)]
-    pub reached_at: Option<String>,
-    /// A cluster that replaces this one, while the sender decides about it or stops for it.
-    #[n(6)]
-    pub successor: Option<Successor>,
-}
 
 impl NodeInner {
     /// Processes a peer's gossip and returns this node's.

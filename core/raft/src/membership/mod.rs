@@ -17,16 +17,14 @@ use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use tokio::time::Instant;
 
+use crate::errors::{MemberError, Unavailable};
 use crate::messages::{PeerQuery, PeerResponse};
-use crate::node::{MemberError, MemberStatus, PendingMemberChange, Unavailable};
 use crate::state::inner::NodeInner;
+use crate::status::{MemberStatus, PendingMemberChange};
 use crate::types::NodeId;
-
 pub use change::finish_joint_consensus;
 pub use promotion::request_promotion as ask_for_a_vote;
 
-/// Node IDs up to this belong to initial members. A later member's ID is this plus the log index that admitted it.
-pub const MAX_INITIAL_MEMBERS: NodeId = 100;
 /// A peer that has acknowledged nothing for this long is reported as unreachable.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 

@@ -7,8 +7,8 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 use super::event_log::MemberEventLog;
-use crate::node::MemberStatus;
 use crate::state::inner::NodeInner;
+use crate::status::MemberStatus;
 
 const TICK: Duration = Duration::from_secs(1);
 /// How long the cluster may have no leader before a warning is logged. An election takes less.

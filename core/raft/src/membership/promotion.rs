@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::errors::MemberError;
 use crate::messages::PeerQuery;
-use crate::node::MemberError;
 use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(500);

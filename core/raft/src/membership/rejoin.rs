@@ -3,17 +3,9 @@
 //! A linearizable read shows that this node reaches the leader and has its state. It does not show that the other
 //! members can find this node again after their own restart, or that a joining node counts toward the quorum.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 
 use crate::state::inner::NodeInner;
-
-#[derive(Debug, Default)]
-pub struct RejoinState {
-    /// The node joined as a voter, and the leader has neither promoted it nor refused to.
-    pub awaits_promotion: AtomicBool,
-    /// Later changes of address do not take a serving node out of its load balancer.
-    is_complete: AtomicBool,
-}
 
 impl NodeInner {
     /// What is still missing, or `None` once the node has taken its place in the cluster.

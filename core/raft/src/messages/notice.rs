@@ -6,8 +6,8 @@ use coracle_store::Timestamp;
 use minicbor::{Decode, Encode};
 
 use crate::runtime::wall_clock;
-use crate::storage::member_key::{MemberKey, PublicKey, Signature, verify_signature};
-use crate::types::{Member, NodeId};
+use crate::storage::member_key::{MemberKey, Signature, verify_signature};
+use crate::types::{Member, NodeId, PublicKey};
 
 /// A signed announcement of a member's peer address and client URL.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -12,8 +12,8 @@ use std::time::Duration;
 use openraft::raft::AppendEntriesResponse;
 use tokio::sync::oneshot;
 
-use crate::node::peer_service::PeerTracker;
 use crate::state::inner::Raft;
+use crate::state::peer_tracker::PeerTracker;
 use crate::storage::wal::WalStats;
 use crate::transport::{BoxFuture, RaftUnavailable};
 use crate::types::{RaftTypes, Vote};

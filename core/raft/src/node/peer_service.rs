@@ -1,374 +1,28 @@
-//! The node's side of the peer transport: validates peers in the handshake, and handles Raft RPCs and forwarded
-//! requests.
+//! The node's side of the peer transport: handles Raft RPCs and forwarded requests.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_store::{Epoch, Incarnation, InjectedBug, Store};
+use coracle_store::{Millis, SessionId};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-use openraft::vote::RaftLeaderId;
-
-use crate::bootstrap::data_dir;
-use crate::membership::MAX_INITIAL_MEMBERS;
+use crate::errors::Unavailable;
+use crate::leader::{self, settings};
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::Unavailable;
-use crate::restore::succession::{Succession, Successor};
-use crate::runtime;
-use crate::runtime::files;
-use crate::state::foreign_cluster::ForeignClusters;
+use crate::runtime::{self, wall_clock};
 use crate::state::inner::{NodeInner, Raft};
-use crate::state::shared::NodeShared;
-use crate::storage::identity::NodeIdentity;
+use crate::state::peer_tracker::PeerTracker;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
-use crate::storage::wal::Wal;
-use crate::timing::Timing;
-use crate::transport::{
-    self, BoxFuture, ClusterRelation, Hello, LineageRoot, LocalInfo, LocalNode, PeerService, RaftService,
-    RaftUnavailable, RejectReason, ReplySender, RestoredCluster,
-};
-use crate::types::{LogId, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
+use crate::transport::{BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
+use crate::types::{NodeId, RaftTypes, SnapshotMeta, Vote};
 
-/// The file that records the log index that each peer has acknowledged.
-const FILE: &str = "PEERS";
-/// The message with which a node stops when it finds a different history under its own cluster ID.
-pub const BOOTSTRAPPED_AGAIN: &str = "the leader is missing acknowledged writes: members that had lost their data bootstrapped this cluster again while this node was down. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/clustering.md";
 /// How long this node may take to handle a forwarded query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// What this node has observed about its peers and its leader.
-pub struct PeerTracker {
-    id: NodeId,
-    cluster: u128,
-    /// The epoch and the incarnation as the data directory recorded them before this start.
-    epoch: Option<Epoch>,
-    incarnation: Option<Incarnation>,
-    pub succession: Succession,
-    /// A random ID of this process, generated at each start.
-    process: u64,
-    foreign_clusters: ForeignClusters,
-    wal: Wal,
-    shared: Arc<NodeShared>,
-    data: PathBuf,
-    timing: Timing,
-    /// Highest *committed* log index each peer has acknowledged. A peer that comes back with less has lost its disk.
-    acknowledged: Mutex<BTreeMap<NodeId, u64>>,
-    dirty: AtomicBool,
-    started: Instant,
-    /// When the leader was last heard, in milliseconds since `started`; 0 for never.
-    heard: AtomicU64,
-    /// A member of this cluster has been accepted as a peer, so this node is not the misconfigured one.
-    has_met_member: AtomicBool,
-    /// The node ID that a member of another cluster last expected at this address, and the IP that it dialed from.
-    sought: Mutex<Option<(NodeId, IpAddr)>>,
-    /// The members whose log is known to have the same origin as this node's.
-    verified: RwLock<BTreeSet<NodeId>>,
-}
-
-impl PeerTracker {
-    #[must_use]
-    pub fn new(
-        identity: &NodeIdentity,
-        wal: Wal,
-        shared: Arc<NodeShared>,
-        data: PathBuf,
-        timing: Timing,
-    ) -> Self {
-        let acknowledged = files::read_text(&*files::current(), &data.join(FILE)).unwrap_or_default();
-        let acknowledged = acknowledged.lines().filter_map(|line| {
-            let (id, index) = line.split_once(' ')?;
-            Some((id.parse().ok()?, index.parse().ok()?))
-        });
-        Self {
-            id: identity.node,
-            cluster: identity.cluster,
-            epoch: identity.epoch,
-            incarnation: identity.incarnation,
-            succession: Succession::new(data.clone()),
-            process: runtime::random::<u64>().max(1),
-            foreign_clusters: ForeignClusters::new(identity),
-            wal,
-            data,
-            timing,
-            acknowledged: Mutex::new(acknowledged.collect()),
-            dirty: AtomicBool::new(false),
-            started: Instant::now(),
-            heard: AtomicU64::new(0),
-            has_met_member: AtomicBool::new(false),
-            sought: Mutex::default(),
-            verified: RwLock::default(),
-            shared,
-        }
-    }
-
-    /// Records that a leader has contacted this node.
-    pub fn heard(&self) {
-        let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        self.heard.store(now.max(1), Ordering::Release);
-    }
-
-    /// Returns whether a leader has contacted this node recently.
-    #[must_use]
-    pub fn heard_leader_recently(&self) -> bool {
-        self.leader_silence() < self.timing.leader_silence()
-    }
-
-    fn leader_silence(&self) -> Duration {
-        match self.heard.load(Ordering::Acquire) {
-            0 => Duration::MAX,
-            heard => self.started.elapsed().saturating_sub(Duration::from_millis(heard)),
-        }
-    }
-
-    /// Records that a peer has acknowledged this committed index.
-    pub fn acknowledged(&self, peer: NodeId, index: u64) {
-        let mut acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        if acknowledged.get(&peer).copied().unwrap_or(0) < index {
-            acknowledged.insert(peer, index);
-            self.dirty.store(true, Ordering::Release);
-        }
-    }
-
-    #[must_use]
-    pub fn has_acknowledged(&self, peer: NodeId) -> bool {
-        self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).contains_key(&peer)
-    }
-
-    /// Returns the index that each peer has acknowledged. It is gossiped, because a peer that lost its disk may
-    /// connect to another member first.
-    #[must_use]
-    pub fn all_acknowledged(&self) -> Vec<(NodeId, u64)> {
-        let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        acknowledged.iter().map(|(id, index)| (*id, *index)).collect()
-    }
-
-    /// Saves the acknowledged indexes if they have changed. The write is durable, because disks are often restored
-    /// after a power failure.
-    ///
-    /// # Errors
-    /// If the file cannot be written.
-    pub fn save(&self) -> std::io::Result<()> {
-        if !self.dirty.swap(false, Ordering::AcqRel) {
-            return Ok(());
-        }
-        let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let text =
-            acknowledged.iter().fold(String::new(), |text, (id, index)| text + &format!("{id} {index}\n"));
-        data_dir::write_atomically(&self.data, FILE, text.as_bytes()).inspect_err(|_| {
-            // Retry at the next call.
-            self.dirty.store(true, Ordering::Release);
-        })
-    }
-
-    /// Returns the node ID and source IP of the last [`LocalNode::on_foreign_dial`].
-    #[must_use]
-    pub fn last_foreign_dial(&self) -> Option<(NodeId, IpAddr)> {
-        *self.sought.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Records that this member's log has the same origin as ours, or that it runs a version too old to report it.
-    pub fn mark_verified(&self, member: NodeId) {
-        self.verified.write().unwrap_or_else(PoisonError::into_inner).insert(member);
-    }
-
-    #[must_use]
-    pub fn is_verified(&self, member: NodeId) -> bool {
-        self.verified.read().unwrap_or_else(PoisonError::into_inner).contains(&member)
-    }
-
-    /// Rejects consensus messages until the succession check has passed and the sender has been verified.
-    fn check_member(&self, vote: &Vote) -> Result<(), RaftUnavailable> {
-        if !self.succession.is_cleared() {
-            return Err(raft_unavailable("this node has not checked that its cluster was not replaced"));
-        }
-        let from = *vote.leader_id.node_id();
-        if self.is_verified(from) {
-            Ok(())
-        } else {
-            Err(raft_unavailable(format!("this node has not verified member {from} yet")))
-        }
-    }
-
-    fn epoch(&self, store: &Store) -> Option<Epoch> {
-        self.epoch.or_else(|| store.restored_epoch())
-    }
-
-    fn incarnation(&self, store: &Store) -> Option<Incarnation> {
-        store.incarnation().or(self.incarnation)
-    }
-
-    /// Records a successor that another member has met, unless it replaces another incarnation of this cluster.
-    pub fn on_gossiped_successor(&self, successor: Successor) {
-        let own = self.incarnation(&self.shared.read().store);
-        if !Incarnation::conflict(successor.replaces, own) {
-            self.succession.met_successor(successor);
-        }
-    }
-
-    /// Whether this node has more than the first entry, which each initial member writes for itself.
-    fn has_data(&self) -> bool {
-        [self.wal.stamp().last, self.shared.read().position].iter().flatten().any(|last| last.index > 0)
-    }
-
-    /// Returns why this node must stop if it is an initial member without data and `member` is in a restored cluster.
-    pub fn cannot_bootstrap(&self, member: &str) -> Option<String> {
-        (self.id <= MAX_INITIAL_MEMBERS && !self.has_data())
-            .then(|| self.foreign_clusters.restored_cluster_message(member))
-    }
-
-    /// Returns the cluster that responded at the address of member `by`, if it is a successor of this cluster.
-    fn successor(&self, by: NodeId, reject: &RejectReason) -> Option<Successor> {
-        let RejectReason::Restored(theirs) = reject else { return None };
-        let applied = self.shared.read();
-        let member = match applied.membership.membership().get_node(&by) {
-            Some(member) => format!("member {by} ({} at {})", member.name, member.peer),
-            None => self.foreign_clusters.describe_member(by),
-        };
-        let epoch = self.epoch(&applied.store);
-        let theirs = theirs.clone().seen_by(self.incarnation(&applied.store));
-        let succeeds = theirs.succeeds(LineageRoot::of(&applied.store, self.cluster), epoch);
-        succeeds.then(|| {
-            Successor::new(
-                theirs.cluster,
-                theirs.is_declared_for(epoch),
-                member,
-                theirs.predecessor_incarnation,
-            )
-        })
-    }
-
-    /// Returns the lowest last log index that a member may have. An initial member announces its address only once it
-    /// has received entries, so an announcement in the membership proves that its log was not empty.
-    fn min_log_index(&self, peer: NodeId) -> u64 {
-        let membership = self.shared.read().membership.clone();
-        let has_told = |member: &Member| member.since.is_some() || !member.client.is_empty();
-        u64::from(
-            peer <= MAX_INITIAL_MEMBERS && membership.membership().get_node(&peer).is_some_and(has_told),
-        )
-    }
-
-    /// Returns whether a peer has been removed: its ID encodes the log index of its admission, and a membership at
-    /// least that new lacks it. Only the applied, and so committed, membership counts, because a removal that is
-    /// rolled back must not stop a node that the quorum needs.
-    pub fn is_removed(&self, peer: NodeId) -> bool {
-        let membership = self.shared.read().membership.clone();
-        let Some(LogId { index, .. }) = *membership.log_id() else { return false };
-        membership.membership().get_node(&peer).is_none() && peer < MAX_INITIAL_MEMBERS + index
-    }
-}
-
-impl LocalNode for PeerTracker {
-    fn local_info(&self) -> LocalInfo {
-        let stamp = self.wal.stamp();
-        let store = &self.shared.read().store;
-        let epoch = self.epoch(store);
-        LocalInfo {
-            version: transport::version(store.level(), epoch),
-            epoch,
-            cluster: self.cluster,
-            id: self.id,
-            last_log: stamp.last.map_or(0, |id| id.index),
-            vote: stamp.vote.unwrap_or_else(|| Vote::new(0, 0)),
-            process: self.process,
-        }
-    }
-
-    fn timing(&self) -> Timing {
-        self.timing
-    }
-
-    fn initial_cluster(&self) -> String {
-        self.foreign_clusters.initial_cluster()
-    }
-
-    fn on_foreign_dial(&self, by: &Hello, from: IpAddr) {
-        *self.sought.lock().unwrap_or_else(PoisonError::into_inner) = Some((by.to, from));
-    }
-
-    fn restored(&self, peer: &Hello) -> Option<RestoredCluster> {
-        let store = &self.shared.read().store;
-        let epoch = self.epoch(store);
-        let predecessor = store.predecessors().iter().find(|it| it.cluster() == peer.cluster);
-        let relation = match predecessor {
-            Some(predecessor) if predecessor.declared_at.is_some() => ClusterRelation::Replaced,
-            Some(_) => ClusterRelation::Predecessor,
-            None => ClusterRelation::Unknown,
-        };
-        let is_earlier_restore = peer.cluster == self.cluster && peer.epoch < epoch;
-        if (relation != ClusterRelation::Unknown || is_earlier_restore) && peer.last_log > 0 {
-            self.succession.met_predecessor(peer.cluster, peer.from);
-        }
-        let (cluster, root) = (self.cluster, LineageRoot::of(store, self.cluster));
-        let is_restored = epoch.is_some() || self.shared.is_epoch_pending();
-        let declared_at = store.predecessors().last().and_then(|it| it.declared_at);
-        is_restored.then(|| RestoredCluster {
-            cluster,
-            root,
-            epoch,
-            declared_at,
-            relation,
-            predecessor_incarnation: predecessor.and_then(|it| it.incarnation),
-            initial_cluster: self.initial_cluster(),
-        })
-    }
-
-    fn validate_peer(&self, peer: &Hello) -> Result<(), RejectReason> {
-        if self.is_removed(peer.from) {
-            return Err(RejectReason::Removed);
-        }
-        let acknowledged = self.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
-        let seen = acknowledged.get(&peer.from).copied().unwrap_or(0).max(self.min_log_index(peer.from));
-        match seen {
-            seen if seen > peer.last_log && !InjectedBug::EmptiedMemberVotes.is_on() => {
-                Err(RejectReason::RolledBack { seen })
-            }
-            _ => {
-                self.has_met_member.store(true, Ordering::Release);
-                Ok(())
-            }
-        }
-    }
-
-    fn on_rejected(&self, by: NodeId, reject: &RejectReason) {
-        if let Some(successor) = self.successor(by, reject) {
-            return self.succession.met_successor(successor);
-        }
-        match reject {
-            RejectReason::RolledBack { .. } if self.shared.is_epoch_pending() && self.epoch.is_none() => {
-                self.shared.fail(&format!(
-                    "rejected by {}: it has already served with this member, after a restore with the same file and --epoch. If it is left over from an earlier attempt, stop it and restore it too, or restore all members with a new --epoch. If only this node lost its disk, run `coracle cluster replace` with its name, and start it with an empty data directory and --join",
-                    self.foreign_clusters.describe_member(by)
-                ));
-            }
-            RejectReason::ForeignCluster { .. } | RejectReason::Restored(_) => {
-                let at_home = self.has_data() || self.has_met_member.load(Ordering::Acquire);
-                if let Some(reason) = self.foreign_clusters.handle_rejection(by, reject, at_home) {
-                    self.shared.fail(&reason);
-                }
-            }
-            RejectReason::Removed
-            | RejectReason::RolledBack { .. }
-            | RejectReason::DuplicateProcess { .. } => {
-                self.shared
-                    .fail(&format!("rejected by {}: {reject}", self.foreign_clusters.describe_member(by)));
-            }
-            RejectReason::WrongNode { .. } | RejectReason::NewerProtocol { .. } => {
-                if self.foreign_clusters.should_log(by, reject) {
-                    tracing::warn!("rejected by {}: {reject}", self.foreign_clusters.describe_member(by));
-                }
-            }
-        }
-    }
-}
 
 /// Handles requests from peers. The reference to the node is weak, because the node owns the listener.
 pub struct PeerHandler {
@@ -520,5 +174,67 @@ impl PeerService for PeerHandler {
                 });
             }
         }
+    }
+}
+
+impl NodeInner {
+    /// Handles a query on this node. Queries that need the leader return `Failed(NotLeader)` on other nodes.
+    pub async fn handle_query(self: &Arc<Self>, query: PeerQuery, deadline: Instant) -> PeerResponse {
+        match query {
+            PeerQuery::Hashes => return PeerResponse::Hashes(self.shared.hashes()),
+            PeerQuery::FeatureLevel => {
+                return PeerResponse::FeatureLevel(leader::feature_level::offered(self));
+            }
+            PeerQuery::VotedTerm => return PeerResponse::VotedTerm(self.voted_term()),
+            PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
+            PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
+            PeerQuery::Settings(None) => return PeerResponse::Settings(self.settings_flags.clone()),
+            _ => {}
+        }
+        if !self.is_leader() {
+            return PeerResponse::Failed(PeerFailure::NotLeader);
+        }
+        match query {
+            PeerQuery::ReadIndex => match self.barrier.join().await {
+                Some(Ok(index)) => PeerResponse::ReadIndex(index),
+                Some(Err(cause)) => PeerResponse::Failed(PeerFailure::from(&cause)),
+                None => PeerResponse::Failed(PeerFailure::Stopping),
+            },
+            PeerQuery::Renew(session) => {
+                let (done, response) = tokio::sync::oneshot::channel();
+                self.renewals.enqueue(session, deadline, move |response| {
+                    let _ = done.send(response);
+                });
+                match timeout_at(deadline, response).await {
+                    Ok(response) => response.unwrap_or(PeerResponse::Failed(PeerFailure::Stopping)),
+                    Err(_) => PeerResponse::Failed(PeerFailure::NotLeader),
+                }
+            }
+            PeerQuery::RemainingTtls(sessions) => PeerResponse::RemainingTtls(self.remaining_ttls(&sessions)),
+            PeerQuery::AddLearner(_)
+            | PeerQuery::Promote(_)
+            | PeerQuery::Remove(_)
+            | PeerQuery::Transfer(_)
+            | PeerQuery::SetClientUrl(..) => self.change_members_on_leader(query, deadline).await,
+            PeerQuery::Settings(Some(change)) => settings::change_on_leader(self, *change, deadline).await,
+            PeerQuery::Hashes
+            | PeerQuery::FeatureLevel
+            | PeerQuery::VotedTerm
+            | PeerQuery::WallClock
+            | PeerQuery::Settings(None)
+            | PeerQuery::Gossip(_) => {
+                unreachable!("these queries are handled above")
+            }
+        }
+    }
+
+    fn remaining_ttls(&self, sessions: &[SessionId]) -> Vec<Option<Millis>> {
+        let applied = self.shared.read();
+        let (deadlines, now) = (self.deadlines(), Instant::now());
+        let left = |id: &SessionId| deadlines.as_ref()?.remaining(applied.store.session(*id)?, now);
+        sessions
+            .iter()
+            .map(|id| left(id).map(|left| Millis(u64::try_from(left.as_millis()).unwrap_or(0))))
+            .collect()
     }
 }

@@ -25,8 +25,8 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::{RaftState, ServerState};
 use tokio::time::{Instant, timeout};
 
+use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::Unavailable;
 use crate::state::inner::NodeInner;
 use crate::types::{LogId, NodeId, RaftTypes, StoredMembership, Vote};
 
@@ -60,6 +60,27 @@ impl Leadership {
 }
 
 impl NodeInner {
+    /// Runs one read-index round on behalf of all waiting reads.
+    pub async fn fetch_read_index(&self) -> Result<u64, Unavailable> {
+        let leader = self.leader().ok_or(Unavailable::NoLeader)?;
+        if leader == self.id {
+            return self.confirm_leadership().await;
+        }
+        // The leader may have to finish one quorum round and then run another.
+        let timeout = self.timing.read_round_timeout();
+        let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
+        let deadline = Instant::now() + timeout + rounds.min(timeout);
+        match self.call_peer(leader, &PeerRequest::Query(PeerQuery::ReadIndex), deadline).await {
+            Ok(PeerResponse::ReadIndex(index)) => Ok(index),
+            Ok(PeerResponse::Failed(failure)) => Err(match failure.into() {
+                Unavailable::Overloaded => Unavailable::Overloaded,
+                _ => Unavailable::NoLeader,
+            }),
+            // A read has no effect that could be unknown.
+            _ => Err(Unavailable::NoLeader),
+        }
+    }
+
     /// Runs one quorum round on the leader for all waiting reads. Returns the log index that they must wait for.
     pub async fn confirm_leadership(&self) -> Result<u64, Unavailable> {
         timeout(self.timing.read_round_timeout(), self.run_quorum_round())

@@ -4,22 +4,24 @@
 //! retry, using its idempotency key.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_store::{Action, Command, Operation, Reply, Trace};
 use futures::FutureExt;
 use openraft::errors::ClientWriteError;
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 
+use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
-use crate::node::Unavailable;
 use crate::request::linger::LingerPolicy;
+use crate::request::stopwatch::EntryStopwatch;
 use crate::runtime::batch::ALL;
 use crate::state::inner::NodeInner;
-use crate::telemetry::entry_timing::{EntryStopwatch, EntryTiming};
+use crate::state::queues::CompletionGuard;
+use crate::telemetry::entry_timing::EntryTiming;
 use crate::telemetry::request_trace::{self, TraceStage};
 use crate::transport::CallError;
 use crate::types::{NodeId, Payload, WriteResponder, WriteResult};
@@ -328,39 +330,6 @@ fn outcome(result: WriteResult) -> Result<Reply, Unavailable> {
         Ok(response) => Ok(response.data),
         Err(ClientWriteError::ForwardToLeader(_)) => Err(Unavailable::NoLeader),
         Err(_) => Err(Unavailable::Lost),
-    }
-}
-
-/// A log payload and the callback that receives its result.
-pub type Proposal = (Payload, WriteResponder<WriteResult>);
-
-/// Counts the proposals that have completed since the node started.
-#[derive(Default)]
-pub struct CompletedProposals {
-    count: AtomicU64,
-    more: Notify,
-}
-
-impl CompletedProposals {
-    fn count(&self) -> u64 {
-        self.count.load(Ordering::Acquire)
-    }
-
-    /// Waits until `count` proposals have completed. Only one task may wait at a time.
-    async fn wait_for_count(&self, count: u64) {
-        while self.count() < count {
-            self.more.notified().await;
-        }
-    }
-}
-
-/// Counts one proposal as completed when it is dropped.
-struct CompletionGuard(Arc<CompletedProposals>);
-
-impl Drop for CompletionGuard {
-    fn drop(&mut self) {
-        self.0.count.fetch_add(1, Ordering::AcqRel);
-        self.0.more.notify_one();
     }
 }
 

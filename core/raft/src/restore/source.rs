@@ -7,8 +7,8 @@ use std::sync::Arc;
 use coracle_store::{Incarnation, Program, Store};
 use openraft::storage::RaftLogReader;
 
-use super::{data_error, open_log, unfinished_restore_error};
-use crate::node::StartError;
+use crate::bootstrap::data_dir::{data_error, open_log, unfinished_restore_error};
+use crate::errors::StartError;
 use crate::runtime::files::{self, OpenMode};
 use crate::state::shared::{AppliedState, NodeShared};
 use crate::state::state_machine::apply_entry;

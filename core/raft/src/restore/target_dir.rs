@@ -7,20 +7,11 @@ use std::any::Any;
 use std::io;
 use std::path::Path;
 
-use super::data_error;
-use crate::bootstrap::data_dir;
-use crate::node::StartError;
+use crate::bootstrap::data_dir::data_error;
+use crate::errors::StartError;
 use crate::runtime::files::{self, OpenMode};
+use crate::storage::data_dir::{self, RESTORING};
 use crate::storage::{identity, member_key};
-
-const MARKER_FILE: &str = "RESTORING";
-
-/// Returns the error for a directory without an identity, if it has the marker.
-pub(crate) fn unfinished_restore_error(data: &Path) -> Option<StartError> {
-    let reason = "a `coracle snapshot restore` or `coracle recover` into this directory has not finished. Unless it is still running, run it again to start over";
-    let names = files::current().list(data).ok()?;
-    names.iter().any(|name| name == MARKER_FILE).then(|| data_error(data, &reason))
-}
 
 /// A directory that is locked and marked as the target of a restore.
 pub(crate) struct TargetDir<'a> {
@@ -31,7 +22,7 @@ pub(crate) struct TargetDir<'a> {
 impl<'a> TargetDir<'a> {
     /// Locks, marks and clears a directory that is absent, empty or unfinished. Fails without changing any other.
     pub(crate) fn acquire(data: &'a Path) -> Result<Self, StartError> {
-        let (files, mark) = (files::current(), data.join(MARKER_FILE));
+        let (files, mark) = (files::current(), data.join(RESTORING));
         data_dir::create_private(data).map_err(|error| data_error(data, &error))?;
         check_empty(data)?;
         let lock = files.lock(&mark).map_err(|error| match error.kind() {
@@ -50,7 +41,7 @@ impl<'a> TargetDir<'a> {
 
     /// Removes the marker. A failure is harmless, because the marker is ignored once there is an identity.
     pub(crate) fn finish(self) {
-        let _ = files::current().remove(&self.data.join(MARKER_FILE));
+        let _ = files::current().remove(&self.data.join(RESTORING));
     }
 
     /// Empties the directory. If that fails, the marker stays.
@@ -73,7 +64,7 @@ impl<'a> TargetDir<'a> {
 fn check_empty(data: &Path) -> Result<(), StartError> {
     let names = files::current().list(data).map_err(|error| data_error(data, &error))?;
     let has = |wanted| names.iter().any(|name| name == wanted);
-    let is_ours = |name: &str| has(MARKER_FILE) && (name == MARKER_FILE || data_dir::is_node_file(name));
+    let is_ours = |name: &str| has(RESTORING) && (name == RESTORING || data_dir::is_node_file(name));
     let held =
         match names.iter().find(|name| !is_ours(name) && !member_key::is_volume_metadata(name.as_ref())) {
             _ if has(identity::FILE) => "a node's data or a completed restore",

@@ -8,10 +8,10 @@ use coracle_store::{Revision, Store};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::leader::CheckpointRequests;
 use crate::messages::RevisionHash;
 use crate::state::log_clock::LogClock;
 use crate::state::progress::Progress;
+use crate::state::queues::CheckpointRequests;
 use crate::state::wake::WatchHub;
 use crate::storage::wal::Histogram;
 use crate::telemetry::metrics::MetricsBaseline;

@@ -45,14 +45,12 @@ impl WatchSlot {
     }
 }
 
-impl crate::Node {
+impl WatchHub {
     /// Ready at the next change of roles, users or tokens after this call.
     pub fn access_changed(&self) -> OwnedNotified {
-        self.0.shared.hub.access.clone().notified_owned()
+        self.access.clone().notified_owned()
     }
-}
 
-impl WatchHub {
     /// Registers a watch on the selected keys.
     #[must_use]
     pub fn watch(self: &Arc<Self>, selection: Selection) -> Watch {

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use coracle_store::{Epoch, FeatureLevel, Incarnation};
 
-use crate::bootstrap::data_dir;
 use crate::runtime::files;
+use crate::storage::data_dir;
 use crate::types::{Member, NodeId};
 
 /// The newest data directory format that this build can open. Format 2 means that the log has reached feature level 2.

@@ -9,15 +9,13 @@ use std::path::Path;
 use minicbor::bytes::ByteArray;
 use ring::signature::{ED25519, Ed25519KeyPair, KeyPair, UnparsedPublicKey};
 
-use crate::bootstrap::data_dir::{create_private, write_atomically};
-use crate::runtime;
-use crate::runtime::files;
+use crate::runtime::{self, files};
+use crate::storage::data_dir::{create_private, is_node_file, write_atomically};
+use crate::types::PublicKey;
 
 /// The name of the key file in the data directory. It holds 32 secret bytes, and only the owner can read it.
 pub const FILE: &str = "KEY";
 
-/// An Ed25519 public key.
-pub type PublicKey = ByteArray<32>;
 pub type Signature = ByteArray<64>;
 
 /// The Ed25519 key pair of a data directory.
@@ -93,8 +91,7 @@ pub fn is_ignorable_file(name: &std::ffi::OsStr) -> bool {
 /// Returns whether a node creates an entry with this name in its data directory.
 #[must_use]
 pub fn is_created_by_node(name: &std::ffi::OsStr) -> bool {
-    (is_ignorable_file(name) && !is_volume_metadata(name))
-        || name.to_str().is_some_and(crate::bootstrap::data_dir::is_node_file)
+    (is_ignorable_file(name) && !is_volume_metadata(name)) || name.to_str().is_some_and(is_node_file)
 }
 
 /// Returns whether file systems or tools create this entry in an otherwise empty directory.

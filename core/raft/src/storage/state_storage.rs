@@ -7,16 +7,13 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 use coracle_store::{Delta, FeatureLevel, Loader, Program, Store};
 
-use crate::runtime::files;
-use crate::runtime::{self, priority};
+use crate::runtime::{self, files, priority};
 use crate::storage::checkpoint::{
     self, Checkpoint, CheckpointPosition, CheckpointSize, Checkpointer, new_file_bytes,
 };
 use crate::storage::snapshot::{self, SnapshotDir};
-use crate::transport;
 use crate::types::{LogId, SnapshotMeta};
 
 /// The space reserved for a checkpoint on a full disk. On a small disk it is the disk size divided by
@@ -281,7 +278,7 @@ impl LazySnapshot {
 
 impl RaftSnapshotData {
     /// Returns the snapshot file, and writes it first if necessary. Blocks.
-    fn file(&self) -> io::Result<snapshot::SharedSnapshot> {
+    pub fn file(&self) -> io::Result<snapshot::SharedSnapshot> {
         match self {
             Self::Received(file) => Ok(file.clone()),
             Self::Lazy(lazy) => lazy.spooled.get_or_init(|| lazy.spool()).clone().map_err(io::Error::other),
@@ -297,36 +294,9 @@ impl RaftSnapshotData {
     }
 }
 
-impl transport::SnapshotSource for RaftSnapshotData {
-    type Chunks = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;
-
-    /// Returns zero if the file cannot be written. [`Self::chunks`] then returns the error.
-    fn bytes(&self) -> u64 {
-        self.file().map_or(0, |file| file.length())
-    }
-
-    fn chunks(&self) -> io::Result<Self::Chunks> {
-        let pieces = self.file()?.pieces()?;
-        Ok(Box::new(pieces.map(|piece| piece.map(|(_, bytes)| bytes))))
-    }
-}
-
 /// A snapshot being received.
 pub struct SnapshotReceiver {
-    file: snapshot::IncomingSnapshot,
-    offset: u64,
-}
-
-impl transport::SnapshotSink for SnapshotReceiver {
-    type Snapshot = RaftSnapshotData;
-
-    fn write(&mut self, chunk: &[u8]) -> io::Result<()> {
-        self.file.write(self.offset, chunk).map_err(io::Error::other)?;
-        self.offset += chunk.len() as u64;
-        Ok(())
-    }
-
-    fn finish(self) -> io::Result<RaftSnapshotData> {
-        self.file.finish().map(RaftSnapshotData::Received).map_err(io::Error::other)
-    }
+    pub file: snapshot::IncomingSnapshot,
+    /// The number of bytes received.
+    pub offset: u64,
 }

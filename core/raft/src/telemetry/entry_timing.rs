@@ -1,13 +1,11 @@
 //! Measures how long an entry spends in each stage on the leader. Only entries with a sampled trace are measured.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use minicbor::{Decode, Encode};
 use tokio::time::Instant;
 
-use crate::state::shared::NodeShared;
-use crate::storage::wal::{AppendTimes, WalStats};
+use crate::storage::wal::AppendTimes;
 use crate::telemetry::request_trace::TraceStage;
 
 /// The durations of an entry's consecutive stages, in nanoseconds.
@@ -26,7 +24,7 @@ pub struct EntryTiming {
 }
 
 impl EntryTiming {
-    fn new(submitted: Instant, append: AppendTimes, applying: Instant, applied: Instant) -> Self {
+    pub fn new(submitted: Instant, append: AppendTimes, applying: Instant, applied: Instant) -> Self {
         let nanos = |from: Instant, to: Instant| u64::try_from((to - from).as_nanos()).unwrap_or(u64::MAX);
         let durable = append.durable.filter(|durable| *durable <= applying);
         Self {
@@ -47,29 +45,6 @@ impl EntryTiming {
         ]
         .into_iter()
         .filter_map(|(stage, nanos)| Some((stage, Duration::from_nanos(nanos?))))
-    }
-}
-
-/// Measures one entry from the moment it is submitted.
-pub struct EntryStopwatch {
-    submitted: Instant,
-    wal: Arc<WalStats>,
-    shared: Arc<NodeShared>,
-}
-
-impl EntryStopwatch {
-    pub fn start(wal: Arc<WalStats>, shared: Arc<NodeShared>) -> Self {
-        Self { submitted: Instant::now(), wal, shared }
-    }
-
-    /// Called on the applying task when the entry completes. Returns `None` if the log no longer has its append time.
-    pub fn stop(&self, index: u64) -> Option<EntryTiming> {
-        Some(EntryTiming::new(
-            self.submitted,
-            self.wal.appends.times_of(index)?,
-            self.shared.applying(),
-            Instant::now(),
-        ))
     }
 }
 

@@ -1,15 +1,13 @@
-//! Collects a node's counters and what it knows about each member. The values are used only for metrics.
+//! A node's counters and what it knows about each member. The values are used only for metrics.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use coracle_store::{FeatureLevel, Timestamp};
 use tokio::time::Instant;
 
-use crate::leader::CheckpointMetrics;
-use crate::state::inner::NodeInner;
 use crate::storage::state_storage::SnapshotMetrics;
 use crate::storage::wal::{Histogram, WalStats};
 use crate::transport::{ConnectionClass, PeerTraffic};
@@ -65,11 +63,11 @@ pub struct MemberMetrics {
 
 /// The reference points from which metrics such as uptime and member silence are measured.
 pub struct MetricsBaseline {
-    start: Instant,
+    pub start: Instant,
     /// The log index that was applied at the start.
-    index: u64,
+    pub index: u64,
     last_responses: Mutex<BTreeMap<NodeId, Instant>>,
-    leader: Mutex<Instant>,
+    pub leader: Mutex<Instant>,
 }
 
 impl MetricsBaseline {
@@ -86,7 +84,7 @@ impl MetricsBaseline {
         self.last_responses.lock().unwrap_or_else(PoisonError::into_inner).insert(peer, Instant::now());
     }
 
-    fn silence(&self, peer: NodeId) -> Duration {
+    pub fn silence(&self, peer: NodeId) -> Duration {
         self.last_responses
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -96,58 +94,22 @@ impl MetricsBaseline {
     }
 }
 
-impl NodeInner {
-    pub fn metrics(&self) -> NodeMetrics {
-        let status = self.status();
-        let level = self.shared.read().store.level();
-        NodeMetrics {
-            uptime: self.shared.baseline.start.elapsed(),
-            now: self.shared.clock.stamp(),
-            level,
-            wal: self.wal.stats(),
-            apply_micros: self.shared.apply_micros.clone(),
-            checkpoint: self.checkpoint_metrics.clone(),
-            checkpoint_age: self
-                .checkpoint_metrics
-                .whole_at()
-                .unwrap_or(self.shared.baseline.start)
-                .elapsed(),
-            snapshots: self.disk.metrics.clone(),
-            proposed: self.proposed.load(Ordering::Relaxed),
-            failed: self.failed.load(Ordering::Relaxed),
-            pending: self.pending(),
-            committed: status.committed.max(status.applied).saturating_sub(self.shared.baseline.index),
-            applied: status.applied.saturating_sub(self.shared.baseline.index),
-            leader_changes: self.leader_changes.load(Ordering::Relaxed),
-            leader_age: self.shared.baseline.leader.lock().unwrap_or_else(PoisonError::into_inner).elapsed(),
-            restore_conflicts: self.peer_tracker.succession.conflicts(),
-            sessions_expired: self.sessions_expired.load(Ordering::Relaxed),
-            watchers: self.shared.hub.watchers(),
-            traffic: self.peers.traffic(),
-            members: self.member_metrics((status.leader == Some(self.id)).then_some(status.last_log)),
-            clocks: self.clocks().clone(),
-        }
+/// Checkpoint counters since the node started.
+#[derive(Debug, Default)]
+pub struct CheckpointMetrics {
+    pub written: AtomicU64,
+    /// The time from taking the delta until it is durable, in microseconds.
+    pub micros: Histogram,
+    whole_at: Mutex<Option<Instant>>,
+}
+
+impl CheckpointMetrics {
+    /// Returns the last moment at which the durable checkpoint is known to have had every change.
+    pub(crate) fn whole_at(&self) -> Option<Instant> {
+        *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// `last` is the last log index, if this node is the leader.
-    fn member_metrics(&self, last: Option<u64>) -> Vec<MemberMetrics> {
-        // For a member that is down, a new leader knows only the index that its predecessor gossiped.
-        let told = BTreeMap::from_iter(self.peer_tracker.all_acknowledged());
-        let figures = self.members().into_iter().map(|one| {
-            let has = one.matched.or_else(|| told.get(&one.id).copied()).unwrap_or(0);
-            MemberMetrics {
-                id: one.id,
-                name: one.member.name,
-                voter: one.voter,
-                is_connected: one.id == self.id || self.peers.connected_address(one.id).is_some(),
-                silence: if one.id == self.id {
-                    Duration::ZERO
-                } else {
-                    self.shared.baseline.silence(one.id)
-                },
-                lag: last.map(|last| last.saturating_sub(has)),
-            }
-        });
-        figures.collect()
+    pub(crate) fn mark_complete(&self, at: Instant) {
+        *self.whole_at.lock().unwrap_or_else(PoisonError::into_inner) = Some(at);
     }
 }

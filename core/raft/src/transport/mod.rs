@@ -10,7 +10,7 @@
 //! Invariants: lengths are checked before anything is allocated; no task is spawned per request; every request has a
 //! deadline; a request that was certainly not sent fails with an error that says so ([`CallError::effect_unknown`]).
 //!
-//! Forwarded requests are opaque bytes here (see `request::forward`). The node supplies the members through
+//! Forwarded requests are opaque bytes here (see `messages`). The node supplies the members through
 //! [`PeerClient::set_member`] and [`PeerClient::add_address`]. openraft's own serialization is not used.
 
 mod address;

@@ -4,8 +4,7 @@ mod body;
 
 use coracle_api as api;
 use coracle_app::cluster::{self, member as app};
-use coracle_raft::storage::member_key::PublicKey;
-use coracle_raft::types::Member;
+use coracle_raft::types::{Member, PublicKey};
 use coracle_store::limits;
 use http::{StatusCode, header};
 use schemars::JsonSchema;

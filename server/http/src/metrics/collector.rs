@@ -8,7 +8,7 @@ use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::{
     FinishedCount, LockTotals, ObjectCounts, QueueTotals, SubscriptionTotals,
 };
-use coracle_raft::storage::files::DiskSpace;
+use coracle_raft::runtime::files::DiskSpace;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 

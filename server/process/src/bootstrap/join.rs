@@ -11,8 +11,8 @@ use bytes::Bytes;
 use coracle_api::{Cluster, MemberAdded, Page};
 use coracle_raft::node::StartMode;
 use coracle_raft::storage::identity::NodeIdentity;
-use coracle_raft::storage::member_key::{MemberKey, PublicKey};
-use coracle_raft::types::Member;
+use coracle_raft::storage::member_key::MemberKey;
+use coracle_raft::types::{Member, PublicKey};
 use http::Method;
 use serde::Serialize;
 

@@ -7,7 +7,8 @@
 //! backwards; a corrupt row is never skipped, but is an error that names the file and the table; a database file is
 //! replaced atomically ([`StagedCheckpoint`]).
 //!
-//! `leader::checkpoints` decides when to write, the store produces the rows, and [`crate::storage::snapshot`] defines
+//! `maintenance::checkpoints` decides when to write, the store produces the rows, and
+//! [`crate::storage::snapshot`] defines
 //! what peers receive. The tests are in `tests/it/checkpoint`.
 
 mod backend;

@@ -1,0 +1,208 @@
+//! Assembles a running node from its parts, starts its background tasks, and shuts it down.
+
+use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use coracle_store::Program;
+use futures::FutureExt;
+use openraft::{Config, SnapshotPolicy};
+use tokio::time::Instant;
+
+use crate::bootstrap::data_dir;
+use crate::errors::StartError;
+use crate::leader;
+use crate::maintenance::{self, checkpoints};
+use crate::membership;
+use crate::node::housekeeping;
+use crate::node::peer_service::{PeerHandler, RaftRpcHandler};
+use crate::options::Options;
+use crate::restore::succession;
+use crate::runtime;
+use crate::runtime::batch::BatchQueue;
+use crate::state::addresses::{AddressNotices, RejoinState};
+use crate::state::connectivity::Connectivity;
+use crate::state::inner::{NodeInner, Raft};
+use crate::state::peer_tracker::PeerTracker;
+use crate::state::queues::RenewalQueue;
+use crate::state::read_barrier::ReadBarrier;
+use crate::state::shared::NodeShared;
+use crate::state::state_machine::StateMachine;
+use crate::storage::member_key::MemberKey;
+use crate::storage::state_storage::RaftSnapshotData;
+use crate::timing::Timing;
+use crate::transport::{PeerClient, PeerServer, PeerServerLimits, RaftClientFactory};
+
+impl NodeInner {
+    pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
+        let timing = options.timing;
+        let config = config(timing)
+            .validate()
+            .map_err(|error| StartError::Refused(format!("invalid Raft timing: {error}")))?;
+        let listener = runtime::Listener::bind(options.peer_listen)
+            .await
+            .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
+        let identity = data_dir::read_or_create_identity(&options)?;
+        let has_tried = MemberKey::exists_in(&options.data);
+        let key = MemberKey::read_or_generate(&options.data).map_err(|error| {
+            StartError::Data(format!(
+                "cannot read or create the member key in {}: {error}",
+                options.data.display()
+            ))
+        })?;
+        let (wal, disk, applied) = {
+            let (data, identity, segment_bytes) =
+                (options.data.clone(), identity.clone(), options.segment_bytes);
+            runtime::spawn_blocking(move || data_dir::open_storage(&data, &identity, segment_bytes, program))
+                .await
+                .map_err(|error| StartError::Data(error.to_string()))??
+        };
+        let shared = Arc::new(NodeShared::new(applied));
+        let seen =
+            Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
+        let peers = PeerClient::new(seen.clone(), options.keyring.clone());
+        for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
+            peers.set_member(*id, member);
+        }
+        let raft = Raft::new(
+            identity.node,
+            Arc::new(config),
+            RaftClientFactory::<RaftSnapshotData>::new(peers.clone()),
+            wal.clone(),
+            StateMachine::new(
+                shared.clone(),
+                disk.clone(),
+                options.refuse_entries.clone(),
+                options.data.clone(),
+            ),
+        )
+        .await
+        .map_err(|error| {
+            StartError::Data(format!("cannot start from {}: {error}", options.data.display()))
+        })?;
+        let node = Arc::new(Self {
+            id: identity.node,
+            cluster: identity.cluster,
+            raft,
+            timing,
+            shared,
+            wal,
+            disk,
+            peers,
+            peer_tracker: seen,
+            key,
+            notices: AddressNotices::default(),
+            rejoin: RejoinState::default(),
+            live_when_full: AtomicU64::default(),
+            membership_lock: tokio::sync::Mutex::default(),
+            blocked_changes: crate::transport::KeyedLogThrottle::default(),
+            barrier: ReadBarrier::new(),
+            connectivity: Connectivity::default(),
+            renewals: RenewalQueue::default(),
+            proposals: BatchQueue::default(),
+            deadlines: Mutex::default(),
+            clocks: Mutex::default(),
+            settings_flags: options.settings_flags.clone(),
+            bootstrap_quota: options.bootstrap_quota,
+            holds_feature_level: options.holds_feature_level,
+            settings_lock: Arc::default(),
+            checkpoint_bytes: options.checkpoint_bytes,
+            checkpoint_interval: options.checkpoint_interval,
+            keep_entries: options.keep_entries,
+            keep_bytes: options.keep_bytes,
+            proposed: AtomicU64::default(),
+            completed: Arc::default(),
+            failed: AtomicU64::default(),
+            leader_changes: AtomicU64::default(),
+            majority_lost: AtomicBool::default(),
+            sessions_expired: AtomicU64::default(),
+            checkpoint_metrics: Arc::default(),
+            server: Mutex::default(),
+            tasks: Mutex::default(),
+        });
+        let raft = RaftRpcHandler {
+            raft: node.raft.clone(),
+            seen: node.peer_tracker.clone(),
+            wal: node.wal.stats(),
+        };
+        let handler = PeerHandler { raft, node: Arc::downgrade(&node) };
+        let mut limits = PeerServerLimits::default();
+        // The handshake covers TLS, the hello exchange, and the check for a second process with the same identity.
+        limits.handshake = timing.with_round_trips(limits.handshake, 8);
+        let server = PeerServer::start(listener, limits, node.peers.clone(), Arc::new(handler));
+        *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
+        node.check_no_cluster_expects_this_address(&identity, &options, has_tried).await?;
+        node.announce_initial_addresses(&identity, &options).await?;
+        node.spawn_tasks(identity.votes);
+        node.bootstrap(identity).await?;
+        Ok(node)
+    }
+
+    fn spawn_tasks(self: &Arc<Self>, votes: bool) {
+        let mut tasks = leader::background_tasks(self);
+        tasks.extend(maintenance::background_tasks(self));
+        tasks.push(housekeeping::mirror_raft_state(self.clone()).boxed());
+        tasks.push(succession::run(self.clone()).boxed());
+        tasks.push(housekeeping::sweep(self.clone()).boxed());
+        tasks.push(membership::round_trip::run(self.clone()).boxed());
+        tasks.push(membership::gossip::run(self.clone()).boxed());
+        tasks.push(membership::finish_joint_consensus(self.clone()).boxed());
+        tasks.push(membership::no_leader::run(self.clone()).boxed());
+        if votes {
+            tasks.push(membership::ask_for_a_vote(self.clone()).boxed());
+        }
+        let node = self.clone();
+        tasks.push(async move { node.run_proposal_batcher().await }.boxed());
+        let node = self.clone();
+        tasks.push(async move { node.barrier.serve(|| node.fetch_read_index()).await }.boxed());
+        let (wal, shared) = (self.wal.clone(), self.shared.clone());
+        tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
+        let spawn = |task| {
+            let shared = self.shared.clone();
+            runtime::spawn(housekeeping::stop_node_on_panic(task, move |reason| shared.fail(reason)))
+        };
+        *self.tasks.lock().unwrap_or_else(PoisonError::into_inner) = tasks.into_iter().map(spawn).collect();
+    }
+
+    pub async fn shutdown(&self) {
+        if self.shared.failure().is_none() {
+            let _ = self.hand_over_leadership(Instant::now() + self.timing.handover_timeout()).await;
+        }
+        self.shared.stop();
+        let _ = self.raft.shutdown().await;
+        if let Some(server) = self.server.lock().unwrap_or_else(PoisonError::into_inner).take() {
+            server.close();
+        }
+        self.peers.close();
+        let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        futures::future::join_all(tasks.into_iter().map(runtime::Task::abort)).await;
+        // These proposals never reached Raft. Dropping them reports an error to their callers.
+        drop(self.proposals.take());
+        if self.shared.failure().is_none()
+            && let Err(error) = checkpoints::write(self).await
+        {
+            tracing::warn!(%error, "cannot write the final checkpoint; the log will be replayed at the next start");
+        }
+        let (disk, seen) = (self.disk.clone(), self.peer_tracker.clone());
+        let _ = runtime::spawn_blocking(move || (disk.close(), seen.save())).await;
+    }
+}
+
+/// Builds openraft's configuration. ADR 0001 explains the values that differ from openraft's defaults.
+fn config(timing: Timing) -> Config {
+    Config {
+        cluster_name: "coracle".into(),
+        enable_pre_vote: Some(true),
+        enable_leader_restore: Some(false),
+        max_payload_entries: 1024,
+        max_append_entries: Some(4096),
+        api_batch_capacity: 4096,
+        api_channel_size: Some(8192),
+        snapshot_policy: SnapshotPolicy::Never,
+        install_snapshot_timeout: 600_000,
+        // Only the checkpoint task decides which entries may be purged.
+        max_in_snapshot_log_to_keep: u64::MAX,
+        purge_batch_size: 4096,
+        allow_log_reversion: Some(false),
+        ..timing.raft_config()
+    }
+}

@@ -1,0 +1,66 @@
+//! What a node reports about itself and about the members of its cluster.
+
+use std::sync::Arc;
+
+use coracle_store::{Revision, Settings};
+
+use crate::types::{Member, NodeId};
+
+/// A node's view of itself and its cluster. It is cheap to obtain.
+#[derive(Debug, Clone)]
+#[expect(clippy::struct_excessive_bools, reason = "each flag is an independent alarm")]
+pub struct NodeStatus {
+    pub id: NodeId,
+    pub cluster: u128,
+    pub term: u64,
+    pub leader: Option<NodeId>,
+    pub last_log: u64,
+    pub committed: u64,
+    pub applied: u64,
+    /// Log index up to which the checkpoint is durable.
+    pub checkpointed: u64,
+    /// Log index up to which the log has been purged.
+    pub purged: u64,
+    pub revision: Revision,
+    pub compact_revision: Revision,
+    pub epoch: u64,
+    pub incarnation: Option<coracle_store::Incarnation>,
+    /// State hash at `revision`.
+    pub hash: u128,
+    pub live_bytes: u64,
+    pub settings: Settings,
+    /// A replica has reported a different state hash for the same revision.
+    pub diverged: bool,
+    /// Replicas have diverged, and no majority of the voters is known to have this node's state.
+    pub lacks_hash_majority: bool,
+    /// The disk has no space for the log.
+    pub full: bool,
+    /// The disk has no space for checkpoints, or for a snapshot that is being installed.
+    pub state_full: bool,
+    /// The reason, if the node has stopped itself.
+    pub stopped: Option<Arc<str>>,
+}
+
+/// One member, as seen by this node. Replication progress is known only on the leader.
+#[derive(Debug, Clone)]
+pub struct MemberStatus {
+    pub id: NodeId,
+    pub member: Member,
+    pub voter: bool,
+    pub leader: bool,
+    /// The last log index that the member is known to have stored.
+    pub matched: Option<u64>,
+    /// Whether a connection to the member works. `None` if none has been tried.
+    pub reachable: Option<bool>,
+    /// The membership change that is in progress for this member, if any.
+    pub change: Option<PendingMemberChange>,
+}
+
+/// A membership change that is in progress. The leader completes it even if the requester disconnects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PendingMemberChange {
+    /// The member is becoming a voter.
+    Promotion,
+    /// The member is being removed.
+    Removal,
+}

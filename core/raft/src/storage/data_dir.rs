@@ -1,0 +1,54 @@
+//! The layout of a node's data directory, and atomic writes of its small files.
+
+use std::path::Path;
+
+use crate::runtime::files::{self, OpenMode};
+
+/// A node does not start on a directory that has this file. The file contains the reason.
+pub const REPLACED: &str = "REPLACED";
+/// The ids of the undeclared successors that were met while this cluster served, one per line.
+pub const TRIALS: &str = "TRIALS";
+
+/// Marks a directory that a restore or recovery has not finished writing.
+pub const RESTORING: &str = "RESTORING";
+/// The files that a node keeps in its data directory, except for its key.
+const NODE_FILES: [&str; 6] = ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", REPLACED, TRIALS];
+const NODE_FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
+
+/// Returns whether [`remove_node_files`] removes the file or folder with this name.
+pub fn is_node_file(name: &str) -> bool {
+    NODE_FILES.contains(&name) || NODE_FOLDERS.contains(&name)
+}
+
+/// Removes the files that a failed start has created, except for the key.
+pub fn remove_node_files(data: &Path) {
+    for file in NODE_FILES {
+        let _ = files::current().remove(&data.join(file));
+    }
+    for folder in NODE_FOLDERS {
+        let _ = files::current().remove_dir(&data.join(folder));
+    }
+}
+
+pub fn create_private(data: &Path) -> std::io::Result<()> {
+    files::current().create_dir(data)
+}
+
+/// Writes a small file into a data directory, atomically and durably. Only the owner can read it.
+pub fn write_atomically(data: &Path, name: &str, bytes: &[u8]) -> std::io::Result<()> {
+    let (files, new) = (files::current(), data.join(format!("{name}.new")));
+    let file = files.open_as(&new, OpenMode::Truncate)?;
+    file.write_at(&[bytes], 0)?;
+    file.sync_all()?;
+    files.rename(&new, &data.join(name))?;
+    files.sync_dir(data)
+}
+
+/// Returns the default size of a log segment. The log always has two or three segment files, which must not fill
+/// half of a small disk.
+pub fn default_segment_bytes(data: &Path) -> u64 {
+    const PART: u64 = 32;
+    const BLOCK: u64 = 4096;
+    let part = files::current().space(data).map_or(u64::MAX, |disk| disk.size / PART);
+    part.clamp(4 << 20, 64 << 20) / BLOCK * BLOCK
+}
