@@ -171,7 +171,10 @@ async fn peer_secret_is_rotated_and_never_printed() {
     let (old, new) = (secret(&cluster, "old"), secret(&cluster, "new"));
     let give = |node: &mut Node| {
         give_secret(node, &old);
-        node.add_args(&["--log-level", "info,coracle_server=debug,coracle_raft::network=debug,rustls=debug"]);
+        node.add_args(&[
+            "--log-level",
+            "info,coracle_server=debug,coracle_raft::transport=debug,rustls=debug",
+        ]);
     };
     let mut cluster = started(give, cluster).await;
     let load = load(&cluster);

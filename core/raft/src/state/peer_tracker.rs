@@ -29,7 +29,7 @@ use crate::types::{LogId, MAX_INITIAL_MEMBERS, Member, NodeId, Vote};
 /// The file that records the log index that each peer has acknowledged.
 const FILE: &str = "PEERS";
 /// The message with which a node stops when it finds a different history under its own cluster ID.
-pub const BOOTSTRAPPED_AGAIN: &str = "the leader is missing acknowledged writes: members that had lost their data bootstrapped this cluster again while this node was down. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/clustering.md";
+pub const BOOTSTRAPPED_AGAIN: &str = "the leader is missing acknowledged writes: members that had lost their data bootstrapped this cluster again while this node was down. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md";
 
 /// What this node has observed about its peers and its leader.
 pub struct PeerTracker {

@@ -252,7 +252,7 @@ impl WalShared {
         if let Some(committed) = state.stamp.committed.filter(|committed| Some(*committed) > last) {
             drop(state);
             let reason = format!(
-                "the leader is missing acknowledged writes: its log diverges after entry {}, but this node has acknowledged entries up to {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/clustering.md",
+                "the leader is missing acknowledged writes: its log diverges after entry {}, but this node has acknowledged entries up to {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md",
                 last.map_or(0, |id| id.index),
                 committed.index
             );
