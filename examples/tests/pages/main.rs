@@ -26,22 +26,31 @@ fn readme() {
 }
 
 #[test]
-fn start_here() {
+fn quickstart() {
     works(["docs/quickstart.md".to_owned()]);
 }
 
 #[test]
-fn coming_from() {
+fn migration() {
     works(["docs/migration/from-zookeeper-consul-redis.md".to_owned()]);
 }
 
 #[test]
 fn recipes() {
-    let folder = std::fs::read_dir(root().join("docs/recipes")).expect("the recipes");
+    folder_works("docs/recipes");
+}
+
+#[test]
+fn concepts() {
+    folder_works("docs/concepts");
+}
+
+fn folder_works(path: &str) {
+    let folder = std::fs::read_dir(root().join(path)).expect("a folder of the manual");
     let mut names: Vec<String> =
         folder.map(|entry| entry.expect("a name").file_name().to_string_lossy().into_owned()).collect();
     names.retain(|name| Path::new(name).extension().is_some_and(|end| end == "md"));
     names.sort();
-    assert!(!names.is_empty(), "there is no recipe");
-    works(names.into_iter().map(|name| format!("docs/recipes/{name}")));
+    assert!(!names.is_empty(), "{path} has no pages");
+    works(names.into_iter().map(|name| format!("{path}/{name}")));
 }
