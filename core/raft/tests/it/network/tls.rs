@@ -108,7 +108,7 @@ async fn plain_and_tls_do_not_mix() {
     let refused = attempt(None, Some(&tls)).await;
     assert_unreachable(&refused, "speaks tls and this one does not");
     let refused = attempt(Some(&tls), None).await;
-    assert_unreachable(&refused, "speaks no tls");
+    assert_unreachable(&refused, "does not use tls");
 }
 
 #[tokio::test]
