@@ -13,7 +13,6 @@ use x509_parser::oid_registry::{
     OID_X509_COMMON_NAME, OID_X509_EXT_AUTHORITY_KEY_IDENTIFIER, OID_X509_EXT_BASIC_CONSTRAINTS,
     OID_X509_EXT_EXTENDED_KEY_USAGE, OID_X509_EXT_SUBJECT_ALT_NAME, OID_X509_EXT_SUBJECT_KEY_IDENTIFIER,
 };
-use x509_parser::x509::AttributeTypeAndValue;
 
 use crate::der::{self, elements, has_type, sequence};
 
@@ -100,12 +99,16 @@ impl<'a> Facts<'a> {
     /// `IA5String`. A name of another type, such as `BMPString` or `TeletexString`, is `None`.
     #[must_use]
     pub fn common_name(&self) -> Option<&'a str> {
-        let name = elements(self.subject)
-            .flat_map(|component| der::values::<AttributeTypeAndValue<'a>, _>(component.data))
-            .filter(|attribute| *attribute.attr_type() == OID_X509_COMMON_NAME)
-            .last()?;
+        // The library stops at a malformed attribute, and an earlier name would then become the identity.
+        let attributes = elements(self.subject).flat_map(|component| elements(component.data));
+        let names = attributes.filter_map(|attribute| {
+            let mut fields = elements(attribute.data);
+            fields.next().filter(|oid| oid.data == OID_X509_COMMON_NAME.as_bytes())?;
+            fields.next()
+        });
+        let name = names.last().filter(|name| name.header.is_primitive())?;
         let types = [Tag::Utf8String, Tag::PrintableString, Tag::Ia5String];
-        name.as_str().ok().filter(|_| types.into_iter().any(|tag| has_type(name.attr_value(), tag)))
+        std::str::from_utf8(name.data).ok().filter(|_| types.into_iter().any(|tag| has_type(&name, tag)))
     }
 
     /// Returns the subject alternative names that are text: DNS names, email addresses and URIs.

@@ -1,6 +1,6 @@
 //! Helpers on top of `x509-parser`, for the raw bytes and the structures that it does not expose.
 
-use x509_parser::asn1_rs::{Any, Class, Error, FromDer, Tag};
+use x509_parser::asn1_rs::{Any, Class, FromDer, Tag};
 use x509_parser::extensions::X509Extension;
 use x509_parser::oid_registry::Oid;
 use x509_parser::time::ASN1Time;
@@ -10,18 +10,13 @@ pub(crate) fn first<'a, T: FromDer<'a, E>, E>(input: &'a [u8]) -> Option<T> {
     T::from_der(input).ok().map(|(_, value)| value)
 }
 
-/// Parses consecutive values, up to the end of `input` or the first malformed one.
-pub(crate) fn values<'a, T: FromDer<'a, E>, E>(mut input: &'a [u8]) -> impl Iterator<Item = T> {
+/// Parses consecutive elements of any type, up to the end of `input` or the first malformed one.
+pub(crate) fn elements(mut input: &[u8]) -> impl Iterator<Item = Any<'_>> {
     std::iter::from_fn(move || {
-        let (rest, value) = T::from_der(input).ok()?;
+        let (rest, value) = Any::from_der(input).ok()?;
         input = rest;
         Some(value)
     })
-}
-
-/// Parses consecutive elements of any type.
-pub(crate) fn elements(input: &[u8]) -> impl Iterator<Item = Any<'_>> {
-    values::<Any<'_>, Error>(input)
 }
 
 /// Returns the content of the `SEQUENCE` at the start of `input`.

@@ -94,6 +94,9 @@ impl Crl {
             .iter()
             .find(|ca| ca.subject == signed.issuer && signed.verifies(list.as_ref(), ca))
             .ok_or(UNSIGNED)?;
+        if has_dropped_extensions(list) {
+            return Err(DAMAGED);
+        }
         if is_partial(list) {
             return Err(PARTIAL);
         }
@@ -113,6 +116,20 @@ impl Crl {
             && key_ids.is_none_or(|(of_list, of_certificate)| of_list == of_certificate)
             && self.serials.contains_key(certificate.serial)
     }
+}
+
+/// Whether an entry has a malformed extension. The library then drops all extensions of that entry without an error.
+fn has_dropped_extensions(list: &TbsCertList<'_>) -> bool {
+    let fields = elements(sequence(list.as_ref()).unwrap_or_default());
+    // The entries are the sequence after the signature algorithm and the issuer.
+    let entries = fields.filter(|field| der::has_type(field, Tag::Sequence)).nth(2);
+    elements(entries.map_or(&[], |entries| entries.data)).zip(&list.revoked_certificates).any(
+        |(raw, parsed)| {
+            let extensions =
+                elements(raw.data).nth(2).map_or(0, |extensions| elements(extensions.data).count());
+            extensions != parsed.extensions().len()
+        },
+    )
 }
 
 /// Whether this is a delta CRL, or an indirect CRL with entries for other issuers.

@@ -142,6 +142,8 @@ fn only_utf8_printable_and_ia5_strings_are_common_names() {
         (0x14, b"ann", None),
         (0x1c, b"\0\0\0a", None),
         (0x1e, b"\0a\0n\0n", None),
+        // A constructed `UTF8String`.
+        (0x2c, b"ann", None),
     ] {
         let certificate = Sample { subject: name(tag, text), ..Sample::default() }.encode();
         assert_eq!(Facts::of(&certificate).unwrap().common_name(), expected, "{tag:#x}");
@@ -155,6 +157,7 @@ fn the_last_common_name_counts() {
         (vec![], None),
         (vec![first.clone(), last.clone()], Some("a")),
         (vec![[first.clone(), last.clone()].concat()], Some("a")),
+        (vec![first.clone(), [sequence(&[]), last.clone()].concat()], Some("a")),
         (vec![first.clone(), Vec::new(), last], Some("a")),
         (vec![first, common_name(0x1e, b"\0a")], None),
     ] {
@@ -271,10 +274,13 @@ fn partial_and_malformed_crls_are_rejected() {
     let delta = element(0xa0, &sequence(&[extension(DELTA_INDICATOR, &element(INTEGER, &[1]))]));
     let other_issuer = sequence(&[extension(CERTIFICATE_ISSUER, &sequence(&[]))]);
     let indirect = sequence(&[element(INTEGER, &[7]), year_2000(), other_issuer]);
+    let malformed = sequence(&[sequence(&[]), extension(CERTIFICATE_ISSUER, &sequence(&[]))]);
+    let hidden_issuer = sequence(&[element(INTEGER, &[7]), year_2000(), malformed]);
     let without_time = sequence(&[element(INTEGER, &[8])]);
     for (field, reason) in [
         (delta, "delta"),
         (sequence(&[indirect]), "indirect"),
+        (sequence(&[hidden_issuer]), "damaged"),
         (sequence(&[crl_entry(&[7]), without_time, crl_entry(&[9])]), "damaged"),
     ] {
         let error = read_crl(Some(1), &[field]).unwrap_err().0;
