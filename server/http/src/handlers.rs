@@ -3,7 +3,6 @@
 pub(crate) mod auth;
 pub(crate) mod barriers;
 pub(crate) mod cluster;
-pub(crate) mod common;
 pub(crate) mod counters;
 pub(crate) mod elections;
 pub(crate) mod events;
@@ -18,6 +17,7 @@ pub(crate) mod queues;
 pub(crate) mod semaphores;
 pub(crate) mod services;
 pub(crate) mod sessions;
+pub(crate) mod shared;
 pub(crate) mod snapshot;
 pub(crate) mod topics;
 pub(crate) mod txn;

@@ -9,3 +9,9 @@ pub mod overload;
 pub mod problem;
 pub mod respond;
 pub mod wire;
+
+use coracle_store::Principal;
+
+/// A response extension that requests an audit log entry with this detail and, if set, on behalf of this principal.
+#[derive(Clone)]
+pub struct AuditNote(pub String, pub Option<Principal>);

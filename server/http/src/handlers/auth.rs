@@ -19,8 +19,8 @@ use http::StatusCode;
 use self::resources::{AuthResourceJson, name};
 use crate::handlers::keys::precondition;
 use crate::message::Response;
-use crate::middleware::response_guard::AuditNote;
 use crate::request::call::HttpCall;
+use crate::response::AuditNote;
 use crate::response::problem::{HandlerResult, bad_body};
 use crate::response::respond;
 

@@ -9,9 +9,9 @@ use coracle_recipes::barrier::{Config, Create, Kind, MAX_PARTIES, MAX_TIMEOUT_MS
 use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams};
-use crate::handlers::common::objects::{self, ResourceReader};
 use crate::handlers::latches;
+use crate::handlers::shared::claims::{self, ClaimParams};
+use crate::handlers::shared::objects::{self, ResourceReader};
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body};

@@ -7,9 +7,9 @@ use coracle_app::resources::counter::{self as app, COUNTERS};
 use coracle_recipes::counter::{Add, Counter, MAX, MIN, Set};
 use http::{StatusCode, header};
 
-use crate::handlers::common::objects::{self, ResourceReader};
-use crate::handlers::common::watch;
 use crate::handlers::keys::precondition;
+use crate::handlers::shared::objects::{self, ResourceReader};
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::request::query;

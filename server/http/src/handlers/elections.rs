@@ -10,9 +10,9 @@ use coracle_recipes::election::{Campaign, Candidacy, CandidateRef, ElectionDetai
 use coracle_store::Value;
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams, owner, renewed};
-use crate::handlers::common::objects::ResourceReader;
-use crate::handlers::common::watch;
+use crate::handlers::shared::claims::{self, ClaimParams, owner, renewed};
+use crate::handlers::shared::objects::ResourceReader;
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;

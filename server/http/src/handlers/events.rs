@@ -4,7 +4,7 @@
 use coracle_app::stream::watch::{ResourceFilter, resource_types};
 use coracle_store::auth::Verb;
 
-use crate::handlers::common::watch;
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::response::frame;
 use crate::response::problem::{HandlerResult, bad_query};

@@ -9,7 +9,7 @@ use coracle_recipes::fence::Fence;
 use coracle_store::Revision;
 use http::StatusCode;
 
-use crate::handlers::common::objects::{self, ResourceReader};
+use crate::handlers::shared::objects::{self, ResourceReader};
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};

@@ -10,9 +10,9 @@ use coracle_recipes::group::{GroupSummary, Join, Leave, MAX_MEMBERS, MAX_SLOTS};
 use coracle_store::{Attach, Revision, Value, limits};
 use http::StatusCode;
 
-use crate::handlers::common::objects::ResourceReader;
-use crate::handlers::common::{holds, watch};
 use crate::handlers::sessions;
+use crate::handlers::shared::objects::ResourceReader;
+use crate::handlers::shared::{holds, watch};
 use crate::request::body as bodies;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;

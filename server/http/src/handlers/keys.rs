@@ -14,8 +14,8 @@ use http::{Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 
 use self::conditions::EntityTags;
-use crate::handlers::common::{holds, watch};
 use crate::handlers::sessions;
+use crate::handlers::shared::{holds, watch};
 use crate::request::body::content_type;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};

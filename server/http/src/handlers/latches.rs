@@ -9,7 +9,7 @@ use coracle_recipes::{IDLE_TTL_RANGE_MS, MAX_DECLARED_MEMBERS};
 use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
-use crate::handlers::common::objects::{self, ResourceReader};
+use crate::handlers::shared::objects::{self, ResourceReader};
 use crate::request::call::{HttpCall, check_names};
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body, bad_query};

@@ -11,8 +11,8 @@ use coracle_recipes::lock::{
 use coracle_store::Millis;
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams, note, owner};
-use crate::handlers::common::objects::ResourceReader;
+use crate::handlers::shared::claims::{self, ClaimParams, note, owner};
+use crate::handlers::shared::objects::ResourceReader;
 use crate::request::call::HttpCall;
 use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};

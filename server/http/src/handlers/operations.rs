@@ -15,7 +15,7 @@ use coracle_store::limits;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 use tokio::time::Instant;
 
-use crate::handlers::common::list::{ITEMS_DEFAULT, ITEMS_MAX};
+use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
 use crate::message::{Body, Response};
 use crate::metrics::to_prometheus_text;
 use crate::request::body::JSON_BYTES;
@@ -88,7 +88,7 @@ pub async fn limits(call: HttpCall) -> HandlerResult {
     body.body_items_max = Some(crate::request::json::shape::ITEMS as u64);
     body.transaction_response_bytes_max = Some(limits::TRANSACTION_RESPONSE_BYTES as u64);
     body.transaction_scan_keys_max = Some(limits::TRANSACTION_SCAN_KEYS as u64);
-    body.page_bytes_max = Some(crate::handlers::common::list::PAGE_BYTES as u64);
+    body.page_bytes_max = Some(crate::handlers::shared::list::PAGE_BYTES as u64);
     Ok(respond::json(StatusCode::OK, revision, &body))
 }
 

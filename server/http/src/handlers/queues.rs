@@ -15,8 +15,8 @@ use coracle_recipes::queue::{self, MAX_DURATION, MIN_VISIBILITY, Nack};
 use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
-use crate::handlers::common::claims;
-use crate::handlers::common::objects::ResourceReader;
+use crate::handlers::shared::claims;
+use crate::handlers::shared::objects::ResourceReader;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_query};

@@ -9,8 +9,8 @@ use coracle_app::resources::semaphore::{self as app, SEMAPHORES};
 use coracle_recipes::semaphore::{Acquire, MAX_PERMITS, PermitClaimRef, SemaphoreDetails};
 use http::StatusCode;
 
-use crate::handlers::common::claims::{self, ClaimParams, note, owner};
-use crate::handlers::common::objects::ResourceReader;
+use crate::handlers::shared::claims::{self, ClaimParams, note, owner};
+use crate::handlers::shared::objects::ResourceReader;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body};

@@ -15,8 +15,8 @@ use coracle_recipes::service::{
 use coracle_store::{Attach, ClaimId, Millis, Revision};
 use http::{StatusCode, header};
 
-use crate::handlers::common::holds;
 use crate::handlers::sessions;
+use crate::handlers::shared::holds;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;
 use crate::request::names::NAME_SEGMENT;

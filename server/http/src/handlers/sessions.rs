@@ -17,12 +17,12 @@ use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
 use coracle_store::{Millis, ResourceType, Revision, Selection, SessionId, View, limits, session};
 use http::{StatusCode, header};
 
-use crate::handlers::common::holds::{self, PreparedHold};
-use crate::handlers::common::list::Pagination;
-use crate::handlers::common::watch;
-use crate::middleware::response_guard::AuditNote;
+use crate::handlers::shared::holds::{self, PreparedHold};
+use crate::handlers::shared::list::Pagination;
+use crate::handlers::shared::watch;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::lifetime::ttl_range;
+use crate::response::AuditNote;
 use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
 use crate::response::{frame, legacy, respond, wire};
 

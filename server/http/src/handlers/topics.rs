@@ -15,7 +15,7 @@ use coracle_recipes::topic::{MAX_PER_KEY, Overflow, Retention, TopicDetails, bou
 use coracle_store::Millis;
 use http::StatusCode;
 
-use crate::handlers::common::objects::ResourceReader;
+use crate::handlers::shared::objects::ResourceReader;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_body};

@@ -14,15 +14,12 @@ use crate::message::{Body, Response};
 use crate::middleware::endpoint::HttpEndpoint;
 use crate::middleware::event_source::EVENT_STREAM;
 use crate::request::call::ClientInfo;
+use crate::response::AuditNote;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HttpError, PendingProblem};
 use crate::response::respond::{self, REVISION};
 use crate::routes::router::MethodRoute;
 use crate::state::HttpState;
-
-/// A response extension that requests an audit log entry with this detail and, if set, on behalf of this principal.
-#[derive(Clone)]
-pub struct AuditNote(pub String, pub Option<Principal>);
 
 /// What is kept of a request that was authorized from cached state, in order to check its response.
 pub struct AuthorizedRequest {

@@ -4,7 +4,7 @@
 use coracle_api::Span;
 use coracle_store::limits;
 
-use crate::handlers::common::list::ITEMS_MAX;
+use crate::handlers::shared::list::ITEMS_MAX;
 use crate::request::call::WAIT_MAX;
 
 /// Where a parameter is sent.

@@ -12,7 +12,7 @@ use coracle_store::{Revision, Selection, Timestamp, View};
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::handlers::common::list::Pagination;
+use crate::handlers::shared::list::Pagination;
 use crate::request::call::HttpCall;
 use crate::response::problem::HandlerResult;
 use crate::response::respond;

@@ -9,8 +9,8 @@ use http::StatusCode;
 
 use super::resources;
 use crate::message::Response;
-use crate::middleware::response_guard::AuditNote;
 use crate::request::call::HttpCall;
+use crate::response::AuditNote;
 use crate::response::problem::{HandlerResult, HttpError, PendingProblem};
 use crate::response::respond;
 

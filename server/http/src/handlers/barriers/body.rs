@@ -10,7 +10,7 @@ use coracle_recipes::barrier::{BarrierPassage, Config, Kind, Party};
 use coracle_store::Revision;
 use http::StatusCode;
 
-use crate::handlers::common::claims::ClaimResponse;
+use crate::handlers::shared::claims::ClaimResponse;
 use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::HttpError;

@@ -7,7 +7,7 @@ use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::{Key, Record, Revision};
 use http::StatusCode;
 
-use crate::handlers::common::list::{PAGE_BYTES, Pagination};
+use crate::handlers::shared::list::{PAGE_BYTES, Pagination};
 use crate::message::Response;
 use crate::response::{json, respond};
 

@@ -7,8 +7,8 @@ use coracle_store::{Key, Order, limits};
 use http::{Method, StatusCode};
 
 use super::{body, method_not_allowed};
-use crate::handlers::common::list::{ITEMS_DEFAULT, ITEMS_MAX, Pagination};
-use crate::handlers::common::watch;
+use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX, Pagination};
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::read::ResponseFormat;
 use crate::response::cursor::{self, ListCursor};

@@ -9,8 +9,8 @@ use coracle_recipes::lock::{Config, Hold, LockDetails, LockPosition};
 use coracle_store::{Millis, Revision};
 use http::StatusCode;
 
-use crate::handlers::common::claims::ClaimResponse;
-use crate::handlers::common::objects::SessionValidityField;
+use crate::handlers::shared::claims::ClaimResponse;
+use crate::handlers::shared::objects::SessionValidityField;
 use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::{json, respond, wire};

@@ -11,8 +11,8 @@ use http::StatusCode;
 use serde::{Serialize, Serializer};
 
 use super::{body, receipt};
-use crate::handlers::common::list::Pagination;
-use crate::handlers::common::watch;
+use crate::handlers::shared::list::Pagination;
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};

@@ -9,7 +9,7 @@ use coracle_store::{Attach, Millis, Revision};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
 use super::{body, duration_range, receipt, send};
-use crate::handlers::common::holds;
+use crate::handlers::shared::holds;
 use crate::message::{Body, Response};
 use crate::request::call::HttpCall;
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};

@@ -13,8 +13,8 @@ use coracle_store::{Attach, Millis, Value, limits};
 use http::{HeaderMap, StatusCode, header};
 
 use super::{duration_range, receipt};
-use crate::handlers::common::holds;
 use crate::handlers::keys::escape_key;
+use crate::handlers::shared::holds;
 use crate::message::Response;
 use crate::request::call::{HttpCall, check_name, header_text};
 use crate::request::lifetime::{SessionLifetime, parse_lifetime, ttl_range};

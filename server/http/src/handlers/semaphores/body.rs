@@ -7,8 +7,8 @@ use coracle_recipes::semaphore::{Hold, SemaphoreDetails, SemaphorePosition};
 use coracle_store::Revision;
 use http::StatusCode;
 
-use crate::handlers::common::claims::ClaimResponse;
-use crate::handlers::common::objects::SessionValidityField;
+use crate::handlers::shared::claims::ClaimResponse;
+use crate::handlers::shared::objects::SessionValidityField;
 use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::HttpError;

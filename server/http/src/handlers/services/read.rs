@@ -14,9 +14,9 @@ use http::StatusCode;
 
 use super::parse::filter;
 use super::{ID_SEGMENT, body};
-use crate::handlers::common::list::Pagination;
-use crate::handlers::common::objects::ResourceReader;
-use crate::handlers::common::watch;
+use crate::handlers::shared::list::Pagination;
+use crate::handlers::shared::objects::ResourceReader;
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;

@@ -8,8 +8,8 @@ use coracle_store::Timestamp;
 use http::StatusCode;
 
 use super::{body, stream};
-use crate::handlers::common::list::{ITEMS_DEFAULT, ITEMS_MAX};
-use crate::handlers::common::watch;
+use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX};
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::request::query;

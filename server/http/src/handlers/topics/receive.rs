@@ -9,7 +9,7 @@ use http::StatusCode;
 
 use super::subscriptions::{self, VISIBILITY_MAX, VISIBILITY_MIN};
 use super::{body, receipts};
-use crate::handlers::common::holds::{self, PreparedHold};
+use crate::handlers::shared::holds::{self, PreparedHold};
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;
 use crate::request::read::ResponseFormat;

@@ -10,7 +10,7 @@ use coracle_store::Revision;
 use tokio::time::Instant;
 
 use super::body;
-use crate::handlers::common::watch::StreamParams;
+use crate::handlers::shared::watch::StreamParams;
 use crate::request::call::HttpCall;
 use crate::response::frame::{self, FrameBuffer};
 use crate::response::problem::HandlerResult;

@@ -10,7 +10,7 @@ use http::StatusCode;
 
 use super::messages::{parse_position, subject};
 use super::{body, receipts};
-use crate::handlers::common::list::Pagination;
+use crate::handlers::shared::list::Pagination;
 use crate::request::call::{HttpCall, check_name};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond;

@@ -9,7 +9,7 @@ use coracle_app::{App, AppReply};
 use coracle_store::{Attach, Revision, SessionId, Timestamp, limits};
 use http::StatusCode;
 
-use crate::handlers::common::holds;
+use crate::handlers::shared::holds;
 use crate::message::Response;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};

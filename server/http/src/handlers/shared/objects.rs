@@ -7,8 +7,8 @@ use coracle_store::SessionId;
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::handlers::common::list::Pagination;
-use crate::handlers::common::watch;
+use crate::handlers::shared::list::Pagination;
+use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
