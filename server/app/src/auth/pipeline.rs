@@ -6,7 +6,7 @@
 //! 4. [`ResponseGuard::recheck`] checks the permissions again, and [`ResponseGuard::audit`] logs the outcome.
 //! 5. [`GuardedRequest::stream`] ends a streaming response when access is revoked.
 //!
-//! A protocol supplies the credentials, the permissions and an [`GuardedEndpoint`], and maps the errors to its own format.
+//! A protocol supplies the credentials, the permissions and a [`GuardedEndpoint`], and maps the errors to its own format.
 //! [`authenticate_cached`] and [`is_authorized_by_cache`] are a synchronous shortcut for steps 1 and 2.
 
 use std::borrow::Cow;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coracle_app::ApiError;
 use coracle_app::auth::pipeline::{AuditDetail, GuardedRequest, ResponseGuard};
 use coracle_app::auth::{AuthContext, UsageKind};
-use coracle_store::{Principal, Revision};
+use coracle_store::Revision;
 use futures::StreamExt;
 use http::{HeaderValue, header};
 
