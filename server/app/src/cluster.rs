@@ -37,14 +37,14 @@ pub fn level(app: &App) -> FeatureLevel {
 pub async fn configure(
     app: &App,
     caller: Caller,
-    wishes: PartialSettings,
+    requested: PartialSettings,
 ) -> Result<AppReply<Settings>, ApiError> {
     if caller.basis.is_some() {
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
         AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
     }
     let Caller { principal, guards, idempotency, deadline, .. } = caller;
-    let change = SettingsChange { principal, idempotency, guards, values: wishes };
+    let change = SettingsChange { principal, idempotency, guards, values: requested };
     let replayed = AppReply::of(app.node.configure(change, deadline).await?)?.replayed;
     // Settings have no revision to wait for.
     app.read_barrier(deadline).await.map_err(ApiError::with_unknown_effect)?;
@@ -100,8 +100,8 @@ pub async fn compact(
 impl From<SettingsError> for ApiError {
     fn from(error: SettingsError) -> Self {
         match error {
-            SettingsError::Flags(wishes) => {
-                let flags = flags(&wishes);
+            SettingsError::Flags(requested) => {
+                let flags = flags(&requested);
                 let detail = format!(
                     "all voters run with {flags}, which would override this change; change or remove the flag on every voter, and restart them one at a time"
                 );
@@ -117,14 +117,14 @@ impl From<SettingsError> for ApiError {
 }
 
 /// Formats settings as flags of `coracle serve`.
-fn flags(wishes: &PartialSettings) -> String {
+fn flags(requested: &PartialSettings) -> String {
     let size = |flag: &str, size: Option<u64>| size.map(|size| format!("--{flag} {}", ByteSize(size)));
-    let age = wishes.history_age.map(|age| Span::from_millis_saturating(age.0));
+    let age = requested.history_age.map(|age| Span::from_millis_saturating(age.0));
     let flags = [
-        size("quota", wishes.quota_bytes),
+        size("quota", requested.quota_bytes),
         age.map(|age| format!("--history-age {age}")),
-        wishes.history_count.map(|count| format!("--history-count {count}")),
-        size("history-bytes", wishes.history_bytes),
+        requested.history_count.map(|count| format!("--history-count {count}")),
+        size("history-bytes", requested.history_bytes),
     ];
     flags.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }

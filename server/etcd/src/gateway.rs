@@ -26,7 +26,7 @@ pub const JSON: &str = "application/json";
 
 pub async fn respond(
     app: App,
-    visitor: Arc<ClientIdentity>,
+    identity: Arc<ClientIdentity>,
     method: Option<&'static EtcdMethod>,
     request: Request,
 ) -> Response {
@@ -37,7 +37,7 @@ pub async fn respond(
         response.headers_mut().insert(header::ALLOW, HeaderValue::from_static("POST"));
         return response;
     }
-    let incoming = IncomingCall::new(app.clone(), visitor, method, MessageEncoding::Json, request.headers());
+    let incoming = IncomingCall::new(app.clone(), identity, method, MessageEncoding::Json, request.headers());
     match incoming.serve(JsonCallBody(app, request.into_body())).await {
         Ok(CallResponse::Unary(answer)) => full_response(StatusCode::OK, JSON, answer),
         Ok(CallResponse::Stream(responses)) => stream_response(responses),

@@ -25,13 +25,13 @@ use crate::wire::MESSAGE_BYTES;
 
 pub async fn respond(
     app: App,
-    visitor: Arc<ClientIdentity>,
+    identity: Arc<ClientIdentity>,
     method: Option<&'static EtcdMethod>,
     request: Request,
 ) -> Response {
     let unknown = || Status::unimplemented(format!("unknown method {}", request.uri().path()));
     let serving = method.ok_or_else(unknown).map(|method| {
-        (IncomingCall::new(app.clone(), visitor, method, MessageEncoding::Protobuf, request.headers()), app)
+        (IncomingCall::new(app.clone(), identity, method, MessageEncoding::Protobuf, request.headers()), app)
     });
     let mut grpc = Grpc::new(RawCodec)
         .accept_compressed(CompressionEncoding::Gzip)

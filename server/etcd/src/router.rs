@@ -101,23 +101,23 @@ impl EtcdRoute {
     pub fn respond<B>(
         self,
         app: App,
-        visitor: Arc<ClientIdentity>,
+        identity: Arc<ClientIdentity>,
         request: Request<B>,
     ) -> impl Future<Output = Response> + use<B>
     where
         B: http_body::Body<Data = Bytes, Error = Box<dyn Error + Send + Sync>> + Send + 'static,
     {
         let request = request.map(|body| MeteredBody::new(&app, body.boxed_unsync()));
-        self.serve(app, visitor, request)
+        self.serve(app, identity, request)
     }
 
-    async fn serve(self, app: App, visitor: Arc<ClientIdentity>, request: Request<MeteredBody>) -> Response {
+    async fn serve(self, app: App, identity: Arc<ClientIdentity>, request: Request<MeteredBody>) -> Response {
         // The decoded body counts against `--max-unsent` until the response is ready.
         let _load = request.body().reservation.clone();
         match self.0 {
-            EtcdApi::Grpc(method) => grpc::respond(app, visitor, method, request).await,
-            EtcdApi::Json(method) => Box::pin(gateway::respond(app, visitor, method, request)).await,
-            EtcdApi::V2(route) => Box::pin(route.respond(app, visitor, request)).await,
+            EtcdApi::Grpc(method) => grpc::respond(app, identity, method, request).await,
+            EtcdApi::Json(method) => Box::pin(gateway::respond(app, identity, method, request)).await,
+            EtcdApi::V2(route) => Box::pin(route.respond(app, identity, request)).await,
             EtcdApi::Health => Box::pin(health::health(&app, request.uri())).await,
             EtcdApi::Check(_) => Box::pin(health::single_check(&app, request.uri())).await,
         }

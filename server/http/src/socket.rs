@@ -136,7 +136,7 @@ impl ClientSocket {
             if probing.max_outage == before {
                 Ok(())
             } else {
-                kernel::set_patience(&socket, probing.max_outage)
+                kernel::set_user_timeout(&socket, probing.max_outage)
             }
         };
         if let Err(error) = tell() {

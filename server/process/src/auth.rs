@@ -33,9 +33,9 @@ const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Starts applying requests, and warns about ports without authentication. Call this before accepting clients.
 pub fn start(app: &App, node: &Node, tasks: &mut JoinSet<()>) {
-    let is_founding =
-        AdminTokenRequest::read(&app.config.data).is_ok_and(|it| it.is_some_and(|it| it.is_founding));
-    app.auth.is_enabling.store(is_founding, Ordering::Relaxed);
+    let is_bootstrap =
+        AdminTokenRequest::read(&app.config.data).is_ok_and(|it| it.is_some_and(|it| it.is_bootstrap));
+    app.auth.is_enabling.store(is_bootstrap, Ordering::Relaxed);
     exposure::exposed_ports(app)
         .filter(|port| !port.depends_on_state)
         .for_each(|port| warn_unauthenticated(&port));
@@ -102,21 +102,21 @@ async fn poll_requests(app: App, node: Node) {
 async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> Result<(), String> {
     node.read_barrier(app.deadline()).await.map_err(|why| why.to_string())?;
     // An initial member may start after clients have begun to use the cluster.
-    let is_wanted = !request.is_founding || app.revision().0 == 0;
+    let is_wanted = !request.is_bootstrap || app.revision().0 == 0;
     if is_wanted {
         let digest = request.digest.ok_or_else(|| {
             format!("waiting for the initial member {} to install it", token_generator(node))
         })?;
-        match admin::install_admin(app, digest.into(), request.is_founding).await {
+        match admin::install_admin(app, digest.into(), request.is_bootstrap).await {
             Ok(done) => audit(app, request, done.revision),
-            Err(error) if error.code == Code::AlreadyExists && request.is_founding => {}
+            Err(error) if error.code == Code::AlreadyExists && request.is_bootstrap => {}
             Err(error) if error.code == Code::NotImplemented => {
                 return Err("every member must be running this version, without --hold-level".to_owned());
             }
             Err(error) => return Err(error.detail.clone()),
         }
     }
-    if request.is_founding {
+    if request.is_bootstrap {
         // If another member's proposal won, this node may get its own rejection before it has applied the winning
         // entry.
         node.read_barrier(app.deadline()).await.map_err(|why| why.to_string())?;
@@ -127,7 +127,7 @@ async fn apply_request(app: &App, node: &Node, request: &AdminTokenRequest) -> R
         );
     }
     app.auth.is_enabling.store(false, Ordering::Relaxed);
-    if request.is_founding {
+    if request.is_bootstrap {
         exposure::exposed_ports(app)
             .filter(|port| port.depends_on_state)
             .for_each(|port| warn_unauthenticated(&port));
@@ -141,7 +141,7 @@ fn token_generator(node: &Node) -> String {
 }
 
 fn audit(app: &App, request: &AdminTokenRequest, revision: coracle_store::Revision) {
-    let what = if request.is_founding { "serve --admin-token-file" } else { "token rescue" };
+    let what = if request.is_bootstrap { "serve --admin-token-file" } else { "token rescue" };
     let who = format!("node:{}", app.config.name);
     app.audit(None, &who, what, "closed, with the role and token admin", AuditOutcome::Succeeded(revision));
 }

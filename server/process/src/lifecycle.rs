@@ -281,7 +281,7 @@ fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
         is_grpc: route.is_grpc(),
         reject_host: coracle_etcd::reject_host,
         waits: route.waits(),
-        handle: Box::new(move |app, visitor, request| Box::pin(route.respond(app, visitor, request))),
+        handle: Box::new(move |app, identity, request| Box::pin(route.respond(app, identity, request))),
     })
 }
 
@@ -308,10 +308,10 @@ fn options(config: &Config, member: Member, start: StartMode) -> Options {
 /// Warns if the quota needs more memory than there is. The process would be killed long before the quota rejects a
 /// write.
 fn check_quota(config: &Config, node: &Node) {
-    let wishes = config.is_given("quota");
-    let quota = if wishes { config.quota.0 } else { node.status().settings.quota_bytes };
+    let is_configured = config.is_given("quota");
+    let quota = if is_configured { config.quota.0 } else { node.status().settings.quota_bytes };
     let available = memory::available();
-    let is_new = node.status().revision.0 == 0 && !wishes;
+    let is_new = node.status().revision.0 == 0 && !is_configured;
     if !is_new && !memory::fits(quota, available) {
         tracing::warn!(
             quota,

@@ -112,18 +112,18 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
 
 /// Makes the requested change on the leader, unless the flags of all voters would revert it.
 pub async fn change_on_leader(node: &NodeInner, change: SettingsChange, deadline: Instant) -> PeerResponse {
-    let SettingsChange { principal, idempotency, guards, values: wishes } = change;
+    let SettingsChange { principal, idempotency, guards, values: requested } = change;
     let flags = collect_flags(node, node.timing.with_round_trips(TICK, 2)).await.common;
     let guard = match lock_settings(node, deadline).await {
         Ok(guard) => guard,
         Err(cause) => return PeerResponse::Failed(PeerFailure::from(&cause)),
     };
     let present = node.shared.read().store.settings().clone();
-    let opposed = flags.differing_from(&wishes.apply_to(&flags.apply_to(&present)));
+    let opposed = flags.differing_from(&requested.apply_to(&flags.apply_to(&present)));
     if opposed != PartialSettings::default() {
         return PeerResponse::Settings(opposed);
     }
-    let action = Action::Configure(wishes.apply_to(&present));
+    let action = Action::Configure(requested.apply_to(&present));
     let command = Command { principal, idempotency, guards, action };
     match propose(node, guard, &command, deadline).await {
         Ok(reply) => PeerResponse::Reply(reply),

@@ -60,14 +60,14 @@ impl ForeignClusters {
     /// happens if it is `at_home`: it has data or has met another member.
     pub fn handle_rejection(&self, by: NodeId, reject: &RejectReason, at_home: bool) -> Option<String> {
         let (initial_members, is_restored) = match reject {
-            RejectReason::ForeignCluster { founders: initial_members, .. } => {
+            RejectReason::ForeignCluster { initial_members, .. } => {
                 (initial_members.as_deref(), false)
             }
             RejectReason::Restored(restored) => (Some(&*restored.initial_cluster), true),
             _ => return None,
         };
         // Both reasons count as one.
-        let reject = &RejectReason::ForeignCluster { theirs: 0, founders: None };
+        let reject = &RejectReason::ForeignCluster { theirs: 0, initial_members: None };
         let is_news = self.should_log(by, reject);
         let has_same_list =
             initial_members.is_some_and(|theirs| theirs.is_empty() || theirs == self.initial_cluster());
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn initial_member_stops_only_if_all_others_reject_it() {
         let foreign_clusters = initial_member();
-        let reject = RejectReason::ForeignCluster { theirs: 8, founders: None };
+        let reject = RejectReason::ForeignCluster { theirs: 8, initial_members: None };
         assert_eq!(foreign_clusters.handle_rejection(2, &reject, false), None);
         assert_eq!(foreign_clusters.handle_rejection(2, &reject, false), None, "one of two");
         assert!(foreign_clusters.should_log(3, &RejectReason::WrongNode { theirs: 4 }));

@@ -67,10 +67,10 @@ impl<T> ObjectReader<T> {
         &'static self,
         name: Option<String>,
         prefix: String,
-        say: fn(&str, T) -> B,
+        render: fn(&str, T) -> B,
     ) -> ObjectLister<impl ListNames, impl ReadObject<B>> {
         let all = move |view: View<'_>, after: Option<&str>, limit| (self.names)(view, &prefix, after, limit);
-        let show = move |view: View<'_>, name: &str| self.read_for_list(view, name).map(|it| say(name, it));
+        let show = move |view: View<'_>, name: &str| self.read_for_list(view, name).map(|it| render(name, it));
         ObjectLister {
             names: one_or(name, all),
             read: show,

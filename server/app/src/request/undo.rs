@@ -38,7 +38,7 @@ pub enum Undo {
     /// A stream no longer keeps its session alive. With `closes`, the session ends unless another stream keeps it.
     ReleaseSession {
         step: ClaimStep,
-        asker: Requester,
+        requester: Requester,
         session: SessionId,
         closes: bool,
     },
@@ -64,7 +64,7 @@ impl Undo {
                     claim(ClaimStep::Abandon, requester, resource, Some(release.encode()))
                 })
                 .collect(),
-            Self::ReleaseSession { step, asker: requester, session, closes } => {
+            Self::ReleaseSession { step, requester, session, closes } => {
                 vec![claim(
                     step,
                     requester,

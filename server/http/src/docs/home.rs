@@ -37,7 +37,7 @@ pub async fn show(call: HttpCall) -> HandlerResult {
         RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
     let is_known = || {
         call.state
-            .authenticate_cached(&call.client.visitor, &credentials)
+            .authenticate_cached(&call.client.identity, &credentials)
             .is_some_and(|auth| !auth.is_anonymous())
     };
     let (state, rows) = if !call.state.requires_authentication() || is_known() {

@@ -59,13 +59,13 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
         ));
     }
     let caller = call.write_caller(&bytes)?;
-    let wishes = PartialSettings {
+    let requested = PartialSettings {
         quota_bytes: body.quota_bytes,
         history_age: body.history_age.map(|age| Millis(age.as_millis())),
         history_count: body.history_count,
         history_bytes: body.history_bytes,
     };
-    let done = app::configure(&call.state, caller, wishes).await?;
+    let done = app::configure(&call.state, caller, requested).await?;
     Ok(respond::write_result(&done, StatusCode::OK, &settings(&done.outcome)))
 }
 

@@ -167,14 +167,14 @@ impl ClientConnection {
         };
         let from = stream.tcp().peer_addr().ok().map(|address| address.ip().to_canonical());
         let (names, common) = (stream.alternative_names(), stream.common_name());
-        let visitor =
+        let identity =
             Arc::new(ClientIdentity::new(from, &names, common.as_deref(), self.state.config.tls_client_cn));
         let reached = stream.tcp().local_addr().ok().map(|address| address.ip().to_canonical());
         let secure = self.acceptor.is_tls();
         let revoked = OptionFuture::from(self.acceptor.revocation(&stream));
         let socket = ClientSocket::new(stream, multiplexed);
         let client = Arc::new(ClientInfo {
-            visitor,
+            identity,
             secure,
             local_ip: reached,
             host: OnceLock::new(),

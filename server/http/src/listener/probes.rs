@@ -129,8 +129,8 @@ async fn etcd_check(state: &HttpState, request: Request) -> Response {
     let Some(delegation) = (state.delegate)(&request) else {
         return plain(StatusCode::NOT_FOUND, TEXT, "no such check\n".to_owned());
     };
-    let visitor = Arc::new(ClientIdentity::new(None, &[], None, false));
-    let (head, body) = (delegation.handle)(state.app.clone(), visitor, request).await.into_parts();
+    let identity = Arc::new(ClientIdentity::new(None, &[], None, false));
+    let (head, body) = (delegation.handle)(state.app.clone(), identity, request).await.into_parts();
     Response::from_parts(head, body.collect().await.map_or(Body::Empty, |body| body.to_bytes().into()))
 }
 

@@ -46,7 +46,7 @@ pub fn start(mut call: HttpCall, route: &'static MethodRoute) -> (HandlerFuture,
         let permissions = || required_permissions(&call, route).ok();
         pipeline::is_authorized_by_cache(&call.state, auth, permissions, || route.is_limit_exempt())
     };
-    match pipeline::authenticate_cached(&call.state, &call.client.visitor, &endpoint, &credentials) {
+    match pipeline::authenticate_cached(&call.state, &call.client.identity, &endpoint, &credentials) {
         // Routes that need a linearizable policy read or give up their slot are all audited.
         Some(auth) if !route.is_audited(&call.state) && is_authorized(&auth) => {
             // The target is needed only to audit rejections of authenticated clients.
@@ -64,7 +64,7 @@ async fn run_guarded(
     auth: Result<AuthContext, RequestCredentials>,
 ) -> HandlerResult {
     let endpoint = HttpEndpoint { route, target: call.uri.path_and_query().cloned() };
-    let mut request = GuardedRequest::new(call.state.app.clone(), call.client.visitor.clone(), endpoint);
+    let mut request = GuardedRequest::new(call.state.app.clone(), call.client.identity.clone(), endpoint);
     let audit_detail = route.is_audited(&call.state).then(AuditDetail::default);
     let mut guard = ResponseGuard { request: request.clone(), audit_detail };
     let authorized = authorize(&mut call, &mut request, auth).await;

@@ -38,7 +38,7 @@ impl AuthorizedRequest {
         if is_plain {
             return response;
         }
-        let (app, identity) = (state.app.clone(), client.visitor.clone());
+        let (app, identity) = (state.app.clone(), client.identity.clone());
         let request = GuardedRequest { app, identity, auth, endpoint, is_unauthenticated: false };
         finish(ResponseGuard { request, audit_detail: None }, response)
     }

@@ -150,7 +150,7 @@ async fn delegated(
     }
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
     let answer = match if delegation.is_grpc { Ok(()) } else { check(state, &request, client) } {
-        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.visitor.clone(), request)),
+        Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
         Err(error) if error.0.code == Code::HostNotAllowed => {
             Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
         }

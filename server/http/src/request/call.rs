@@ -43,7 +43,7 @@ pub type HandlerFuture = Pin<Box<dyn Future<Output = HandlerResult> + Send>>;
 /// Information about the client, shared by all requests on its connection.
 #[derive(Debug, Clone)]
 pub struct ClientInfo {
-    pub visitor: Arc<ClientIdentity>,
+    pub identity: Arc<ClientIdentity>,
     /// Whether the connection uses TLS.
     pub secure: bool,
     /// The local address that the client connected to.
@@ -58,7 +58,7 @@ impl ClientInfo {
     #[cfg(test)]
     pub fn anonymous() -> Self {
         Self {
-            visitor: Arc::new(ClientIdentity::new(None, &[], None, false)),
+            identity: Arc::new(ClientIdentity::new(None, &[], None, false)),
             secure: false,
             local_ip: None,
             host: OnceLock::new(),
@@ -121,7 +121,7 @@ impl HttpCall {
             implied_guards: Vec::new(),
             body: Some(body),
             body_reservation: None,
-            auth: client.visitor.anonymous_context(),
+            auth: client.identity.anonymous_context(),
             client,
             received,
             deadline,

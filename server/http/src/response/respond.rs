@@ -50,11 +50,11 @@ pub fn defer(answer: impl Future<Output = HandlerResult> + Send + 'static) -> Re
 /// Converts a result to a response, immediately or as a deferred response.
 pub fn from_deferred<T: Send + 'static>(
     deferred: Deferred<T>,
-    say: impl FnOnce(T) -> Response + Send + 'static,
+    render: impl FnOnce(T) -> Response + Send + 'static,
 ) -> Response {
     match deferred {
-        Deferred::Ready(answer) => say(answer),
-        Deferred::Pending(answer) => defer(async move { Ok(say(answer.await?)) }),
+        Deferred::Ready(answer) => render(answer),
+        Deferred::Pending(answer) => defer(async move { Ok(render(answer.await?)) }),
     }
 }
 

@@ -39,7 +39,7 @@ pub fn is_closed(tcp: &TcpStream) -> bool {
 
 /// Sets the longest outage that a probed connection survives (`TCP_USER_TIMEOUT`). It overrides the probe count; see
 /// tcp(7).
-pub fn set_patience(socket: &Socket, outage: Option<Duration>) -> io::Result<()> {
+pub fn set_user_timeout(socket: &Socket, outage: Option<Duration>) -> io::Result<()> {
     socket.set_tcp_user_timeout(outage)
 }
 

@@ -22,7 +22,7 @@ pub fn is_closed(tcp: &TcpStream) -> bool {
 }
 
 /// Sets the longest outage that a probed connection survives, as a number of probes at one per second.
-pub fn set_patience(socket: &Socket, outage: Option<Duration>) -> io::Result<()> {
+pub fn set_user_timeout(socket: &Socket, outage: Option<Duration>) -> io::Result<()> {
     if !socket.keepalive()? {
         return Ok(());
     }
@@ -49,7 +49,7 @@ mod tests {
             let (tcp, _) = listener.accept().await.unwrap();
             let socket = SockRef::from(&tcp);
             socket.set_keepalive(true).unwrap();
-            set_patience(&socket, Some(Duration::from_secs(30))).unwrap();
+            set_user_timeout(&socket, Some(Duration::from_secs(30))).unwrap();
             assert_eq!(socket.tcp_keepalive_retries().unwrap(), 30);
             client.write_all(unread.as_bytes()).await.unwrap();
             assert!(!is_closed(&tcp) && other_end(&tcp).is_err());

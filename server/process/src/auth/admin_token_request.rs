@@ -17,7 +17,7 @@ pub const FILE: &str = "ADMIN";
 #[serde(deny_unknown_fields)]
 pub struct AdminTokenRequest {
     /// The request applies only to an unused cluster. Until the node knows whether that is so, it admits no client.
-    pub is_founding: bool,
+    pub is_bootstrap: bool,
     /// The token's hash. `None` on an initial member that leaves the token to another member.
     pub digest: Option<[u8; 32]>,
     /// This node generated the token.
@@ -88,7 +88,7 @@ pub fn request_admin_token(data: &Path, token: &Secret) -> Result<(), String> {
     }
     NodeIdentity::read(data)?;
     let request =
-        AdminTokenRequest { is_founding: false, digest: Some(*admin::digest(token)), is_drawn: false };
+        AdminTokenRequest { is_bootstrap: false, digest: Some(*admin::digest(token)), is_drawn: false };
     request.write(data, Some(owner)).map_err(failed)
 }
 

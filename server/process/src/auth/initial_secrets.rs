@@ -68,7 +68,7 @@ pub fn write_bootstrap_request(data_dir: &DataDirState, config: &Config) -> Resu
     let before = AdminTokenRequest::read(data).ok().flatten();
     let is_drawn = generated.is_some() || before.is_some_and(|it| it.is_drawn && it.digest == digest);
     create_data_dir(config, file, "admin.token")?;
-    AdminTokenRequest { is_founding: true, digest, is_drawn }
+    AdminTokenRequest { is_bootstrap: true, digest, is_drawn }
         .write(data, None)
         .map_err(|error| write_error(data, &error))?;
     generated.map_or(Ok(()), |token| {

@@ -162,7 +162,7 @@ impl Hello {
     pub(crate) fn check(&self, us: &LocalInfo) -> Result<(), RejectReason> {
         if self.cluster != us.cluster || self.epoch.zip(us.epoch).is_some_and(|(theirs, ours)| theirs != ours)
         {
-            return Err(RejectReason::ForeignCluster { theirs: us.cluster, founders: None });
+            return Err(RejectReason::ForeignCluster { theirs: us.cluster, initial_members: None });
         }
         if self.to != us.id {
             return Err(RejectReason::WrongNode { theirs: us.id });

@@ -84,7 +84,7 @@ impl InboundHandshake {
                     return Ok(Err(RejectReason::Restored(Box::new(restored))));
                 }
                 let initial_members = Some(self.local().initial_cluster());
-                return Ok(Err(RejectReason::ForeignCluster { theirs, founders: initial_members }));
+                return Ok(Err(RejectReason::ForeignCluster { theirs, initial_members }));
             }
             Err(reject) => return Ok(Err(reject)),
             Ok(()) => {}

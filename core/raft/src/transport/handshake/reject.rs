@@ -20,7 +20,7 @@ pub(crate) const FALLBACK: u64 = 1;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RejectReason {
     /// The peer belongs to another cluster. Its `--initial-cluster` is included, unless it runs an older version.
-    ForeignCluster { theirs: u128, founders: Option<String> },
+    ForeignCluster { theirs: u128, initial_members: Option<String> },
     /// A different node listens at the dialed address.
     WrongNode { theirs: NodeId },
     /// The dialling node was removed from the cluster; its id is never accepted again.
@@ -73,7 +73,7 @@ impl RejectReason {
 
     pub(super) fn put_body(&self, out: &mut Vec<u8>) {
         match self {
-            Self::ForeignCluster { theirs, founders: None } => {
+            Self::ForeignCluster { theirs, initial_members: None } => {
                 out.put_u8(1);
                 out.put_u128_le(*theirs);
             }
@@ -94,7 +94,7 @@ impl RejectReason {
                 out.put_u8(6);
                 put_text(out, at);
             }
-            Self::ForeignCluster { theirs, founders: Some(initial_members) } => {
+            Self::ForeignCluster { theirs, initial_members: Some(initial_members) } => {
                 out.put_u8(7);
                 out.put_u128_le(*theirs);
                 put_text(out, initial_members);
@@ -116,13 +116,13 @@ impl RejectReason {
     pub(crate) fn read(body: &[u8]) -> Result<Self, Malformed> {
         let mut input = Input(body);
         let reject = match input.u8()? {
-            1 => Self::ForeignCluster { theirs: input.u128()?, founders: None },
+            1 => Self::ForeignCluster { theirs: input.u128()?, initial_members: None },
             2 => Self::WrongNode { theirs: input.u64()? },
             3 => Self::Removed,
             4 => Self::RolledBack { seen: input.u64()? },
             5 => Self::NewerProtocol { speaks: u16::from_le_bytes([input.u8()?, input.u8()?]) },
             6 => Self::DuplicateProcess { at: text(&mut input)? },
-            7 => Self::ForeignCluster { theirs: input.u128()?, founders: Some(text(&mut input)?) },
+            7 => Self::ForeignCluster { theirs: input.u128()?, initial_members: Some(text(&mut input)?) },
             8 => Self::Restored(Box::new(RestoredCluster {
                 cluster: input.u128()?,
                 root: LineageRoot { cluster: input.u128()?, incarnation: incarnation(&mut input)? },
@@ -183,8 +183,8 @@ mod tests {
         fn rejections_round_trip(n: u128, text in "[ -~]{0,800}") {
             #[allow(clippy::cast_possible_truncation, reason = "any number will do")]
             for reject in [
-                RejectReason::ForeignCluster { theirs: n, founders: None },
-                RejectReason::ForeignCluster { theirs: n, founders: Some(text.clone()) },
+                RejectReason::ForeignCluster { theirs: n, initial_members: None },
+                RejectReason::ForeignCluster { theirs: n, initial_members: Some(text.clone()) },
                 RejectReason::WrongNode { theirs: n as u64 },
                 RejectReason::Removed,
                 RejectReason::RolledBack { seen: n as u64 },

@@ -92,7 +92,7 @@ impl RestoredCluster {
             ),
             ClusterRelation::Unknown => self.initial_cluster.clone(),
         };
-        RejectReason::ForeignCluster { theirs: self.cluster, founders: Some(initial_members) }
+        RejectReason::ForeignCluster { theirs: self.cluster, initial_members: Some(initial_members) }
     }
 }
 

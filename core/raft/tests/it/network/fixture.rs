@@ -94,7 +94,7 @@ impl LocalNode for Myself {
     }
 
     fn initial_cluster(&self) -> String {
-        format!("founders of {}", self.cluster)
+        format!("initial_members of {}", self.cluster)
     }
 
     fn on_foreign_dial(&self, _: &Hello, _: std::net::IpAddr) {}

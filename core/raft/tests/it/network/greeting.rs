@@ -35,7 +35,7 @@ async fn peers_of_one_cluster_talk() {
 async fn a_foreign_cluster_is_refused_and_told() {
     let stranger = Myself::of_cluster(1, 7);
     let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
-    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, founders: None };
+    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, initial_members: None };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(stranger.refusals(), [(2, reject)]);
     assert!(pair.node.requests.lock().unwrap().is_empty());
@@ -45,8 +45,8 @@ async fn a_foreign_cluster_is_refused_and_told() {
     let stranger = Myself::of_cluster(1, 7);
     stranger.process.store(1, Ordering::SeqCst);
     let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
-    let founders = Some(format!("founders of {CLUSTER}"));
-    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, founders };
+    let initial_members = Some(format!("initial_members of {CLUSTER}"));
+    let reject = RejectReason::ForeignCluster { theirs: CLUSTER, initial_members };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(stranger.refusals(), [(2, reject)]);
 }

@@ -92,12 +92,12 @@ impl MessageSelector {
     /// A lister for these messages. `say` converts each one.
     pub fn lister<B: 'static>(
         &self,
-        say: fn(MessageHandle) -> B,
+        render: fn(MessageHandle) -> B,
     ) -> ObjectLister<impl ListNames + 'static, impl ReadObject<B> + 'static> {
         let queue = self.queue.clone();
         let show = move |view: View<'_>, position: &str| {
             let id = MessageId::from_end(&unhex(position))?;
-            queue::find(view, &queue, id).map(say)
+            queue::find(view, &queue, id).map(render)
         };
         ObjectLister { names: self.positions(), read: show, scanned_recipe: None }
     }

@@ -118,13 +118,13 @@ pub fn instances<B>(
     name: String,
     id: Option<String>,
     filter: Filter,
-    say: fn(&str, &service::Instance) -> B,
+    render: fn(&str, &service::Instance) -> B,
 ) -> ObjectLister<impl ListNames, impl ReadObject<B>> {
     let of = name.clone();
     let ids = move |view: View<'_>, after: Option<&str>, limit| service::ids(view, &of, after, limit);
     let show = move |view: View<'_>, id: &str| {
         let instance = service::instance(view, &name, id)?;
-        filter.admits(&instance).then(|| say(id, &instance))
+        filter.admits(&instance).then(|| render(id, &instance))
     };
     ObjectLister { names: one_or(id, ids), read: show, scanned_recipe: None }
 }

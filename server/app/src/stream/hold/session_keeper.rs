@@ -36,7 +36,7 @@ impl SessionKeeper {
     pub fn set_on_drop(&mut self, step: ClaimStep, closes: bool) {
         let session = self.session;
         self.on_drop.arm(match self.requester {
-            Some(requester) => Some(Undo::ReleaseSession { step, asker: requester, session, closes }),
+            Some(requester) => Some(Undo::ReleaseSession { step, requester, session, closes }),
             None => closes.then_some(Undo::Close(session)),
         });
     }

@@ -41,7 +41,7 @@ pub async fn me(mut call: HttpCall) -> HandlerResult {
 pub async fn login(mut call: HttpCall) -> HandlerResult {
     let api::Login { user, password } = call.secret_json(LOGIN_EXAMPLE).await?;
     call.query.finish()?;
-    let done = admin::login(&call.state, &call.client.visitor, &user, &password).await;
+    let done = admin::login(&call.state, &call.client.identity, &user, &password).await;
     let answer = done.map(|done| {
         let body = api::LoggedIn { token: done.outcome.clone(), valid_for: call.state.config.login_ttl };
         respond::write_result(&done, StatusCode::OK, &body)
@@ -54,7 +54,7 @@ pub async fn password(mut call: HttpCall) -> HandlerResult {
     let api::PasswordChange { user, password, new_password } = call.secret_json(PASSWORD_EXAMPLE).await?;
     call.query.finish()?;
     let done =
-        admin::change_password(&call.state, &call.client.visitor, &user, [&password, &new_password]).await;
+        admin::change_password(&call.state, &call.client.identity, &user, [&password, &new_password]).await;
     let answer = done.and_then(|done| {
         Ok(respond::write_result(
             &done,
@@ -72,7 +72,7 @@ fn attribute_to_user(call: &HttpCall, user: &str, answer: HandlerResult) -> Resp
     let is_of_user =
         response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.code).is_some());
     let who = is_of_user
-        .then(|| call.state.claimed_principal(&call.client.visitor, &RequestCredentials::password(user, "")));
+        .then(|| call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, "")));
     response.extensions_mut().insert(AuditNote(String::new(), who));
     response
 }
