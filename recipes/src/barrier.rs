@@ -22,6 +22,7 @@
 //! The state transitions are in [`lifecycle`].
 
 mod admission;
+mod apply;
 mod lifecycle;
 mod operation;
 mod state;
@@ -29,21 +30,20 @@ mod state;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coracle_store::command::Attach;
-use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, ClaimedResource, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType,
-    Revision, Selection, SessionId, Timestamp, Txn, View,
+    Cause, ClaimedResource, Event, Key, Millis, Record, ResourceType, Revision, Selection, SessionId,
+    Timestamp, Txn, View,
 };
 
+use crate::EventDescription;
 use crate::common::{declared_members, idle_ttl, incremental, names};
-use crate::{EventDescription, check_bounds};
+pub(crate) use apply::apply;
 use lifecycle::BarrierHandle;
 pub use operation::{
     BarrierPassage, BreakReason, Config, Create, Enter, Kind, Operation, Outcome, PartyPosition, PartyRef,
     Rejection,
 };
-use state::{PartyStage, State};
+use state::State;
 
 /// The configuration and state of a barrier.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,24 +127,24 @@ pub fn names(view: View<'_>, prefix: &str, after: Option<&str>, limit: usize) ->
     names::list(view, RESOURCE_TYPE, prefix, after, limit)
 }
 
-/// Returns the state of a waiting party. `told` is the position last reported to it. A cyclic barrier needs that
+/// Returns the state of a waiting party. `reported` is the position last reported to it. A cyclic barrier needs that
 /// because it deletes a party's record when the generation ends; a double barrier uses only the stored record.
 #[must_use]
-pub fn poll(view: View<'_>, name: &str, id: &str, told: &PartyPosition) -> PartyState {
+pub fn poll(view: View<'_>, name: &str, id: &str, reported: &PartyPosition) -> PartyState {
     let handle = BarrierHandle::new(name);
     let Some(config) = handle.config(view) else {
-        return PartyState::Granted(Err((told.generation.unwrap_or_default(), BreakReason::Deleted)));
+        return PartyState::Granted(Err((reported.generation.unwrap_or_default(), BreakReason::Deleted)));
     };
-    match (handle.find(view, id), told.generation) {
+    match (handle.find(view, id), reported.generation) {
         (Some((_, party, session)), _) => handle.party_state(view, config, id, session, &party),
         (None, Some(generation)) if config.kind == Kind::Cyclic => {
             match handle.state(view).outcome_of(generation) {
                 None => PartyState::Gone,
                 Some(Ok(())) => PartyState::Granted(Ok(BarrierPassage {
                     id: id.into(),
-                    session: told.session,
+                    session: reported.session,
                     generation,
-                    index: Some(told.position - 1),
+                    index: Some(reported.position - 1),
                 })),
                 Some(Err(reason)) => PartyState::Granted(Err((generation, reason))),
             }
@@ -206,56 +206,15 @@ pub fn is_open_after(event: &Event) -> bool {
     event.record.as_deref().is_some_and(|record| lifecycle::decoded::<State>(record).open)
 }
 
-pub(crate) fn apply(
-    txn: &mut Txn<'_>,
-    _: &Principal,
-    operation: Operation,
-) -> Result<Outcome, StoreRejection> {
-    match operation {
-        Operation::Create(create) => create_barrier(txn, &create),
-        Operation::Enter(enter) => enter_barrier(txn, enter),
-        Operation::Leave(claim) => leave(txn, &claim),
-        Operation::Withdraw(claim) => {
-            let handle = BarrierHandle::new(&claim.barrier);
-            if let (Some(config), Some((stage, party, session))) =
-                (handle.config(txn.view()), handle.find(txn.view(), &claim.id))
-                && stage == PartyStage::Waiting
-                && (claim.session.is_none() || claim.session == session)
-            {
-                handle.withdraw(txn, config, &claim.id, &party);
-            }
-            Ok(Outcome::Withdrawn)
-        }
-        Operation::SetGate(name, open) => set_gate(txn, &name, open),
-        Operation::Delete(name) => {
-            let handle = BarrierHandle::new(&name);
-            handle.config(txn.view()).ok_or(Rejection::NotFound)?;
-            handle.clear(txn);
-            Ok(Outcome::Deleted)
-        }
-        Operation::DeleteByPrefix(named) => {
-            let forget = |txn: &mut Txn<'_>, name: &str| {
-                let handle = BarrierHandle::new(name);
-                handle.config(txn.view())?;
-                let keys =
-                    txn.view().with_prefix(handle.object_prefix()).take(incremental::batch_size(txn)).count();
-                handle.clear(txn);
-                Some(keys)
-            };
-            incremental::delete_by_prefix(txn, RESOURCE_TYPE, &named, forget).map(Outcome::DeletedByPrefix)
-        }
-    }
-}
-
 /// Updates the barriers after the store has deleted the parties of ended sessions.
 pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], _: Cause) {
-    let mut rooms: BTreeMap<String, Vec<&(Key, Arc<Record>)>> = BTreeMap::new();
+    let mut barriers: BTreeMap<String, Vec<&(Key, Arc<Record>)>> = BTreeMap::new();
     for it in gone {
         if let Some((name, _)) = names::split(it.0.name()) {
-            rooms.entry(name).or_default().push(it);
+            barriers.entry(name).or_default().push(it);
         }
     }
-    for (name, gone) in rooms {
+    for (name, gone) in barriers {
         BarrierHandle::new(&name).on_sessions_ended(txn, &gone);
     }
 }
@@ -311,7 +270,8 @@ pub(crate) fn drains(operation: &Operation) -> bool {
 /// - generation, which is reported as the token: `tripped`, `broken`, `finished`
 pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     let (name, rest) = names::split(event.key.name())?;
-    let told = |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
+    let description =
+        |op, item, session, token| EventDescription { family: NAME, op, name, item, session, token };
     let (part, rest) = rest.split_first()?;
     let (after, before) = (event.record.as_deref(), event.previous.as_deref());
     match *part {
@@ -321,7 +281,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
                 (Some(_), None) => "created",
                 (Some(_), Some(_)) => "configured",
             };
-            Some(told(op, None, None, None))
+            Some(description(op, None, None, None))
         }
         lifecycle::MEMBER => {
             let op = match (after.map(lifecycle::decoded::<state::PartyRecord>), event.cause) {
@@ -332,7 +292,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
                 (None, _) => "left",
             };
             let (id, _) = names::split(rest)?;
-            Some(told(op, Some(id), after.or(before)?.session, None))
+            Some(description(op, Some(id), after.or(before)?.session, None))
         }
         lifecycle::STATE => {
             let after: State = lifecycle::decoded(after?);
@@ -350,7 +310,7 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
                 _ if before.inside + before.leaving > 0 => "finished",
                 _ => "tripped",
             };
-            Some(told(op, None, None, Some(Revision(before.generation))))
+            Some(description(op, None, None, Some(Revision(before.generation))))
         }
         _ => None,
     }
@@ -358,144 +318,4 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
 
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(BarrierHandle::new(name).prefix().to_vec())
-}
-
-fn create_barrier(txn: &mut Txn<'_>, create: &Create) -> Result<Outcome, StoreRejection> {
-    let Create { barrier: name, config, members, ttl } = create;
-    check_bounds("barrier", name.len(), 1, NAME_BYTES)?;
-    let least = u64::from(config.kind != Kind::Gate);
-    let most = if config.kind == Kind::Gate { 0 } else { MAX_PARTIES };
-    if !(least..=most).contains(&config.parties) {
-        return Err(StoreRejection::OutOfBounds("parties".into(), most, config.parties));
-    }
-    let timeout_fits = config.timeout.is_none_or(|timeout| (1..=MAX_TIMEOUT_MS).contains(&timeout.0));
-    if !timeout_fits || (config.timeout.is_some() && config.kind != Kind::Cyclic) {
-        return Err(StoreRejection::OutOfBounds(
-            "timeout".into(),
-            MAX_TIMEOUT_MS,
-            config.timeout.map_or(0, |it| it.0),
-        ));
-    }
-    if config.exact && config.kind != Kind::Double {
-        return Err(StoreRejection::Malformed);
-    }
-    if !members.is_empty() && members.len() as u64 != config.parties {
-        return Err(StoreRejection::OutOfBounds("members".into(), config.parties, members.len() as u64));
-    }
-    let handle = BarrierHandle::new(name);
-    if let Some(current) = handle.config(txn.view()) {
-        if current == *config
-            && declared_members::equals(txn.view(), RESOURCE_TYPE, &names::encode(name), members)
-        {
-            idle_ttl::set(txn, &handle.object_prefix(), *ttl)?;
-            return Ok(Outcome::Barrier(false));
-        }
-        let state = handle.state(txn.view());
-        if state.waiting + state.inside + state.leaving > 0 || state.open {
-            return Err(Rejection::InUse(current).into());
-        }
-    }
-    handle.configure(txn, *config, members, *ttl)?;
-    Ok(Outcome::Barrier(true))
-}
-
-fn enter_barrier(txn: &mut Txn<'_>, enter: Enter) -> Result<Outcome, StoreRejection> {
-    let Enter { barrier: name, id, attach, wait, generation } = enter;
-    check_bounds("id", id.len(), 1, NAME_BYTES)?;
-    let (handle, view) = (BarrierHandle::new(&name), txn.view());
-    let config = handle.config(view).ok_or(Rejection::NotFound)?;
-    if config.kind == Kind::Gate {
-        return Err(Rejection::OtherKind(config.kind).into());
-    }
-    if !declared_members::admits(view, RESOURCE_TYPE, &names::encode(&name), &id) {
-        return Err(Rejection::NotMember(id).into());
-    }
-    let state = handle.state(view);
-    if let Some(asked) = generation.filter(|asked| *asked != state.generation) {
-        return match state.outcome_of(asked) {
-            None => Err(Rejection::NoSuchGeneration(state.generation).into()),
-            // Feature level 1 reported a forgotten generation as `Lost`.
-            Some(Err(BreakReason::Forgotten)) if !txn.level().reports_forgotten_generations() => {
-                Err(Rejection::Broken(asked, BreakReason::Lost).into())
-            }
-            Some(Err(reason)) => Err(Rejection::Broken(asked, reason).into()),
-            Some(Ok(())) => {
-                Ok(Outcome::Passed(BarrierPassage { id, session: None, generation: asked, index: None }))
-            }
-        };
-    }
-    if matches!(attach, Attach::Keep) {
-        return Err(StoreRejection::Malformed);
-    }
-    let here = handle.find(view, &id);
-    let in_line = matches!(here, Some((PartyStage::Waiting, ..)));
-    let gets_in = match here {
-        Some((PartyStage::Inside, ..)) => true,
-        Some((PartyStage::Waiting, ..)) => false,
-        Some((PartyStage::Out, ..)) | None => state.admits_immediately(config),
-    };
-    if let Attach::Session(session) = attach
-        && view.session(session).is_none()
-    {
-        return Err(StoreRejection::SessionExpired(session));
-    }
-    if !wait && !gets_in {
-        return Err(Rejection::Waiting(state.waiting, config.parties).into());
-    }
-    if !gets_in && !in_line && state.waiting >= MAX_WAITERS {
-        return Err(Rejection::TooManyWaiters(MAX_WAITERS).into());
-    }
-    let current = here.as_ref().and_then(|(.., session)| *session);
-    let session = txn.attach(&attach, current)?;
-    match here {
-        Some((PartyStage::Waiting | PartyStage::Inside, party, current)) => {
-            if session != current {
-                handle.write_party(txn, &id, session, &party);
-            }
-            Ok(handle.outcome(txn.view(), config, &id, session, &party))
-        }
-        Some((PartyStage::Out, ..)) | None => {
-            handle.check_quota(txn, &id)?;
-            Ok(handle.arrive(txn, config, &id, session))
-        }
-    }
-}
-
-fn leave(txn: &mut Txn<'_>, claim: &PartyRef) -> Result<Outcome, StoreRejection> {
-    let (handle, view) = (BarrierHandle::new(&claim.barrier), txn.view());
-    let config = handle.config(view).ok_or(Rejection::NotFound)?;
-    if config.kind == Kind::Gate {
-        return Err(Rejection::OtherKind(config.kind).into());
-    }
-    let state = handle.state(view);
-    if let Some(asked) = claim.generation.filter(|asked| *asked != state.generation) {
-        return match state.outcome_of(asked) {
-            None => Err(Rejection::NoSuchGeneration(state.generation).into()),
-            Some(_) => Ok(Outcome::Left(asked, 0)),
-        };
-    }
-    let found = handle.find(view, &claim.id);
-    let found = found.filter(|(.., session)| claim.session.is_none() || claim.session == *session);
-    match found.ok_or(Rejection::NotInside)? {
-        (PartyStage::Waiting, party, _) => {
-            handle.withdraw(txn, config, &claim.id, &party);
-            Ok(Outcome::Withdrawn)
-        }
-        (PartyStage::Inside, party, session) => Ok(handle.leave(txn, config, &claim.id, session, &party)),
-        (PartyStage::Out, ..) => Ok(Outcome::Left(state.generation, state.inside)),
-    }
-}
-
-fn set_gate(txn: &mut Txn<'_>, name: &str, open: bool) -> Result<Outcome, StoreRejection> {
-    check_bounds("barrier", name.len(), 1, NAME_BYTES)?;
-    let handle = BarrierHandle::new(name);
-    match handle.config(txn.view()) {
-        Some(config) if config.kind != Kind::Gate => return Err(Rejection::OtherKind(config.kind).into()),
-        Some(_) => {}
-        None => {
-            let config = Config { kind: Kind::Gate, parties: 0, exact: false, timeout: None };
-            handle.configure(txn, config, &[], None)?;
-        }
-    }
-    Ok(Outcome::GateSet(open, handle.set_open(txn, open)))
 }

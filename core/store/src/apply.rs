@@ -24,7 +24,8 @@ use crate::program::Program;
 use crate::restore;
 use crate::session::claim::{self, ClaimId, ClaimStep};
 use crate::store::{State, Store};
-use crate::txn::{Txn, View};
+use crate::txn::Txn;
+use crate::view::View;
 
 impl Store {
     /// Applies one log entry and advances log time to `max(now, time)`. Any input produces a reply: bytes that do not

@@ -16,7 +16,7 @@ use crate::ids::{Key, Millis, ResourceType, Revision, SessionId, Timestamp, Valu
 use crate::mvcc::record::{Cause, Record};
 use crate::restore::epoch::Epoch;
 use crate::store::Store;
-use crate::txn::View;
+use crate::view::View;
 use crate::watch::Selection;
 
 pub(crate) use lease::LeaseEvents;

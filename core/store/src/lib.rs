@@ -25,6 +25,7 @@ pub mod session;
 pub mod store;
 pub mod testing;
 pub mod txn;
+mod view;
 pub mod watch;
 
 pub use checkpoint::load::{LoadError, Loader, RowVerifier};
@@ -44,5 +45,6 @@ pub use session::Session;
 pub use session::claim::{ClaimCommand, ClaimId, ClaimStep, ClaimedResource, Requester};
 pub use store::{HistoryError, HistorySize, Order, RangePage, RangeRead, Store};
 pub use testing::injected_bug::InjectedBug;
-pub use txn::{Txn, View};
+pub use txn::Txn;
+pub use view::View;
 pub use watch::{Selection, WatcherId, Watchers};

@@ -7,7 +7,8 @@ use crate::command::Principal;
 use crate::command::reply::Rejection;
 use crate::ids::{Key, Timestamp};
 use crate::mvcc::record::{Cause, Record};
-use crate::txn::{Txn, View};
+use crate::txn::Txn;
+use crate::view::View;
 
 /// The recipes as the store sees them: pure functions that apply encoded operations to a transaction.
 ///

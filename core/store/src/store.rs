@@ -20,7 +20,7 @@ use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
 use crate::session::claim::ClaimTable;
 use crate::session::{Session, SessionIndex};
-use crate::txn::View;
+use crate::view::View;
 
 /// The largest event buffer, in events, that is kept for reuse by the next entry.
 const SCRATCH_EVENTS: usize = 1_024;

@@ -1,192 +1,22 @@
-//! Defines [`Txn`], through which commands and recipes write, and [`View`], through which everything reads.
+//! Defines [`Txn`], through which commands and recipes write.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::apply::operations::check_session;
-use crate::auth::{Denial, RequiredPermission};
+use crate::auth::Denial;
 use crate::command::reply::Rejection;
 use crate::command::{Attach, OpenSession, Principal};
 use crate::etcd::is_lease;
 use crate::feature_level::FeatureLevel;
-use crate::ids::{Key, ResourceType, Revision, SessionId, Timestamp, Value};
+use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
 use crate::limits::{HOLDS, reserve_bytes};
-use crate::mvcc::past::{Either, PastRange};
 use crate::mvcc::record::{Cause, ContentType, Event, Record};
 use crate::mvcc::{self, KeyWrite};
-use crate::restore::epoch::Epoch;
 use crate::session::{self, Session};
-use crate::store::{HistoryError, State};
+use crate::store::State;
 use crate::testing::injected_bug::InjectedBug;
-use crate::testing::work_counter::step;
-
-/// A consistent read-only view of the state, at the current revision or a past one.
-#[derive(Clone, Copy)]
-pub struct View<'a> {
-    state: &'a State,
-    /// A past revision, or `None` for the current one.
-    at: Option<Revision>,
-}
-
-impl<'a> View<'a> {
-    pub(crate) fn of(state: &'a State) -> Self {
-        Self { state, at: None }
-    }
-
-    pub(crate) fn at(state: &'a State, at: Revision) -> Result<Self, HistoryError> {
-        let at = state.check_readable(at)?;
-        Ok(Self { state, at: (at < state.revision).then_some(at) })
-    }
-
-    /// The revision this view shows.
-    #[must_use]
-    pub fn revision(self) -> Revision {
-        self.at.unwrap_or(self.state.revision)
-    }
-    #[must_use]
-    pub fn epoch(self) -> Epoch {
-        self.state.epoch
-    }
-    pub(crate) fn level(self) -> FeatureLevel {
-        self.state.level
-    }
-    /// Returns whether a principal currently has a permission.
-    #[must_use]
-    pub fn is_allowed(self, principal: &Principal, permission: &RequiredPermission) -> bool {
-        self.state.policy.rights(principal, self.state.now).is_some_and(|rights| rights.allows(permission))
-    }
-    /// Rejects a session ID from an earlier epoch.
-    ///
-    /// # Errors
-    /// [`Refusal::EpochChanged`].
-    pub fn check_epoch(self, id: SessionId) -> Result<(), Rejection> {
-        // A node that has no state yet generates IDs as if there had been no restore.
-        if self.epoch().may_have_issued(id) || self.state.sessions.get(id).is_some() {
-            return Ok(());
-        }
-        Err(Rejection::EpochChanged(self.epoch()))
-    }
-    /// Returns the log time. In a past view it is that of the view's revision, or of the next if that is compacted.
-    #[must_use]
-    pub fn now(self) -> Timestamp {
-        let Some(at) = self.at else { return self.state.now };
-        let history = &self.state.history;
-        let change = history.change(at).or_else(|| history.change(at.next()));
-        change.map_or(self.state.now, |change| change.time)
-    }
-    #[must_use]
-    pub fn get(self, key: &Key) -> Option<&'a Arc<Record>> {
-        match self.at {
-            None => self.state.keys.get(key),
-            Some(at) => self.state.get_at(key, at),
-        }
-    }
-    /// Returns the keys of a resource type whose name starts with `prefix`, in order.
-    #[must_use]
-    pub fn scan(
-        self,
-        resource_type: ResourceType,
-        prefix: &[u8],
-    ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.with_prefix(Key::new(resource_type, prefix))
-    }
-    /// Keys that start with the bytes of `prefix`, in order.
-    #[must_use]
-    pub fn with_prefix(
-        self,
-        prefix: Key,
-    ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.range(mvcc::prefix_bounds(Some(prefix)))
-    }
-    /// Like [`Self::with_prefix`], but forward only. Cheaper for a few keys, as it does not search for the range's end.
-    pub fn forward_from_prefix(
-        self,
-        prefix: Key,
-    ) -> impl Iterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        match self.at {
-            None => Either::Current(
-                self.state.keys.forward_from_prefix(prefix).inspect(|(_, record)| step(record.value.len())),
-            ),
-            Some(_) => Either::Past(self.with_prefix(prefix)),
-        }
-    }
-    /// Returns the keys from `start` to the end of its resource type, in order.
-    #[must_use]
-    pub fn seek(self, start: &Key) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.span(start, None)
-    }
-    /// Returns the keys in `start..end`, clipped to the resource type of `start`, in order.
-    #[must_use]
-    pub fn span(
-        self,
-        start: &Key,
-        end: Option<&Key>,
-    ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        self.range(mvcc::range_bounds(start, end))
-    }
-    fn range(
-        self,
-        bounds: mvcc::KeyBounds,
-    ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
-        let State { keys, history, .. } = self.state;
-        match self.at {
-            None => Either::Current(keys.range(bounds)),
-            Some(at) => {
-                Either::Past(PastRange::new(history, history.changed_keys(&bounds, at), keys.range(bounds)))
-            }
-        }
-        .inspect(|(_, record)| step(record.value.len()))
-    }
-    /// The session, if it is alive.
-    #[must_use]
-    pub fn session(self, id: SessionId) -> Option<Cow<'a, Arc<Session>>> {
-        match self.at {
-            None => self.state.sessions.get(id).map(Cow::Borrowed),
-            Some(_) => self.get(&session::key(id)).map(stored_session),
-        }
-    }
-    /// Returns the live sessions with IDs above `after`, in ID order.
-    #[must_use]
-    pub fn sessions(
-        self,
-        after: Option<SessionId>,
-    ) -> impl DoubleEndedIterator<Item = Cow<'a, Arc<Session>>> + use<'a> {
-        let after = after.unwrap_or(SessionId(0));
-        let start = session::key(after).extended(&[&[0]]);
-        match self.at {
-            None => Either::Current(self.state.sessions.after(after).map(Cow::Borrowed)),
-            Some(_) => Either::Past(self.seek(&start).map(|(_, record)| stored_session(record))),
-        }
-        .inspect(|_| step(0))
-    }
-    /// Returns the keys of all resource types that are attached to a session, in key order.
-    #[must_use]
-    pub fn attached(self, id: SessionId) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
-        match self.at {
-            None => Either::Current(self.state.sessions.attached(id).iter()),
-            Some(at) => Either::Past(self.state.attached_at(id, &[], at).into_iter()),
-        }
-        .inspect(|_| step(0))
-    }
-    /// Returns a session's keys that start with `prefix`, which includes the resource type byte, in key order.
-    #[must_use]
-    pub fn attached_under(
-        self,
-        id: SessionId,
-        prefix: &[u8],
-    ) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
-        match self.at {
-            None => Either::Current(self.state.sessions.attached_under(id, prefix)),
-            Some(at) => Either::Past(self.state.attached_at(id, prefix, at).into_iter()),
-        }
-        .inspect(|_| step(0))
-    }
-}
-
-fn stored_session<'a>(record: &Arc<Record>) -> Cow<'a, Arc<Session>> {
-    Cow::Owned(Arc::new(Session::decode(&record.value).expect("a stored session must decode")))
-}
+use crate::view::View;
 
 /// The changes of one entry while it is being applied. If the entry is rejected, they are rolled back.
 ///
@@ -301,7 +131,7 @@ impl<'a> Txn<'a> {
     /// Resolves a request's choice of session to a live session or `None`. Opens a private session if requested.
     ///
     /// # Errors
-    /// [`Refusal::SessionExpired`], [`Refusal::TooManyHolds`], [`Refusal::SessionExists`], and those of
+    /// [`Rejection::SessionExpired`], [`Rejection::TooManyHolds`], [`Rejection::SessionExists`], and those of
     /// [`Txn::open_session`].
     pub fn attach(
         &mut self,
@@ -331,7 +161,7 @@ impl<'a> Txn<'a> {
     /// Open a session.
     ///
     /// # Errors
-    /// [`Refusal::SessionExists`], [`Refusal::OutOfBounds`], [`Refusal::QuotaExceeded`].
+    /// [`Rejection::SessionExists`], [`Rejection::OutOfBounds`], [`Rejection::QuotaExceeded`].
     pub fn open_session(&mut self, open: &OpenSession) -> Result<SessionId, Rejection> {
         self.open(open, false)
     }
@@ -339,7 +169,7 @@ impl<'a> Txn<'a> {
     /// never before a release. `bytes` is the total growth, including [`crate::limits::KEY_OVERHEAD`] per new key.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`].
+    /// [`Rejection::QuotaExceeded`].
     pub fn check_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
         if bytes > 0 && live.saturating_add(bytes as u64) > quota {
@@ -364,7 +194,7 @@ impl<'a> Txn<'a> {
     /// free space, such as a session or a position in a wait queue of receivers.
     ///
     /// # Errors
-    /// [`Refusal::QuotaExceeded`].
+    /// [`Rejection::QuotaExceeded`].
     pub fn check_drain_quota(&self, bytes: usize) -> Result<(), Rejection> {
         let (live, quota) = (self.state.keys.live_bytes, self.state.settings.quota_bytes);
         let reserve = if self.level().drain_reserve() { reserve_bytes(quota) } else { 0 };
@@ -471,11 +301,11 @@ impl<'a> Txn<'a> {
                 self.delete(&session::key(id), Cause::Command);
             }
         }
-        let Self { state, mut events, needs_revision: has_told_revision, .. } = self;
+        let Self { state, mut events, needs_revision, .. } = self;
         events.retain(|event| {
             (event.record.is_some() || event.previous.is_some()) && !state.leases.record_if_lease(event)
         });
-        if !events.is_empty() || has_told_revision {
+        if !events.is_empty() || needs_revision {
             // The history retains the events, so allocate exactly the space that they need.
             state.push_revision(events.drain(..).collect());
         }

@@ -5,3 +5,4 @@ mod large;
 mod limits;
 mod model;
 mod properties;
+mod steps;

@@ -9,7 +9,7 @@ use crate::etcd::{self, EtcdCompareTarget, EtcdKeyRange, EtcdOp, ResponseBudget,
 use crate::ids::Revision;
 use crate::limits::{TRANSACTION_RESPONSE_BYTES, TRANSACTION_SCAN_KEYS};
 use crate::store::{State, Store};
-use crate::txn::View;
+use crate::view::View;
 
 /// Comparing this many bytes of a value counts as scanning one more key.
 const COMPARED_BYTES: usize = 256;

@@ -12,7 +12,7 @@ use crate::ids::{Key, ResourceType, SessionId};
 use crate::program::Program;
 use crate::session::Session;
 use crate::store::Store;
-use crate::txn::View;
+use crate::view::View;
 
 type AuthzResult = Result<(), Rejection>;
 

@@ -15,7 +15,7 @@ use crate::command::Principal;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::mvcc::record::Cause;
 use crate::session::claim::{self, ClaimedResource};
-use crate::txn::View;
+use crate::view::View;
 
 impl EntryContext<'_> {
     /// Record the caller as the requester of the positions that its claim has. A repeated request may have new

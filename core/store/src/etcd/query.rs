@@ -10,7 +10,7 @@ use crate::command::reply::Rejection;
 use crate::ids::{Key, Revision};
 use crate::mvcc::record::Record;
 use crate::store::State;
-use crate::txn::View;
+use crate::view::View;
 
 /// The parameters of an etcd range read.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

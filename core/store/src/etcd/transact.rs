@@ -12,7 +12,8 @@ use crate::ids::{Key, ResourceType};
 use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType, Record};
 use crate::store::State;
-use crate::txn::{Txn, View};
+use crate::txn::Txn;
+use crate::view::View;
 
 /// An upper bound on the bytes of a response item besides its key, its value and the name of its content type.
 const ITEM_BYTES: usize = 64;

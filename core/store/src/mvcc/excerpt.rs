@@ -6,7 +6,7 @@ use crate::ids::{Key, Revision};
 use crate::mvcc::KeyMap;
 use crate::mvcc::record::Record;
 use crate::store::{HistoryError, State, Store};
-use crate::txn::View;
+use crate::view::View;
 
 /// A copy of the keys under one prefix at one revision. It does not include sessions.
 pub struct Excerpt {

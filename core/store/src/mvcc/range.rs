@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::ids::{Key, Revision};
 use crate::mvcc::record::Record;
 use crate::store::{HistoryError, Order, RangePage, RangeRead, State};
-use crate::txn::View;
+use crate::view::View;
 
 impl State {
     /// Returns `at` if it is neither compacted nor in the future.

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use crate::ids::{Key, ResourceType, Revision};
 use crate::mvcc::record::{Cause, Event, Record};
 use crate::store::Store;
-use crate::txn::View;
+use crate::view::View;
 use crate::watch::Selection;
 
 /// Events or keys that one step reads.

@@ -13,7 +13,7 @@ use crate::mvcc::record::Record;
 use crate::program::Program;
 use crate::store::{State, Store};
 use crate::testing::injected_bug::InjectedBug;
-use crate::txn::View;
+use crate::view::View;
 
 /// The number of requests per claim that are tracked individually. Older ones are treated as having had a response.
 const MAX_TRACKED_REQUESTS: usize = 32;
