@@ -3,12 +3,12 @@
 //! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
 //! action, and record the reply. A rejected action is rolled back completely.
 
-pub(crate) mod cost;
-pub(crate) mod operations;
+mod cost;
+mod operations;
 
 use std::sync::Arc;
 
-use crate::apply::operations::{check_bounds, check_existing_key, check_no_duplicate_keys};
+use crate::apply::operations::check_no_duplicate_keys;
 use crate::auth::{Authorizer, Denial};
 use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
@@ -25,6 +25,7 @@ use crate::restore;
 use crate::session::claim::{self, ClaimId, ClaimStep};
 use crate::store::{State, Store};
 use crate::txn::Txn;
+use crate::validation::{check_bounds, check_existing_key};
 use crate::view::View;
 
 impl Store {

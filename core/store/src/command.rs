@@ -310,6 +310,14 @@ pub struct Append {
     pub attach: Attach,
 }
 
+/// Returns the key that an append creates at `revision`.
+pub(crate) fn appended_key(directory: &Key, revision: Revision) -> Key {
+    Key::new(
+        directory.resource_type(),
+        &[directory.name(), format!("/{:020}", revision.0).as_bytes()].concat(),
+    )
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub struct Delete {
     #[n(0)]

@@ -5,6 +5,7 @@
 
 mod lease;
 mod query;
+mod scan_limit;
 mod transact;
 
 use minicbor::{Decode, Encode};
@@ -20,7 +21,6 @@ use crate::view::View;
 use crate::watch::Selection;
 
 pub(crate) use lease::LeaseEvents;
-pub use lease::is_lease;
 pub use query::{RangeCollector, RangeQuery, RangeResult, SortField};
 pub use transact::ResponseBudget;
 

@@ -25,6 +25,7 @@ pub mod session;
 pub mod store;
 pub mod testing;
 pub mod txn;
+mod validation;
 mod view;
 pub mod watch;
 

@@ -3,11 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::apply::operations::check_session;
 use crate::auth::Denial;
 use crate::command::reply::Rejection;
 use crate::command::{Attach, OpenSession, Principal};
-use crate::etcd::is_lease;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
 use crate::limits::{HOLDS, reserve_bytes};
@@ -16,6 +14,7 @@ use crate::mvcc::{self, KeyWrite};
 use crate::session::{self, Session};
 use crate::store::State;
 use crate::testing::injected_bug::InjectedBug;
+use crate::validation::check_session;
 use crate::view::View;
 
 /// The changes of one entry while it is being applied. If the entry is rejected, they are rolled back.
@@ -217,7 +216,7 @@ impl<'a> Txn<'a> {
         let revision = self.revision();
         let RecordDraft { value, content_type, session } = draft;
         let KeyWrite { key, previous, record } = self.state.write(key, |current| {
-            let revision = if current.is_some_and(is_lease) { Revision(0) } else { revision };
+            let revision = if current.is_some_and(Record::is_lease) { Revision(0) } else { revision };
             let (create_revision, version) = match current {
                 None => (revision, 1),
                 // Two writes in one entry count as one version.

@@ -1,26 +1,24 @@
-//! Applies and validates the store's own operations: put, append, delete, get, and opening, updating and closing
+//! Applies the store's own operations: put, append, delete, get, and opening, updating and closing
 //! sessions.
-
-use std::ops::RangeInclusive;
-use std::sync::Arc;
 
 use minicbor::bytes::ByteVec;
 
 use crate::apply::{EntryContext, clone_record};
 use crate::auth::Authorizer;
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection};
-use crate::command::{Append, Delete, DeleteRange, OpenSession, Operation, Precondition, Put, UpdateSession};
-use crate::etcd::EtcdCommand;
-use crate::feature_level::FeatureLevel;
-use crate::ids::{Key, ResourceType, Revision, SessionId, Value};
-use crate::limits::{
-    CONTENT_TYPE_BYTES, DELETE_BATCH, KEY_BYTES, LEGACY_BATCH, LOCK_DELAY_MS, META_BYTES, NAME_BYTES,
-    TRANSACTION_KEYS, TTL_MS, VALUE_BYTES,
+use crate::command::{
+    Append, Delete, DeleteRange, Operation, Precondition, Put, UpdateSession, appended_key,
 };
+use crate::etcd::EtcdCommand;
+use crate::ids::{Key, ResourceType, Revision, SessionId};
+use crate::limits::{DELETE_BATCH, LEGACY_BATCH, META_BYTES, NAME_BYTES, TRANSACTION_KEYS};
 use crate::mvcc;
-use crate::mvcc::record::{Cause, ContentType, Record};
+use crate::mvcc::record::{Cause, ContentType};
 use crate::session::{self, Session};
 use crate::txn::RecordDraft;
+use crate::validation::{
+    check_bounds, check_existing_key, check_key, check_precondition, check_resource_type, check_value,
+};
 
 impl EntryContext<'_> {
     pub(crate) fn apply_operation(&mut self, operation: Operation) -> Result<Outcome, Rejection> {
@@ -186,89 +184,4 @@ pub(crate) fn check_no_duplicate_keys(operations: &[Operation], revision: Revisi
         Some(pair) => Err(Rejection::DuplicateKey(pair[1].start.clone())),
         None => Ok(()),
     }
-}
-
-/// Returns the key that an append creates at `revision`.
-pub(crate) fn appended_key(directory: &Key, revision: Revision) -> Key {
-    Key::new(
-        directory.resource_type(),
-        &[directory.name(), format!("/{:020}", revision.0).as_bytes()].concat(),
-    )
-}
-
-pub(crate) fn check_precondition(
-    key: &Key,
-    precondition: Precondition,
-    current: Option<&Arc<Record>>,
-) -> Result<(), Rejection> {
-    let actual = current.map_or(Revision(0), |current| current.mod_revision);
-    let holds = match precondition {
-        Precondition::None => true,
-        Precondition::Matches(expected) => current.is_some() && actual == expected,
-        Precondition::Absent => current.is_none(),
-        Precondition::Present => current.is_some(),
-    };
-    if holds { Ok(()) } else { Err(Rejection::RevisionMismatch(key.clone(), actual)) }
-}
-
-fn check_resource_type(key: &Key) -> Result<(), Rejection> {
-    let (resource_type, kv) = (key.resource_type().0, ResourceType::KV.0);
-    check_bounds("family", resource_type.into(), kv.into()..=kv.into())
-}
-
-/// Checks that a key is a plain key with a name of valid length.
-fn check_key(key: &Key) -> Result<(), Rejection> {
-    check_resource_type(key)?;
-    check_bounds("key", key.name().len(), 1..=KEY_BYTES)
-}
-
-/// Like [`check_key`], for a key that is read, compared or deleted. An etcd client may have created it with any length.
-pub(crate) fn check_existing_key(key: &Key, level: FeatureLevel) -> Result<(), Rejection> {
-    if level.reads_long_keys() && key.name().len() > KEY_BYTES {
-        check_resource_type(key)
-    } else {
-        check_key(key)
-    }
-}
-
-fn check_value(value: &Value, content_type: &ContentType) -> Result<(), Rejection> {
-    check_bounds("value", value.len(), 0..=VALUE_BYTES)?;
-    match content_type {
-        ContentType::Other(name) => check_bounds("content_type", name.len(), 1..=CONTENT_TYPE_BYTES),
-        ContentType::Text | ContentType::Binary | ContentType::Json => Ok(()),
-    }
-}
-
-pub(crate) fn check_session(open: &OpenSession) -> Result<(), Rejection> {
-    if open.id.0 == 0 || open.id.0 >> 63 != 0 {
-        return Err(Rejection::OutOfBounds("session".into(), u64::MAX >> 1, open.id.0));
-    }
-    if !TTL_MS.contains(&open.ttl.0) {
-        let nearest = open.ttl.0.clamp(*TTL_MS.start(), *TTL_MS.end());
-        return Err(Rejection::OutOfBounds("ttl".into(), nearest, open.ttl.0));
-    }
-    if let Some(stall_after) = open.stall_after
-        && !TTL_MS.contains(&stall_after.0)
-    {
-        let nearest = stall_after.0.clamp(*TTL_MS.start(), *TTL_MS.end());
-        return Err(Rejection::OutOfBounds("stall_after".into(), nearest, stall_after.0));
-    }
-    if let Some(delay) = open.lock_delay.filter(|delay| delay.0 > LOCK_DELAY_MS) {
-        return Err(Rejection::OutOfBounds("lock_delay".into(), LOCK_DELAY_MS, delay.0));
-    }
-    check_bounds("name", open.name.len(), 0..=NAME_BYTES)?;
-    check_bounds("meta", open.meta.len(), 0..=META_BYTES)
-}
-
-/// Rejects a number outside `bounds`. The rejection names the bound that was violated.
-pub(crate) fn check_bounds(
-    what: &str,
-    actual: usize,
-    bounds: RangeInclusive<usize>,
-) -> Result<(), Rejection> {
-    if bounds.contains(&actual) {
-        return Ok(());
-    }
-    let nearest = actual.clamp(*bounds.start(), *bounds.end());
-    Err(Rejection::OutOfBounds(what.into(), nearest as u64, actual as u64))
 }

@@ -8,12 +8,12 @@ use minicbor::{Decode, Encode};
 use super::{
     AccessToken, AuthKeyKind, Denial, Digest, PasswordHash, Role, User, decode_stored, self_service,
 };
-use crate::apply::operations::check_precondition;
 use crate::command::{Precondition, Principal};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Millis, ResourceType};
 use crate::mvcc::record::{Cause, ContentType};
 use crate::txn::Txn;
+use crate::validation::check_precondition;
 
 /// The maximum number of logins per user. A further login ends the oldest one.
 pub const MAX_LOGINS: usize = 1_000;

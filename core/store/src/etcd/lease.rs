@@ -20,12 +20,6 @@ use crate::txn::Txn;
 /// The number of lease events that are buffered for the leader, which polls ten times per second.
 const MAX_RECENT_EVENTS: usize = 16_384;
 
-/// Returns whether the record belongs to a lease.
-#[must_use]
-pub fn is_lease(record: &Record) -> bool {
-    record.mod_revision == Revision(0)
-}
-
 pub(super) fn grant(
     txn: &mut Txn<'_>,
     principal: &Principal,
@@ -64,7 +58,7 @@ pub(crate) struct LeaseEvents {
 impl LeaseEvents {
     /// Records the event and returns `true` if it concerns a lease.
     pub fn record_if_lease(&mut self, event: &Event) -> bool {
-        if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| is_lease(record)) {
+        if !event.record.as_ref().or(event.previous.as_ref()).is_some_and(|record| record.is_lease()) {
             return false;
         }
         self.unsaved.extend((!InjectedBug::LeaseNotSaved.is_on()).then(|| event.key.clone()));

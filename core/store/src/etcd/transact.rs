@@ -2,11 +2,11 @@
 //! and the second executes their operations.
 
 use super::query::view_at;
+use super::scan_limit;
 use super::{
     EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, EtcdTxnResult,
     RangeQuery, RangeResult, TXN_RESPONSE_BYTES,
 };
-use crate::apply::cost;
 use crate::command::reply::Rejection;
 use crate::ids::{Key, ResourceType};
 use crate::mvcc;
@@ -36,7 +36,7 @@ enum ChosenOp<'a> {
 
 pub(super) fn write(txn: &mut Txn<'_>, transaction: &EtcdTxn) -> Result<EtcdTxnResult, Rejection> {
     if txn.level().limits_transaction_cost() {
-        cost::check_scans(txn.state, transaction)?;
+        scan_limit::check_scans(txn.state, transaction)?;
     }
     let mut budget = ResponseBudget::new(TXN_RESPONSE_BYTES);
     let branch = choose_branch(txn.state, transaction, &mut budget)?;

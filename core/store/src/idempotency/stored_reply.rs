@@ -2,9 +2,8 @@
 
 use minicbor::{Decode, Encode};
 
-use crate::apply::operations::appended_key;
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection, Reply};
-use crate::command::{Action, Operation};
+use crate::command::{Action, Operation, appended_key};
 use crate::ids::{Revision, SessionId};
 
 /// The stored form of a reply.

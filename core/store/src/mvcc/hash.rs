@@ -14,7 +14,7 @@ const INLINE_BYTES: usize = 1024;
 
 /// Hashes one row. `scratch` is a reusable buffer.
 pub(crate) fn row(key: &Key, record: &Record, scratch: &mut Vec<u8>) -> u128 {
-    if crate::etcd::is_lease(record) {
+    if record.is_lease() {
         return 0;
     }
     let (content_type, other) = match &record.content_type {

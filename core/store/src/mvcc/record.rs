@@ -28,6 +28,14 @@ pub struct Record {
     pub session: Option<SessionId>,
 }
 
+impl Record {
+    /// Returns whether this is the record of an etcd lease, which is the only kind that has no revision.
+    #[must_use]
+    pub fn is_lease(&self) -> bool {
+        self.mod_revision == Revision(0)
+    }
+}
+
 /// The media type of a value. It is kept small because every key has one.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub enum ContentType {

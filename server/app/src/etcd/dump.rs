@@ -103,6 +103,6 @@ async fn leases(app: &App) -> BTreeMap<SessionId, Millis> {
 
 /// The ID and TTL of a session, if it is alive and is a lease.
 fn lease(store: &Store, id: SessionId) -> Option<(SessionId, Millis)> {
-    store.get(&session::key(id)).filter(|row| coracle_store::etcd::is_lease(row))?;
+    store.get(&session::key(id)).filter(|row| row.is_lease())?;
     Some((id, store.session(id)?.ttl))
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use coracle_store::etcd::is_lease;
 use coracle_store::{
     Change, HistoryError, InjectedBug, Key, Order, RangePage, RangeRead, Record, Revision, Selection, Store,
     View, session,
@@ -262,7 +261,7 @@ impl WatchSource for KeySource {
 /// The row of the selected session, if that is a lease.
 fn lease<'a>(store: &'a Store, selection: &Selection) -> Option<&'a Arc<Record>> {
     let Selection::Session(id) = selection else { return None };
-    store.get(&session::key(*id)).filter(|row| is_lease(row))
+    store.get(&session::key(*id)).filter(|row| row.is_lease())
 }
 
 /// The result of one scan of the history.
