@@ -45,10 +45,12 @@ use coracle_store::{
 use minicbor::encode::write::Cursor;
 use minicbor::{Decode, Encode};
 
+use wait_queue::WaitQueue;
+
 pub use common::claim_state::ClaimState;
 pub use common::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
 pub use common::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
-pub use common::incremental::{DeletedBatch, NamePrefix, is_logically_deleted};
+pub use common::incremental::{DeletedBatch, NamePrefix};
 pub use wait_queue::{ClaimTerms, Hold, WaitQueuePosition, break_reason};
 
 /// Generates, from the list of recipes, the combined operation, outcome and rejection types and the dispatch functions.
@@ -189,6 +191,19 @@ recipes! {
 #[must_use]
 pub fn prefix_selection(resource_type: ResourceType, prefix: &str) -> Selection {
     Selection::Prefix([&[resource_type.0], &*common::names::encode_prefix(prefix)].concat())
+}
+
+/// Returns whether a key was deleted in bulk and still awaits cleanup. Readers must treat such a key as absent.
+#[must_use]
+pub fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
+    match key.resource_type() {
+        lock::RESOURCE_TYPE => WaitQueue::<lock::Mode>::is_logically_deleted(view, key),
+        semaphore::RESOURCE_TYPE => WaitQueue::<semaphore::Permits>::is_logically_deleted(view, key),
+        barrier::RESOURCE_TYPE => barrier::is_logically_deleted(view, key),
+        queue::RESOURCE_TYPE => queue::is_logically_deleted(view, key),
+        topic::RESOURCE_TYPE => topic::is_logically_deleted(view, key),
+        _ => false,
+    }
 }
 
 /// Links the operation type of one recipe to its outcome type.

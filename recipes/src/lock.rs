@@ -37,9 +37,8 @@ use coracle_store::limits::NAME_BYTES;
 
 pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
 pub use config::{ClosureRule, LockClosure, closure};
-pub use deadlock::DeadlockLink;
 pub use operation::{
-    Acquire, AcquireMany, Config, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
+    Acquire, AcquireMany, Config, DeadlockLink, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
     MultiLockClaimState, Operation, Outcome, Rejection,
 };
 

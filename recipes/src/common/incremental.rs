@@ -4,12 +4,10 @@
 //! immediately. The remaining work is scheduled as a [`timer`] that is already due, so the next batch follows as soon
 //! as this entry is applied, and other requests can run in between.
 
-use coracle_store::{Cause, Key, Rejection as StoreRejection, ResourceType, Revision, Txn, View};
+use coracle_store::{Cause, Key, Rejection as StoreRejection, ResourceType, Revision, Txn};
 use minicbor::{Decode, Encode};
 
 use crate::common::{names, timer};
-use crate::wait_queue::WaitQueue;
-use crate::{barrier, lock, queue, semaphore, topic};
 
 /// The number of grants or key deletions in one entry. A batch takes a few milliseconds.
 const BATCH_SIZE: usize = 500;
@@ -66,19 +64,6 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, recipe: ResourceType, what: &[u8]) -> 
         txn.delete(key, cause);
     }
     true
-}
-
-/// Returns whether a key was deleted in bulk and still awaits cleanup. Readers must treat such a key as absent.
-#[must_use]
-pub fn is_logically_deleted(view: View<'_>, key: &Key) -> bool {
-    match key.resource_type() {
-        lock::RESOURCE_TYPE => WaitQueue::<lock::Mode>::is_logically_deleted(view, key),
-        semaphore::RESOURCE_TYPE => WaitQueue::<semaphore::Permits>::is_logically_deleted(view, key),
-        barrier::RESOURCE_TYPE => barrier::is_logically_deleted(view, key),
-        queue::RESOURCE_TYPE => queue::is_logically_deleted(view, key),
-        topic::RESOURCE_TYPE => topic::is_logically_deleted(view, key),
-        _ => false,
-    }
 }
 
 /// Selects the objects whose names start with `prefix` and sort after `after`.

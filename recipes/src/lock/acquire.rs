@@ -6,8 +6,8 @@ use coracle_store::{Cause, InjectedBug, Key, Rejection as StoreRejection, Sessio
 
 use super::grant::{self, RANK_NORMAL, RANK_UPGRADE};
 use super::{
-    Acquire, AcquireMany, Hold, Lock, MAX_LOCKS_PER_CLAIM, MAX_WAITERS, Mode, Outcome, Rejection, config,
-    deadlock,
+    Acquire, AcquireMany, DeadlockLink, Hold, Lock, MAX_LOCKS_PER_CLAIM, MAX_WAITERS, Mode, Outcome,
+    Rejection, config, deadlock,
 };
 use crate::ClaimState;
 use crate::check_bounds;
@@ -125,11 +125,7 @@ pub(super) fn convert(txn: &mut Txn<'_>, request: Acquire) -> Result<Outcome, St
     }
     if let Some((_, first)) = lock.first_waiter(view).filter(|(key, _)| lock.rank(key) == RANK_UPGRADE) {
         // Two upgrades would each wait for the other to release its shared hold.
-        let link = |session, owner: &str| deadlock::DeadlockLink {
-            session,
-            owner: owner.into(),
-            lock: name.clone(),
-        };
+        let link = |session, owner: &str| DeadlockLink { session, owner: owner.into(), lock: name.clone() };
         let cycle = vec![link(session, &waiter.owner), link(first.session, &first.owner)];
         return Err(Rejection::WouldDeadlock(cycle).into());
     }

@@ -24,22 +24,10 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coracle_store::{Key, SessionId, View};
-use minicbor::{Decode, Encode};
 
+use super::operation::DeadlockLink;
 use super::{Hold, Lock, Mode, RESOURCE_TYPE, Rejection};
 use crate::wait_queue::{ClaimKeyKind, SessionClaim, WaitingClaim, decoded};
-
-/// One step of a deadlock cycle: a session and the lock that it waits for.
-#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
-pub struct DeadlockLink {
-    #[n(0)]
-    pub session: SessionId,
-    #[n(1)]
-    pub owner: Box<str>,
-    /// The lock that the session waits for. Another session in the cycle holds it or will get it first.
-    #[n(2)]
-    pub lock: Box<str>,
-}
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum GraphNode {

@@ -4,7 +4,6 @@ use coracle_store::command::Attach;
 use coracle_store::{Millis, Revision, SessionId, Timestamp};
 use minicbor::{Decode, Encode};
 
-use super::DeadlockLink;
 use crate::wait_queue;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -177,4 +176,16 @@ pub enum Rejection {
     /// [`crate::Condition::Exists`] failed because the object does not exist.
     #[n(9)]
     Gone,
+}
+
+/// One step of a deadlock cycle: a session and the lock that it waits for.
+#[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
+pub struct DeadlockLink {
+    #[n(0)]
+    pub session: SessionId,
+    #[n(1)]
+    pub owner: Box<str>,
+    /// The lock that the session waits for. Another session in the cycle holds it or will get it first.
+    #[n(2)]
+    pub lock: Box<str>,
 }

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use coracle_store::auth::{Denial, Verb};
-use coracle_store::{Principal, Record, Rejection as StoreRejection, Txn, View};
+use coracle_store::auth::{Denial, NameSet, Verb};
+use coracle_store::{Key, Principal, Record, Rejection as StoreRejection, Txn, View};
 
 use super::barrier::ItemOutcome;
 use super::keys::MessageId;
@@ -13,7 +13,7 @@ use super::{
     DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, Outcome, Rejection, check_queue,
     decoded, legacy, read,
 };
-use crate::{auth, check_bounds};
+use crate::check_bounds;
 
 /// Maximum number of messages that one entry scans. Messages sent directly to a dead-letter queue have no origin, and
 /// are skipped unless the request names a destination.
@@ -71,7 +71,7 @@ pub(super) fn redrive(
     // Restore the send order, which can differ from the order in which the messages were dead-lettered.
     taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |origin| origin.id));
     for (_, letter) in &taken {
-        let need = Verb::Write.on(auth::object(super::RESOURCE_TYPE, &letter.target));
+        let need = Verb::Write.on(NameSet::One(Key::new(super::RESOURCE_TYPE, letter.target.as_bytes())));
         if !txn.view().is_allowed(principal, &need) {
             return Err(Denial::MissingPermission(need).into());
         }
