@@ -6,6 +6,7 @@ use super::ReplyCache;
 use super::block::{BLOCK_RECORDS, ReplyBlock};
 
 /// The prefix of these rows' keys. The keys of legacy rows start with the length of a principal, and so sort first.
+/// The next byte is 0 for a block and 1 for a long reply. Claim rows share the prefix and continue with 2.
 const PREFIX: [u8; 2] = [0xff; 2];
 
 /// Identifies a row by its block or record number.
@@ -62,9 +63,9 @@ impl ReplyRowValue {
     }
 }
 
-/// Returns whether a row key in the replies table has the prefix of these rows. Claim rows have it too.
+/// Returns whether a row key in the replies table is that of a block or a long reply.
 pub(crate) fn is_reply_row(key: &[u8]) -> bool {
-    key.starts_with(&PREFIX)
+    ReplyRowId::from_key(key).is_some()
 }
 
 impl ReplyCache {
