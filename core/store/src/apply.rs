@@ -12,6 +12,7 @@ use crate::apply::operations::check_no_duplicate_keys;
 use crate::auth::{Authorizer, Denial};
 use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
+use crate::entry_context::EntryContext;
 use crate::etcd::ResponseBudget;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Timestamp};
@@ -190,15 +191,6 @@ fn is_oversized(state: &State, counted: usize) -> bool {
     // An event's two content type names take less than four times its counted size, so small changes need no sum.
     counted > CHANGE_BYTES / 5
         && counted + state.history.change(state.revision).map_or(0, names) > CHANGE_BYTES
-}
-
-/// The context in which one log entry is applied.
-pub(crate) struct EntryContext<'a> {
-    pub txn: Txn<'a>,
-    pub program: &'a dyn Program,
-    pub principal: &'a Principal,
-    /// How many keys the ranges of a transaction may still delete.
-    pub delete_budget: Option<usize>,
 }
 
 impl EntryContext<'_> {

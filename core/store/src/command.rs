@@ -4,7 +4,6 @@
 //! always decodes. The first byte of an encoded command is [`FORMAT`].
 
 pub mod reply;
-pub(crate) mod trace;
 
 use std::sync::Arc;
 
@@ -12,13 +11,13 @@ use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
 use crate::auth;
-use crate::command::trace::Trace;
 use crate::etcd;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Incarnation, Key, Millis, Revision, SessionId, Value};
 use crate::mvcc::record::ContentType;
 use crate::restore::epoch::Epoch;
 use crate::session::claim::ClaimCommand;
+use crate::trace::Trace;
 
 /// Format version written before each encoded command.
 pub const FORMAT: u8 = 1;

@@ -10,9 +10,9 @@ mod transact;
 
 use minicbor::{Decode, Encode};
 
-use crate::apply::EntryContext;
 use crate::command::Comparison;
 use crate::command::reply::{Outcome, Rejection};
+use crate::entry_context::EntryContext;
 use crate::ids::{Key, Millis, ResourceType, Revision, SessionId, Timestamp, Value};
 use crate::mvcc::record::{Cause, Record};
 use crate::restore::epoch::Epoch;

@@ -10,9 +10,10 @@ pub mod lineage;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::apply::{EntryContext, apply_atomically};
+use crate::apply::apply_atomically;
 use crate::command::reply::Reply;
 use crate::command::{OnExpire, Operation, Principal};
+use crate::entry_context::EntryContext;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Millis, ResourceType, SessionId};
 use crate::mvcc::record::{Cause, ContentType, Record};

@@ -4,14 +4,13 @@ use std::sync::Arc;
 
 use crate::auth::{CredentialId, Policy, WaiterIndex};
 use crate::checkpoint::{Delta, Row, UnsavedHistory};
-use crate::command::trace::Trace;
 use crate::command::{Action, IdempotencyKey, Principal, Settings};
 use crate::etcd::LeaseEvents;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::ReplyCache;
 use crate::ids::{Incarnation, Key, ResourceType, Revision, SessionId, Timestamp};
 use crate::mvcc::hash;
-use crate::mvcc::history::History;
+use crate::mvcc::history::{History, HistorySize};
 use crate::mvcc::record::{Change, Event, Record};
 use crate::mvcc::tombstones::Tombstones;
 use crate::mvcc::{KeyMap, KeyWrite};
@@ -20,6 +19,7 @@ use crate::restore::epoch::Epoch;
 use crate::restore::lineage::Lineage;
 use crate::session::claim::ClaimTable;
 use crate::session::{Session, SessionIndex};
+use crate::trace::Trace;
 use crate::view::View;
 
 /// The largest event buffer, in events, that is kept for reuse by the next entry.
@@ -337,13 +337,4 @@ impl Store {
     pub fn rows(&self) -> Vec<Row> {
         self.state.rows()
     }
-}
-
-/// The size of the history.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct HistorySize {
-    pub changes: usize,
-    /// The bytes of keys and values, plus a fixed overhead per event.
-    pub bytes: usize,
-    pub oldest: Option<Timestamp>,
 }

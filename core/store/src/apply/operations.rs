@@ -3,12 +3,13 @@
 
 use minicbor::bytes::ByteVec;
 
-use crate::apply::{EntryContext, clone_record};
+use crate::apply::clone_record;
 use crate::auth::Authorizer;
 use crate::command::reply::{DeleteOutcome, Outcome, PutOutcome, Rejection};
 use crate::command::{
     Append, Delete, DeleteRange, Operation, Precondition, Put, UpdateSession, appended_key,
 };
+use crate::entry_context::EntryContext;
 use crate::etcd::EtcdCommand;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::limits::{DELETE_BATCH, LEGACY_BATCH, META_BYTES, NAME_BYTES, TRANSACTION_KEYS};

@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 
 use super::waiters::{WaiterCredentials, principal_key, record_key};
 use super::{AuthKeyKind, Authorizer, NameSet, SessionAccess, Verb};
-use crate::apply::EntryContext;
 use crate::command::Principal;
+use crate::entry_context::EntryContext;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::mvcc::record::Cause;
 use crate::session::claim::{self, ClaimedResource};

@@ -21,11 +21,10 @@ use std::iter::Peekable;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, OnceLock};
 
-use crate::ids::{Key, Revision, SessionId};
+use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::limits::COMPACT_BATCH;
 use crate::mvcc::KeyBounds;
 use crate::mvcc::record::{Change, Event, Record};
-use crate::store::HistorySize;
 
 /// Bytes counted per event in addition to its key and value.
 const EVENT_OVERHEAD: usize = 128;
@@ -75,6 +74,15 @@ pub(crate) struct ChangedKeys<'a> {
 pub(crate) enum RangeEnd {
     Front,
     Back,
+}
+
+/// The size of the history.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct HistorySize {
+    pub changes: usize,
+    /// The bytes of keys and values, plus a fixed overhead per event.
+    pub bytes: usize,
+    pub oldest: Option<Timestamp>,
 }
 
 impl History {

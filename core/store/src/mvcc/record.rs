@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-use crate::command::trace::Trace;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
+use crate::trace::Trace;
 
 /// The stored state of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

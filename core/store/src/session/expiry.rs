@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use crate::apply::EntryContext;
 use crate::command::reply::{Outcome, Rejection};
 use crate::command::{Expiry, OnExpire};
+use crate::entry_context::EntryContext;
 use crate::ids::{Key, ResourceType, SessionId};
 use crate::limits::{EXPIRE_BATCH, EXPIRE_KEYS, HOLDS, LEGACY_BATCH};
 use crate::mvcc::record::{Cause, Record};

@@ -3,8 +3,8 @@
 //! Renewals are not logged, so only the leader can tell which sessions are suspect. Progress is logged, so log time
 //! determines which have stalled, identically on all nodes and across leader changes.
 
-use crate::apply::EntryContext;
 use crate::command::Expiry;
+use crate::entry_context::EntryContext;
 use crate::ids::SessionId;
 use crate::limits::STALL_BATCH;
 use crate::mvcc::record::ContentType;
