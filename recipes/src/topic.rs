@@ -31,6 +31,7 @@ mod log;
 mod losses;
 mod lost_keys;
 mod operation;
+mod position;
 mod read;
 mod receive;
 mod retention;
@@ -53,9 +54,10 @@ pub use delivery::{
 };
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG};
 use log::TopicHandle;
-pub use log::{MESSAGE_OVERHEAD, MessagePosition, TopicState};
+pub use log::{MESSAGE_OVERHEAD, TopicState};
 pub use losses::{find_gap, latest_loss_number};
 pub use operation::{Message, NewTopicMessage, Operation, Outcome, Publish, Rejection};
+pub use position::MessagePosition;
 pub use read::names;
 pub use read::{
     LocatedMessage, ScanLimits, TopicDetails, TopicScan, before_last, before_time, bounds, kept_before,

@@ -7,7 +7,8 @@ use coracle_store::{Cause, Revision, Txn};
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
-use super::log::{MessagePosition, TopicHandle, decoded, put};
+use super::log::{TopicHandle, decoded, put};
+use super::position::MessagePosition;
 use super::read::{self, LocatedMessage};
 use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, next_entry_time};
 use super::subscription::{Subscription, dead_letter};

@@ -11,7 +11,8 @@ use coracle_store::{
 use minicbor::{Decode, Encode};
 
 use super::dead_letters::{DeadLetters, move_to_dead_letters};
-use super::log::{MessagePosition, decoded, put};
+use super::log::{decoded, put};
+use super::position::MessagePosition;
 use super::subscription::{Subscription, SubscriptionName, VISIBILITY_MS};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
 use super::{Message, Outcome, RESOURCE_TYPE, Rejection};

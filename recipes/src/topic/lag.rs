@@ -7,7 +7,7 @@
 use coracle_store::{Revision, Timestamp, View};
 
 use super::delivery::DeadLetterInfo;
-use super::log::MessagePosition;
+use super::position::MessagePosition;
 use super::read::{self, ScanLimits};
 use super::subject;
 use super::subscription::{Subscription, SubscriptionName};

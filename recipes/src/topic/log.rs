@@ -5,6 +5,7 @@ use minicbor::bytes::ByteSlice;
 use minicbor::{Decode, Encode};
 
 use super::lost_keys::UnknownKeyLoss;
+use super::position::{MessagePosition, PublishId};
 use super::retention::{self, TopicTimer};
 use super::{Message, NewTopicMessage, RESOURCE_TYPE, Retention, legacy, losses, lost_keys};
 use crate::common::{names, timer};
@@ -111,26 +112,6 @@ impl MessageFootprint<'_> {
     fn size(&self) -> u64 {
         super::size(self.body, self.key, &self.headers)
     }
-}
-
-/// The position of a publish in the order over all topics.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct PublishId {
-    pub revision: Revision,
-    /// The number of the publish within its revision.
-    pub number: u64,
-}
-
-/// The position of a message in the order over all topics. Within one topic, `seq` alone determines the order.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-pub struct MessagePosition {
-    #[n(0)]
-    pub revision: Revision,
-    /// The number of the publish within its revision.
-    #[n(1)]
-    pub number: u64,
-    #[n(2)]
-    pub seq: u64,
 }
 
 impl TopicState {
@@ -374,36 +355,6 @@ impl<'n> TopicHandle<'n> {
 
     fn by_key(&self, key: &str, seq: u64) -> Key {
         self.key(BY_KEY, &[&names::encode(key)[..], &seq.to_be_bytes()].concat())
-    }
-}
-
-impl MessagePosition {
-    /// Returns the position after all messages that were published at `revision`.
-    #[must_use]
-    pub fn after(revision: Revision) -> Self {
-        Self { revision, number: u64::MAX, seq: u64::MAX }
-    }
-
-    /// Returns the position after the message `seq` of a single topic.
-    #[must_use]
-    pub fn after_seq(seq: u64) -> Self {
-        Self { seq, ..Self::default() }
-    }
-
-    pub(super) fn publish_id(self) -> PublishId {
-        PublishId { revision: self.revision, number: self.number }
-    }
-
-    pub(super) fn bytes(self) -> Vec<u8> {
-        [self.revision.0, self.number, self.seq].iter().flat_map(|n| n.to_be_bytes()).collect()
-    }
-
-    /// Decodes the position at the end of a key.
-    pub(super) fn from_key(key: &Key) -> Self {
-        let bytes: &[u8; 24] = key.as_bytes().last_chunk().expect("the key must end with a position");
-        let (numbers, _) = bytes.as_chunks::<8>();
-        let number = |i: usize| u64::from_be_bytes(numbers[i]);
-        Self { revision: Revision(number(0)), number: number(1), seq: number(2) }
     }
 }
 

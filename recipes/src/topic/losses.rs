@@ -15,9 +15,10 @@ use coracle_store::{Cause, InjectedBug, Revision, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::log::{
-    FLOOR, LOSSES, MessagePosition, TOMBSTONES, TopicHandle, TopicState, TopicWatermark, decoded, floor,
-    global_key, put, put_watermark, watermark,
+    FLOOR, LOSSES, TOMBSTONES, TopicHandle, TopicState, TopicWatermark, decoded, floor, global_key, put,
+    put_watermark, watermark,
 };
+use super::position::MessagePosition;
 use super::{RESOURCE_TYPE, lost_keys, read, subject};
 
 /// Tombstones are bucketed by a hash of the topic's name, so that deleting a topic rewrites only one small key.

@@ -10,7 +10,8 @@ use std::collections::BTreeSet;
 use coracle_store::{Cause, Key, Txn, View};
 use minicbor::{Decode, Encode};
 
-use super::log::{MessagePosition, TopicHandle, TopicState, decoded, global_key, put, put_number};
+use super::log::{TopicHandle, TopicState, decoded, global_key, put, put_number};
+use super::position::MessagePosition;
 use super::{RESOURCE_TYPE, losses, subject};
 use crate::common::names;
 

@@ -6,7 +6,8 @@ use coracle_store::{ContentType, Key, Record, Revision, Selection, Timestamp, Vi
 use minicbor::Decode;
 
 use super::delivery::DeadLetterInfo;
-use super::log::{self, MESSAGE, MessagePosition, PublishId, TopicHandle, TopicState, decoded};
+use super::log::{self, MESSAGE, TopicHandle, TopicState, decoded};
+use super::position::{MessagePosition, PublishId};
 use super::{Message, RESOURCE_TYPE, Retention, subject, subscription};
 use crate::common::names;
 

@@ -6,7 +6,8 @@ use coracle_store::{Millis, Rejection as StoreRejection, Timestamp, Txn};
 use minicbor::bytes::ByteVec;
 use minicbor::{Decode, Encode};
 
-use super::log::{MESSAGE_OVERHEAD, MessagePosition, TopicHandle, TopicState, decoded};
+use super::log::{MESSAGE_OVERHEAD, TopicHandle, TopicState, decoded};
+use super::position::MessagePosition;
 use super::subscription_keys::SubscriptionKeys;
 use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery};
 use crate::common::timer;

@@ -11,7 +11,8 @@ use coracle_store::{
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
-use super::log::{self, MessagePosition, TopicHandle, decoded};
+use super::log::{self, TopicHandle, decoded};
+use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
 use super::{Outcome, Rejection, losses, lost_keys, subject};

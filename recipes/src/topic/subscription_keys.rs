@@ -16,7 +16,8 @@ use coracle_store::{Cause, Key, Revision, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::RESOURCE_TYPE;
-use super::log::{MessagePosition, TopicHandle, decoded, put};
+use super::log::{TopicHandle, decoded, put};
+use super::position::MessagePosition;
 use super::retention::{TopicTimer, next_entry_time};
 use super::subscription::{Subscription, SubscriptionName};
 use crate::common::{names, timer};
