@@ -6,8 +6,8 @@
 use coracle_store::auth::{Authorizer, NameSet, RequiredPermission, SessionAccess, Verb};
 use coracle_store::{Attach, Key, Principal, Rejection as StoreRejection, ResourceType, SessionId, View};
 
-use crate::common::names;
 use crate::queue::barrier::{ControlAction, ControlGuard};
+use crate::shared::names;
 use crate::wait_queue::WaitQueue;
 use crate::{
     Condition, NamePrefix, Operation, Rejection, barrier, counter, election, etcd_v2, fence, group, latch,

@@ -16,8 +16,8 @@
 //! | `m` ID | a party that waits or is inside | Attached to its session, if it has one |
 //! | `o` ID | a party that has left while others are inside | Attached to its session, if it has one |
 //! | `w` arrival revision, number in that entry | ID | The wait queue |
-//! | `d` ID | empty | A declared member ([`crate::common::declared_members`]) |
-//! | `t` | the idle TTL | Only if one is set ([`crate::common::idle_ttl`]) |
+//! | `d` ID | empty | A declared member ([`crate::shared::declared_members`]) |
+//! | `t` | the idle TTL | Only if one is set ([`crate::shared::idle_ttl`]) |
 //!
 //! The state transitions are in [`lifecycle`].
 
@@ -36,7 +36,7 @@ use coracle_store::{
 };
 
 use crate::EventDescription;
-use crate::common::{declared_members, idle_ttl, incremental, names};
+use crate::shared::{declared_members, idle_ttl, incremental, names};
 pub(crate) use apply::apply;
 use lifecycle::BarrierHandle;
 pub use operation::{

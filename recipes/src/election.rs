@@ -18,7 +18,7 @@ use coracle_store::{
     ResourceType, Revision, Selection, SessionId, Txn, Value, View,
 };
 
-use crate::common::names;
+use crate::shared::names;
 use crate::wait_queue::{self, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue, WaitingClaim, decoded};
 use crate::{EventDescription, check_bounds, encode_value};
 

@@ -2,7 +2,7 @@
 
 use coracle_store::{Key, ResourceType, Selection, View};
 
-use crate::common::{declared_members, names};
+use crate::shared::{declared_members, names};
 use crate::{barrier, group, latch, selection, service, topic};
 
 /// Returns whether an object exists. A topic pattern also counts if a topic starts with its literal prefix.

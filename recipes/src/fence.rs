@@ -13,7 +13,7 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
-use crate::common::{incremental, names};
+use crate::shared::{incremental, names};
 use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

@@ -23,7 +23,7 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
-use crate::common::names;
+use crate::shared::names;
 use crate::{EventDescription, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

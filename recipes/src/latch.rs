@@ -7,8 +7,8 @@
 //! | `l` | the initial and remaining count | Exists until the latch is deleted |
 //! | `o` | empty | Exists while the latch is closed. Waiters watch it, so a count-down does not wake them |
 //! | `i` ID | empty | An ID that has counted down. One that is older than the latch awaits cleanup |
-//! | `d` ID | empty | A declared member ([`crate::common::declared_members`]) |
-//! | `t` | the idle TTL | Only if one is set ([`crate::common::idle_ttl`]) |
+//! | `d` ID | empty | A declared member ([`crate::shared::declared_members`]) |
+//! | `t` | the idle TTL | Only if one is set ([`crate::shared::idle_ttl`]) |
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
-use crate::common::{declared_members, idle_ttl, incremental, names};
+use crate::shared::{declared_members, idle_ttl, incremental, names};
 use crate::{DeletedBatch, EventDescription, NamePrefix, check_bounds};
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

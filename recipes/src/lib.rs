@@ -18,7 +18,6 @@
 
 pub mod auth;
 pub mod barrier;
-mod common;
 pub mod counter;
 pub mod election;
 mod epoch;
@@ -31,6 +30,7 @@ pub mod lock;
 pub mod queue;
 pub mod semaphore;
 pub mod service;
+mod shared;
 pub mod topic;
 mod wait_queue;
 
@@ -47,10 +47,10 @@ use minicbor::{Decode, Encode};
 
 use wait_queue::WaitQueue;
 
-pub use common::claim_state::ClaimState;
-pub use common::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
-pub use common::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
-pub use common::incremental::{DeletedBatch, NamePrefix};
+pub use shared::claim_state::ClaimState;
+pub use shared::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
+pub use shared::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
+pub use shared::incremental::{DeletedBatch, NamePrefix};
 pub use wait_queue::{ClaimTerms, Hold, WaitQueuePosition, break_reason};
 
 /// Generates, from the list of recipes, the combined operation, outcome and rejection types and the dispatch functions.
@@ -140,7 +140,7 @@ macro_rules! recipes {
                 ResourceType::WAITERS => "waiters",
                 ResourceType::CLUSTER => "cluster",
                 auth::SUBSCRIPTIONS => "subscriptions",
-                common::timer::RESOURCE_TYPE => "timers",
+                shared::timer::RESOURCE_TYPE => "timers",
                 $($module::RESOURCE_TYPE => $module::NAME,)*
                 _ => "other",
             }
@@ -190,7 +190,7 @@ recipes! {
 /// Returns the keys to watch for all objects of a resource type whose names start with `prefix`.
 #[must_use]
 pub fn prefix_selection(resource_type: ResourceType, prefix: &str) -> Selection {
-    Selection::Prefix([&[resource_type.0], &*common::names::encode_prefix(prefix)].concat())
+    Selection::Prefix([&[resource_type.0], &*shared::names::encode_prefix(prefix)].concat())
 }
 
 /// Returns whether a key was deleted in bulk and still awaits cleanup. Readers must treat such a key as absent.
@@ -299,7 +299,7 @@ impl PositionScanner {
     /// Returns a waiter's position in its wait queue, where 1 is next. Each key scanned is subtracted from `rows`.
     /// Returns `None` if `rows` is used up first; call again to continue.
     pub fn position(&mut self, view: View<'_>, key: &Key, rows: &mut usize) -> Option<u64> {
-        let Some((_, [_, rest @ ..])) = common::names::split(key.name()) else { return Some(1) };
+        let Some((_, [_, rest @ ..])) = shared::names::split(key.name()) else { return Some(1) };
         let line = Key::new(key.resource_type(), &key.name()[..key.name().len() - rest.len()]);
         let passed = self.last_key.take().filter(|passed| passed.as_bytes().starts_with(line.as_bytes()));
         if passed.is_none() {
@@ -390,17 +390,17 @@ impl coracle_store::Program for Recipes {
     }
 
     fn advance(&self, txn: &mut Txn<'_>) {
-        for _ in 0..common::timer::MAX_FIRED_PER_ENTRY {
-            if common::timer::is_over_budget(txn) {
+        for _ in 0..shared::timer::MAX_FIRED_PER_ENTRY {
+            if shared::timer::is_over_budget(txn) {
                 break;
             }
-            let Some((resource_type, what)) = common::timer::pop(txn) else { break };
+            let Some((resource_type, what)) = shared::timer::pop(txn) else { break };
             on_timer(txn, resource_type, &what);
         }
     }
 
     fn due(&self, view: View<'_>) -> Option<Timestamp> {
-        common::timer::next(view)
+        shared::timer::next(view)
     }
 
     fn has_ended(&self, view: View<'_>, key: &Key) -> bool {

@@ -30,7 +30,7 @@ use coracle_store::{
     ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
-use crate::common::{incremental, names};
+use crate::shared::{incremental, names};
 use crate::wait_queue::{ClaimCounts, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue};
 use crate::{EventDescription, check_bounds, wait_queue};
 use coracle_store::limits::NAME_BYTES;

@@ -56,7 +56,7 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
-use crate::common::names;
+use crate::shared::names;
 use crate::{EventDescription, check_bounds};
 pub use backlog::{Backlog, backlog};
 pub use barrier::progress::{

@@ -23,7 +23,7 @@ use coracle_store::{
     Rejection as StoreRejection, ResourceType, Revision, Selection, SessionId, Txn, View,
 };
 
-use crate::common::{incremental, names};
+use crate::shared::{incremental, names};
 use crate::wait_queue::{
     self, ClaimCounts, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue, WaitingClaim, decoded,
 };

@@ -40,7 +40,7 @@ pub use operation::{InstanceRef, InstanceUpdate, Operation, Outcome, Register, R
 pub use pool::{Candidate, PickContext, PickRequest, PickResult, Pool, Strategy, is_protection_active};
 
 use crate::EventDescription;
-use crate::common::names;
+use crate::shared::names;
 use keys::ServiceKeys;
 
 /// The name of the resource type in API paths.

@@ -46,7 +46,7 @@ use coracle_store::{
     Cause, Event, Key, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn, View,
 };
 
-use crate::common::names;
+use crate::shared::names;
 use crate::{EventDescription, check_bounds};
 pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,

@@ -24,8 +24,8 @@ use coracle_store::{
 };
 use minicbor::{Decode, Encode};
 
-use crate::common::names;
 use crate::encode_value;
+use crate::shared::names;
 
 pub use break_reason::break_reason;
 pub(crate) use break_reason::delete_break_reason;

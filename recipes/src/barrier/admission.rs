@@ -6,7 +6,7 @@ use coracle_store::{Cause, Key, Txn};
 use super::lifecycle::{BarrierHandle, WAIT_QUEUE};
 use super::state::{PendingAdmission, State};
 use super::{Config, Kind, RESOURCE_TYPE};
-use crate::common::incremental;
+use crate::shared::incremental;
 
 /// The tag of the timer that admits the next batch.
 pub(super) const ENTER: u8 = b'e';

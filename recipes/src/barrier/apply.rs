@@ -11,7 +11,7 @@ use super::{
     Operation, Outcome, PartyRef, RESOURCE_TYPE, Rejection,
 };
 use crate::check_bounds;
-use crate::common::{declared_members, idle_ttl, incremental, names};
+use crate::shared::{declared_members, idle_ttl, incremental, names};
 
 pub(crate) fn apply(
     txn: &mut Txn<'_>,

@@ -13,7 +13,7 @@ use super::state::{PartyRecord, PartyStage, State};
 use super::{
     BarrierPassage, BreakReason, Config, Kind, Outcome, Party, PartyPosition, PartyState, RESOURCE_TYPE,
 };
-use crate::common::{declared_members, idle_ttl, incremental, names, timer};
+use crate::shared::{declared_members, idle_ttl, incremental, names, timer};
 use crate::wait_queue::count_ahead;
 
 pub(super) const CONFIG: u8 = b'c';

@@ -10,8 +10,8 @@ use coracle_store::{Cause, ContentType, Key, Record, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
 use super::{Node, RESOURCE_TYPE, Reason};
-use crate::common::{incremental, names, timer};
 use crate::encoded;
+use crate::shared::{incremental, names, timer};
 
 /// Maximum length of a path, in bytes.
 pub const MAX_PATH_BYTES: usize = 4096;

@@ -5,7 +5,7 @@ use coracle_store::{Cause, ContentType, Millis, Rejection as StoreRejection, Tim
 use minicbor::{Decode, Encode};
 
 use super::{Config, Hold, Lock, MAX_HOLD_MS, MAX_LOCK_DELAY_MS, Mode, Outcome, RESOURCE_TYPE, grant};
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 use crate::wait_queue::{self, decoded};
 use crate::{check_bounds, encode_value};
 

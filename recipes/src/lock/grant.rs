@@ -6,7 +6,7 @@ use std::sync::Arc;
 use coracle_store::{Cause, Key, Record, Rejection as StoreRejection, Revision, Txn, View};
 
 use super::{Hold, Lock, LockPosition, Mode, RESOURCE_TYPE, config};
-use crate::common::incremental;
+use crate::shared::incremental;
 use crate::wait_queue::ClaimTerms as _;
 use crate::wait_queue::{ClaimCounts, ClaimKeyKind, MAX_BLOCKERS, WAIT, WaitingClaim, decoded};
 

@@ -6,7 +6,7 @@ use minicbor::{Decode, Encode};
 use super::keys::MessageId;
 use super::txn::QueueTxn;
 use super::{decoded, encoded, timers};
-use crate::common::names;
+use crate::shared::names;
 
 /// A reserved dedup ID that no send can use. Its record invalidates all dedup IDs from earlier revisions.
 const ALL: &str = "";

@@ -8,7 +8,7 @@ use minicbor::{Decode, Encode};
 
 use super::state::QueueHead;
 use super::{RESOURCE_TYPE, decoded};
-use crate::common::names;
+use crate::shared::names;
 
 /// Identifies a message within its queue: the revision of the send, and the message's number in that entry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]

@@ -7,7 +7,7 @@ use super::keys::{MessageId, QueueKeys, Ticket};
 use super::state::{Assignment, MessageBody};
 use super::txn::QueueTxn;
 use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, receive};
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 
 const DELAY: u8 = b'd';
 const VISIBILITY: u8 = b'f';

@@ -13,7 +13,7 @@ use super::state::{
     QueueHead,
 };
 use super::{Config, DeadLetterOrigin, Header, Kind, Overflow, Rejection, decoded, encoded, read, timers};
-use crate::common::timer;
+use crate::shared::timer;
 
 /// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
 /// [`QueueTxn::save`].

@@ -53,7 +53,7 @@ impl QueueTxn<'_, '_> {
             .txn
             .view()
             .with_prefix(self.keys.waiters())
-            .take(crate::common::incremental::batch_size(self.txn));
+            .take(crate::shared::incremental::batch_size(self.txn));
         let theirs =
             line.filter(|(_, record)| decoded::<ReceiverRecord>(&record.value).terms.node == Some(node));
         for key in theirs.map(|(key, _)| key.clone()).collect::<Vec<_>>() {

@@ -6,7 +6,7 @@ use coracle_store::{Cause, ContentType, Key, Record, SessionId, Timestamp, Txn, 
 use minicbor::{Decode, Encode};
 
 use super::{Instance, RESOURCE_TYPE, Settings};
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 
 const INSTANCE: u8 = b'i';
 const LIVENESS: u8 = b'v';

@@ -14,7 +14,7 @@ use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, ne
 use super::subscription::{Subscription, dead_letter};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::{Message, NewTopicMessage, RESOURCE_TYPE};
-use crate::common::timer;
+use crate::shared::timer;
 
 /// Limits on the dead letters and bytes that one entry publishes. The largest possible message fits.
 const MAX_PER_ENTRY: usize = 64;

@@ -16,7 +16,7 @@ use super::position::MessagePosition;
 use super::subscription::{Subscription, SubscriptionName, VISIBILITY_MS};
 use super::subscription_keys::{InFlight, Returned, SubscriptionKeyKind, SubscriptionKeys};
 use super::{Message, Outcome, RESOURCE_TYPE, Rejection};
-use crate::common::timer;
+use crate::shared::timer;
 use crate::{check_bounds, encode_value, encoded};
 
 /// Maximum number of messages in one receive.

@@ -8,8 +8,8 @@ use super::lost_keys::UnknownKeyLoss;
 use super::position::{MessagePosition, PublishId};
 use super::retention::{self, TopicTimer};
 use super::{Message, NewTopicMessage, RESOURCE_TYPE, Retention, legacy, losses, lost_keys};
-use crate::common::{names, timer};
 use crate::encode_value;
+use crate::shared::{names, timer};
 
 pub(super) const MESSAGE: u8 = b'm';
 const BY_KEY: u8 = b'k';

@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 use super::log::{TopicHandle, TopicState, decoded, global_key, put, put_number};
 use super::position::MessagePosition;
 use super::{RESOURCE_TYPE, losses, subject};
-use crate::common::names;
+use crate::shared::names;
 
 /// The tag of the global key that exists once any subscription has had a filter.
 const FILTERS: u8 = b'i';

@@ -9,7 +9,7 @@ use super::delivery::DeadLetterInfo;
 use super::log::{self, MESSAGE, TopicHandle, TopicState, decoded};
 use super::position::{MessagePosition, PublishId};
 use super::{Message, RESOURCE_TYPE, Retention, subject, subscription};
-use crate::common::names;
+use crate::shared::names;
 
 /// A message with its topic and position.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use super::read::{self, LocatedMessage, ScanLimits};
 use super::subscription::{MAX_IN_FLIGHT, Mode, Subscription, SubscriptionName};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::{Outcome, RESOURCE_TYPE, Rejection, legacy, losses, subject};
-use crate::common::timer;
+use crate::shared::timer;
 use crate::{check_bounds, encode_value};
 
 /// A receive stops after the message that brings the total size of the bodies to this many bytes.

@@ -10,8 +10,8 @@ use super::log::{MESSAGE_OVERHEAD, TopicHandle, TopicState, decoded};
 use super::position::MessagePosition;
 use super::subscription_keys::SubscriptionKeys;
 use super::{Message, NewTopicMessage, RESOURCE_TYPE, Rejection, dead_letters, delivery};
-use crate::common::timer;
 use crate::encoded;
+use crate::shared::timer;
 
 /// Maximum number of messages that one timer removes.
 const MAX_REMOVED_PER_TIMER: usize = 1_024;

@@ -17,7 +17,7 @@ use super::read::{self, ScanLimits, TopicScan};
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
 use super::{Outcome, Rejection, losses, lost_keys, subject};
 use crate::check_bounds;
-use crate::common::names;
+use crate::shared::names;
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
 const COUNT: u8 = b'n';

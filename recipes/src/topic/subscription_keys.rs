@@ -20,7 +20,7 @@ use super::log::{TopicHandle, decoded, put};
 use super::position::MessagePosition;
 use super::retention::{TopicTimer, next_entry_time};
 use super::subscription::{Subscription, SubscriptionName};
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 
 pub(super) const SUBSCRIPTION: u8 = b'u';
 const RECORD: u8 = b's';

@@ -4,7 +4,7 @@
 use coracle_store::{Cause, Change, ContentType, Key, ResourceType, Txn, Value};
 
 use super::{BROKEN, ClaimTerms, HOLD, Hold, WaitQueue, bulk_break};
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 
 impl<T: ClaimTerms> WaitQueue<T> {
     /// Writes the reason for breaking a hold, and sets a timer that deletes it as soon as timers next fire.

@@ -8,8 +8,8 @@ use coracle_store::{Cause, Change, ContentType, Key, Rejection as StoreRejection
 use minicbor::{Decode, Encode};
 
 use super::{ClaimKeyKind, ClaimTerms, HOLD, Hold, WaitQueue, decoded};
-use crate::common::incremental;
 use crate::encode_value;
+use crate::shared::incremental;
 
 /// Marks all holds up to a fencing token as broken, although their keys still exist.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]

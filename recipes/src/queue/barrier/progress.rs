@@ -5,11 +5,11 @@ use std::cmp::Ordering;
 use coracle_store::{Key, Revision, Selection, View};
 
 use super::{DeliveryMode, Generation, GenerationStage};
-use crate::common::names;
 use crate::queue::keys::{MessageId, QueueKeys, ReadyPosition};
 use crate::queue::read;
 use crate::queue::state::{BarrierMessageRole, MessageBody, QueueHead};
 use crate::queue::{BarrierQueueConfig, Config, MessageHandle, decoded};
+use crate::shared::names;
 
 /// The progress of a barrier queue.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -7,7 +7,7 @@
 use coracle_store::{Cause, Key, Rejection as StoreRejection, ResourceType, Revision, Txn};
 use minicbor::{Decode, Encode};
 
-use crate::common::{names, timer};
+use crate::shared::{names, timer};
 
 /// The number of grants or key deletions in one entry. A batch takes a few milliseconds.
 const BATCH_SIZE: usize = 500;

@@ -6,8 +6,8 @@
 use coracle_store::{Cause, ContentType, Key, Millis, Rejection as StoreRejection, Timestamp, Txn, View};
 use minicbor::{Decode, Encode};
 
-use crate::common::timer;
 use crate::encode_value;
+use crate::shared::timer;
 
 /// The byte that follows the object's name in the key and in the timer's payload.
 pub(crate) const IDLE_TTL_TAG: u8 = b't';
