@@ -30,16 +30,15 @@ use coracle_store::{
     ResourceType, Revision, Selection, SessionId, Timestamp, Txn, View,
 };
 
-use crate::common::{incremental, names};
+use crate::shared::{incremental, names};
 use crate::wait_queue::{ClaimCounts, ClaimKeyKind, ClaimTerms, SessionClaim, WaitQueue};
 use crate::{EventDescription, check_bounds, wait_queue};
 use coracle_store::limits::NAME_BYTES;
 
 pub use crate::wait_queue::{MAX_LISTED_HOLDERS, MAX_WAITERS};
 pub use config::{ClosureRule, LockClosure, closure};
-pub use deadlock::DeadlockLink;
 pub use operation::{
-    Acquire, AcquireMany, Config, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
+    Acquire, AcquireMany, Config, DeadlockLink, Hold, LockClaimRef, LockClaimState, LockPosition, Mode,
     MultiLockClaimState, Operation, Outcome, Rejection,
 };
 

@@ -3,15 +3,16 @@
 //! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
 //! action, and record the reply. A rejected action is rolled back completely.
 
-pub(crate) mod cost;
-pub(crate) mod operations;
+mod cost;
+mod operations;
 
 use std::sync::Arc;
 
-use crate::apply::operations::{check_bounds, check_existing_key, check_no_duplicate_keys};
+use crate::apply::operations::check_no_duplicate_keys;
 use crate::auth::{Authorizer, Denial};
 use crate::command::reply::{Outcome, Rejection, Reply, TransactionOutcome};
 use crate::command::{Action, Command, Comparison, Condition, Operation, Principal, Transaction};
+use crate::entry_context::EntryContext;
 use crate::etcd::ResponseBudget;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Timestamp};
@@ -24,7 +25,9 @@ use crate::program::Program;
 use crate::restore;
 use crate::session::claim::{self, ClaimId, ClaimStep};
 use crate::store::{State, Store};
-use crate::txn::{Txn, View};
+use crate::txn::Txn;
+use crate::validation::{check_bounds, check_existing_key};
+use crate::view::View;
 
 impl Store {
     /// Applies one log entry and advances log time to `max(now, time)`. Any input produces a reply: bytes that do not
@@ -188,15 +191,6 @@ fn is_oversized(state: &State, counted: usize) -> bool {
     // An event's two content type names take less than four times its counted size, so small changes need no sum.
     counted > CHANGE_BYTES / 5
         && counted + state.history.change(state.revision).map_or(0, names) > CHANGE_BYTES
-}
-
-/// The context in which one log entry is applied.
-pub(crate) struct EntryContext<'a> {
-    pub txn: Txn<'a>,
-    pub program: &'a dyn Program,
-    pub principal: &'a Principal,
-    /// How many keys the ranges of a transaction may still delete.
-    pub delete_budget: Option<usize>,
 }
 
 impl EntryContext<'_> {

@@ -5,22 +5,22 @@
 
 mod lease;
 mod query;
+mod scan_limit;
 mod transact;
 
 use minicbor::{Decode, Encode};
 
-use crate::apply::EntryContext;
 use crate::command::Comparison;
 use crate::command::reply::{Outcome, Rejection};
+use crate::entry_context::EntryContext;
 use crate::ids::{Key, Millis, ResourceType, Revision, SessionId, Timestamp, Value};
 use crate::mvcc::record::{Cause, Record};
 use crate::restore::epoch::Epoch;
 use crate::store::Store;
-use crate::txn::View;
+use crate::view::View;
 use crate::watch::Selection;
 
 pub(crate) use lease::LeaseEvents;
-pub use lease::is_lease;
 pub use query::{RangeCollector, RangeQuery, RangeResult, SortField};
 pub use transact::ResponseBudget;
 

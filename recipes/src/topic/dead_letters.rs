@@ -7,13 +7,14 @@ use coracle_store::{Cause, Revision, Txn};
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
-use super::log::{MessagePosition, TopicHandle, decoded, put};
+use super::log::{TopicHandle, decoded, put};
+use super::position::MessagePosition;
 use super::read::{self, LocatedMessage};
 use super::retention::{self, Overflow, PublishSummary, Retention, TopicTimer, next_entry_time};
 use super::subscription::{Subscription, dead_letter};
 use super::subscription_keys::{InFlight, SubscriptionKeys};
 use super::{Message, NewTopicMessage, RESOURCE_TYPE};
-use crate::common::timer;
+use crate::shared::timer;
 
 /// Limits on the dead letters and bytes that one entry publishes. The largest possible message fits.
 const MAX_PER_ENTRY: usize = 64;

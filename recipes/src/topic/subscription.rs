@@ -11,12 +11,13 @@ use coracle_store::{
 use minicbor::{Decode, Encode};
 
 use super::delivery::DeadLetterInfo;
-use super::log::{self, MessagePosition, TopicHandle, decoded};
+use super::log::{self, TopicHandle, decoded};
+use super::position::MessagePosition;
 use super::read::{self, ScanLimits, TopicScan};
 use super::subscription_keys::{SUBSCRIPTION, SubscriptionKeys};
 use super::{Outcome, Rejection, losses, lost_keys, subject};
 use crate::check_bounds;
-use crate::common::names;
+use crate::shared::names;
 
 /// The tag of the key that counts the subscriptions of a topic or pattern.
 const COUNT: u8 = b'n';

@@ -10,12 +10,12 @@ use std::collections::BTreeMap;
 
 use super::waiters::{WaiterCredentials, principal_key, record_key};
 use super::{AuthKeyKind, Authorizer, NameSet, SessionAccess, Verb};
-use crate::apply::EntryContext;
 use crate::command::Principal;
+use crate::entry_context::EntryContext;
 use crate::ids::{Key, ResourceType, Revision, SessionId};
 use crate::mvcc::record::Cause;
 use crate::session::claim::{self, ClaimedResource};
-use crate::txn::View;
+use crate::view::View;
 
 impl EntryContext<'_> {
     /// Record the caller as the requester of the positions that its claim has. A repeated request may have new

@@ -2,17 +2,18 @@
 //! and the second executes their operations.
 
 use super::query::view_at;
+use super::scan_limit;
 use super::{
     EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, EtcdTxnResult,
     RangeQuery, RangeResult, TXN_RESPONSE_BYTES,
 };
-use crate::apply::cost;
 use crate::command::reply::Rejection;
 use crate::ids::{Key, ResourceType};
 use crate::mvcc;
 use crate::mvcc::record::{Cause, ContentType, Record};
 use crate::store::State;
-use crate::txn::{Txn, View};
+use crate::txn::Txn;
+use crate::view::View;
 
 /// An upper bound on the bytes of a response item besides its key, its value and the name of its content type.
 const ITEM_BYTES: usize = 64;
@@ -35,7 +36,7 @@ enum ChosenOp<'a> {
 
 pub(super) fn write(txn: &mut Txn<'_>, transaction: &EtcdTxn) -> Result<EtcdTxnResult, Rejection> {
     if txn.level().limits_transaction_cost() {
-        cost::check_scans(txn.state, transaction)?;
+        scan_limit::check_scans(txn.state, transaction)?;
     }
     let mut budget = ResponseBudget::new(TXN_RESPONSE_BYTES);
     let branch = choose_branch(txn.state, transaction, &mut budget)?;

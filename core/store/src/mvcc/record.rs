@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
-use crate::command::trace::Trace;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
+use crate::trace::Trace;
 
 /// The stored state of one key.
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -26,6 +26,14 @@ pub struct Record {
     /// The session that the key is attached to, and ends with.
     #[n(5)]
     pub session: Option<SessionId>,
+}
+
+impl Record {
+    /// Returns whether this is the record of an etcd lease, which is the only kind that has no revision.
+    #[must_use]
+    pub fn is_lease(&self) -> bool {
+        self.mod_revision == Revision(0)
+    }
 }
 
 /// The media type of a value. It is kept small because every key has one.
