@@ -167,6 +167,27 @@ impl Command {
         }
     }
 
+    /// Whether the command sends no request to the HTTP API, and so has no curl equivalent.
+    pub fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::Serve(_)
+                | Self::Dev(_)
+                | Self::Cert(_)
+                | Self::Snapshot(
+                    snapshot::SnapshotCommand::Verify { .. } | snapshot::SnapshotCommand::Restore(_)
+                )
+                | Self::Token(auth::token::TokenCommand::Draw | auth::token::TokenCommand::Rescue { .. })
+                | Self::Recover(_)
+                | Self::Completion { .. }
+        )
+    }
+
+    /// Whether the request carries its credentials in the body instead of a header.
+    pub fn has_credentials_in_body(&self) -> bool {
+        matches!(self, Self::Init(_) | Self::Auth(auth::AuthCommand::Login))
+    }
+
     /// Whether the command is long-running and typically started at boot, alongside the nodes.
     pub fn is_long_running(&self) -> bool {
         matches!(

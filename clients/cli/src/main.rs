@@ -35,12 +35,29 @@ fn run(args: Args) -> Result<(), Failure> {
     let is_client = !matches!(command, Command::Serve(_) | Command::Dev(_) | Command::Completion { .. });
     let connection = if is_client { connection.resolve(command.is_long_running())? } else { connection };
     if connection.stale && command.rejects_stale() {
-        return Err(Failure::Usage("--stale applies only to reads, and this command writes".into()));
+        return Err(Failure::stale_write());
     }
-    if connection.curl {
-        support::curl::show(&connection, command, execute)
-    } else {
-        execute(&connection, command)
+    if connection.curl { show_curl(&connection, command) } else { execute(&connection, command) }
+}
+
+/// Implements `--curl`: gets the curl command for `command`, and adds the connection's options to it.
+fn show_curl(connection: &Connection, command: Command) -> Result<(), Failure> {
+    if command.is_local() {
+        return Err(Failure::Usage("there is no curl command for this: it sends no HTTP request".into()));
+    }
+    let shown = if command.has_credentials_in_body() { connection.anonymous() } else { connection.clone() };
+    let file = command.value_file().cloned();
+    let runs_child = command.may_run_child() && std::env::args_os().any(|word| word == "--");
+    match execute(connection, command) {
+        Err(Failure::Client(Error::Shown(line))) => {
+            if runs_child {
+                report!(
+                    "coracle: the printed command runs until Ctrl-C, and does not run the command after --"
+                );
+            }
+            Err(Error::Shown(support::curl::add_connection_options(&shown, line, file.as_ref())).into())
+        }
+        other => other,
     }
 }
 
@@ -57,7 +74,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             if command.may_run_child() {
                 support::child_env::record_connection(connection);
             }
-            supervisor::signals::start(command.may_run_child())?;
+            supervisor::signal_thread::start(command.may_run_child())?;
             let runtime =
                 tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
             let changes_members = matches!(

@@ -15,4 +15,5 @@ pub(crate) mod output;
 pub(crate) mod password;
 pub(crate) mod progress;
 pub(crate) mod script;
+pub(crate) mod token_expiry;
 pub(crate) mod value_arg;

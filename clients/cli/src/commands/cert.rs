@@ -1,6 +1,7 @@
 //! The `cert` command, which creates TLS certificates and the peer secret as local files. It never contacts a node.
 
 pub mod ca;
+mod ca_kind;
 mod issued;
 
 use std::path::{Path, PathBuf};
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use coracle_tls::Secret;
 
-use self::ca::{CaKind, CertificateAuthority};
+use self::ca::CertificateAuthority;
+use self::ca_kind::CaKind;
 use crate::support::atomic_file;
 use crate::support::atomic_file::FileMode;
 use crate::support::exit::Failure;

@@ -97,7 +97,7 @@ impl Children {
         self.terminals().any(|terminal| terminal.is_with_owner() || terminal.is_with_borrower())
     }
 
-    /// Handles one of [`signals::SUSPENDING`] that was sent to the supervisor's group. Returns when it is resumed.
+    /// Handles a suspending signal that was sent to the supervisor's group. Returns when it is resumed.
     pub fn suspend(&mut self, signal: Signal, stay_awake: bool) {
         let in_foreground = self.in_foreground();
         for state in self.known.values_mut() {

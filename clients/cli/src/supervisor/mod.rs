@@ -11,7 +11,7 @@
 //! | `exec_gate`, `watchdog` | Two helper processes, which are this program started again |
 //! | `witness` | A third helper process, which is a shell |
 //! | `process_marker` | Finds descendants that have left the process group |
-//! | `children`, `signals` | Process-wide state: child processes with job control, and signal handling |
+//! | `children`, `signal_thread`, `signals` | Process-wide state: child processes with job control, and signal handling |
 //! | `terminal` | Lends the terminal to a command |
 //!
 //! `children` reaps every child that exits, so no other code in a client command may start a process and wait for it.
@@ -23,6 +23,7 @@ pub mod executable;
 mod lease;
 mod process_marker;
 mod running;
+pub mod signal_thread;
 pub mod signals;
 mod terminal;
 mod watchdog;

@@ -70,7 +70,7 @@ pub struct Connection {
 impl Connection {
     /// Validates the options, and resolves the credentials and the timeout.
     ///
-    /// An empty environment variable counts as unset, but an empty flag is an error. With `is_service`, the command
+    /// An empty environment variable counts as unset, but an empty flag is an error. With `is_long_running`, the command
     /// waits for a node by default, because it may be started before its cluster.
     pub fn resolve(mut self, is_long_running: bool) -> Result<Self, Failure> {
         for (name, _) in std::env::vars_os() {
@@ -146,8 +146,8 @@ impl Connection {
     /// Returns a copy for requests that need no authentication, so that there is no password prompt and no file is
     /// read. A token that was given directly is kept, because a proxy may require it.
     pub fn anonymous(&self) -> Self {
-        let proof = Some(self.credentials.clone()).filter(|it| matches!(it, CliCredentials::Token(_)));
-        Self { credentials: proof.unwrap_or_default(), ..self.clone() }
+        let token = Some(self.credentials.clone()).filter(|it| matches!(it, CliCredentials::Token(_)));
+        Self { credentials: token.unwrap_or_default(), ..self.clone() }
     }
 
     /// Whether credentials may be sent to `urls`. Each must either be in `--url` or use the same scheme as all URLs
@@ -174,7 +174,7 @@ impl Connection {
             .tls(tls)
             .deadline(self.timeout.map_or(TIMEOUT, Span::as_duration))
             .fail_fast(self.timeout.is_none())
-            .on_token_expiry(crate::support::auth_hints::warn_token_expiry)
+            .on_token_expiry(crate::support::token_expiry::warn_token_expiry)
             .stale(self.stale)
             .show_only(self.curl);
         if self.curl || !self.is_trusted(urls) { Ok(builder) } else { self.credentials.apply_to(builder) }

@@ -6,12 +6,12 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
-use coracle_client::api::auth::{Secret, TOKEN_PREFIX, is_misplaced};
+use coracle_client::api::auth::{Secret, TOKEN_PREFIX};
 use coracle_client::api::{Code, Problem};
 use coracle_client::{Builder, quote};
 
 use crate::support::exit::Failure;
-use crate::support::input::STDIO_NAME;
+use crate::support::input::{STDIO_NAME, reject_token_as_path};
 use crate::support::password;
 
 pub const TOKEN: &str = "CORACLE_TOKEN";
@@ -63,16 +63,6 @@ fn variable(name: &str) -> Option<OsString> {
 pub fn env_text(name: &str) -> Result<Option<String>, Failure> {
     let text = variable(name).map(OsString::into_string).transpose();
     text.map_err(|_| Failure::Usage(format!("{name} is not UTF-8")))
-}
-
-/// Rejects a token that was passed as a file name, because error messages would print it.
-pub fn reject_token_as_path(file: &Path) -> Result<(), Failure> {
-    if is_misplaced(&file.to_string_lossy()) {
-        return Err(Failure::Usage(format!(
-            "expected a file name, but got a token: write the token to a file, or set {TOKEN}"
-        )));
-    }
-    Ok(())
 }
 
 /// Whether a file, such as a pipe, cannot be read a second time by this process or its children.

@@ -10,10 +10,6 @@ use coracle_client::Error;
 use coracle_client::api::{Span, Value};
 use coracle_client::curl::{self, escape, quote};
 
-use crate::args::Command;
-use crate::commands::auth::AuthCommand;
-use crate::commands::auth::token::TokenCommand;
-use crate::commands::snapshot::SnapshotCommand;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
 
@@ -72,14 +68,9 @@ impl CurlRequest {
 
     /// Returns the command line as `Error::Shown`, the same way that the client library does.
     pub fn show(self, connection: &Connection) -> Result<(), Failure> {
-        if self.target.split(['/', '?']).any(|segment| matches!(segment, "." | "..")) {
-            return Err(Failure::Usage(
-                "the names . and .. are not allowed, because URLs treat them as relative path segments"
-                    .into(),
-            ));
-        }
+        self.target.split(['/', '?']).try_for_each(reject_dot_segment)?;
         if connection.stale && self.method != "GET" {
-            return Err(Failure::Usage("--stale applies only to reads, and this command writes".into()));
+            return Err(Failure::stale_write());
         }
         let Self { method, target, body } = self.with("consistency", connection.stale.then_some("stale"));
         let url = format!("{}{target}", connection.client()?.endpoint());
@@ -89,40 +80,14 @@ impl CurlRequest {
     }
 }
 
-/// Calls `run` to get the curl command for `command`, and adds the connection's options to it.
-pub fn show(
-    connection: &Connection,
-    command: Command,
-    run: fn(&Connection, Command) -> Result<(), Failure>,
-) -> Result<(), Failure> {
-    if matches!(
-        command,
-        Command::Serve(_)
-            | Command::Dev(_)
-            | Command::Cert(_)
-            | Command::Snapshot(SnapshotCommand::Verify { .. } | SnapshotCommand::Restore(_))
-            | Command::Token(TokenCommand::Draw | TokenCommand::Rescue { .. })
-            | Command::Recover(_)
-            | Command::Completion { .. }
-    ) {
-        return Err(Failure::Usage("there is no curl command for this: it sends no HTTP request".into()));
+/// Fails for the names `.` and `..`, with which curl would request a different path.
+pub fn reject_dot_segment(name: &str) -> Result<(), Failure> {
+    if matches!(name, "." | "..") {
+        return Err(Failure::Usage(
+            "the names . and .. are not allowed, because URLs treat them as relative path segments".into(),
+        ));
     }
-    // These requests carry their credentials in the body.
-    let is_anonymous = matches!(command, Command::Init(_) | Command::Auth(AuthCommand::Login));
-    let shown = if is_anonymous { connection.anonymous() } else { connection.clone() };
-    let file = command.value_file().cloned();
-    let runs_child = command.may_run_child() && std::env::args_os().any(|word| word == "--");
-    match run(connection, command) {
-        Err(Failure::Client(Error::Shown(line))) => {
-            if runs_child {
-                report!(
-                    "coracle: the printed command runs until Ctrl-C, and does not run the command after --"
-                );
-            }
-            Err(Error::Shown(add_connection_options(&shown, line, file.as_ref())).into())
-        }
-        other => other,
-    }
+    Ok(())
 }
 
 /// Adds the connection's TLS files and credentials to a curl command, and makes it read its body from `file`.
@@ -137,8 +102,8 @@ pub fn add_connection_options(connection: &Connection, line: String, file: Optio
     for (option, file) in [("cacert", named(connection.cacert.as_ref())), ("cert", cert), ("key", key)] {
         line.extend(file.map(|file| format!(" --{option} {}", quote(&file))));
     }
-    let Some(proof) = connection.credentials.for_curl() else { return line };
+    let Some(credentials) = connection.credentials.for_curl() else { return line };
     // A script may call URLs from the member list, which must not receive the credentials over plain HTTP.
     let is_secure = connection.url.trim().to_lowercase().starts_with("https://");
-    format!("{line}{} {proof}", if is_secure { " --proto '=https'" } else { "" })
+    format!("{line}{} {credentials}", if is_secure { " --proto '=https'" } else { "" })
 }

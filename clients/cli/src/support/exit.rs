@@ -38,6 +38,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// The usage error for `--stale` on a command that writes.
+    pub fn stale_write() -> Self {
+        Failure::Usage("--stale applies only to reads, and this command writes".into())
+    }
+
     pub fn code(&self) -> u8 {
         match self {
             Failure::Client(error) => exit_code(error),

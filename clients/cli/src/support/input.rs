@@ -4,6 +4,7 @@ use std::io::{IsTerminal, Read};
 use std::path::Path;
 
 use coracle_client::api::Value;
+use coracle_client::api::auth::is_misplaced;
 use coracle_server::JsonBody;
 
 use crate::support::exit::Failure;
@@ -32,4 +33,14 @@ pub fn value(argument: &str) -> Result<Value, Failure> {
 /// Parses a JSON object, regardless of which program saved it. `what` names it in the error, as in "a transaction".
 pub fn json<T: JsonBody>(bytes: &[u8], what: &str) -> Result<T, Failure> {
     T::parse_body(bytes).map_err(|why| Failure::Usage(format!("not {what}: {why}")))
+}
+
+/// Rejects a token that was passed as a file name, because error messages would print it.
+pub fn reject_token_as_path(file: &Path) -> Result<(), Failure> {
+    if is_misplaced(&file.to_string_lossy()) {
+        return Err(Failure::Usage(
+            "expected a file name, but got a token: write the token to a file, or set CORACLE_TOKEN".into(),
+        ));
+    }
+    Ok(())
 }

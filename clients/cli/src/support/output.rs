@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::io::{self, IsTerminal, Write};
 
+use coracle_client::Update;
 use serde::Serialize;
 
 use crate::support::exit::Failure;
@@ -164,6 +165,21 @@ fn table(out: &mut impl Write, rows: &[Vec<String>]) -> io::Result<()> {
         writeln!(out, "{}", text.trim_end())?;
     }
     Ok(())
+}
+
+/// Reports gaps, lag and reconnections on standard error, since the data on standard output does not show them.
+pub fn report_stream_status<I>(update: &Update<I>) {
+    match update {
+        Update::Gap { from, to } => {
+            report!(
+                "coracle: changes after revision {from} up to {to} were compacted; continuing with the current state"
+            );
+        }
+        Update::Lagged { .. } => report!("coracle: this client is reading the stream too slowly; resuming"),
+        Update::Bye { .. } => report!("coracle: the node closed the stream; resuming on another node"),
+        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+        _ => {}
+    }
 }
 
 #[cfg(test)]

@@ -8,16 +8,15 @@ use std::path::Path;
 use coracle_client::api::auth::Secret;
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 
-use crate::support::credentials;
 use crate::support::exit::{Failure, INTERRUPTED};
-use crate::support::input::STDIO_NAME;
+use crate::support::input::{STDIO_NAME, reject_token_as_path};
 
 /// The maximum length of a line. It is more than [`Secret::read`] accepts.
 const LINE_BYTES: usize = 32 * 1024;
 
 /// Reads a password from a file or, for `-`, from the next line of standard input.
 pub fn read(file: &Path) -> Result<Secret, Failure> {
-    credentials::reject_token_as_path(file)?;
+    reject_token_as_path(file)?;
     let password = match file == Path::new(STDIO_NAME) {
         true if io::stdin().is_terminal() => return prompt("Password", "a file"),
         true => read_stdin_line().and_then(|line| Secret::read(&line[..])),

@@ -14,12 +14,12 @@ use coracle_client::{Auth, Error, draw_token};
 
 use super::token_file::TokenFile;
 use super::{join_names, member_queries, print_deleted, token_output};
-use crate::support::auth_hints;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::credentials::CliCredentials;
 use crate::support::exit::Failure;
 use crate::support::input::STDIO_NAME;
+use crate::support::token_expiry;
 
 /// How long `token rescue` waits by default. A running node checks for a rescue request every second.
 const RESCUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -176,7 +176,7 @@ async fn rotate(
     overlap: Option<Span>,
     save: Option<PathBuf>,
 ) -> Result<(), Failure> {
-    auth_hints::silence_expiry_warning();
+    token_expiry::silence_expiry_warning();
     let (auth, mut rotation) = (connection.client()?.auth(), Rotation::default());
     rotation.overlap = overlap;
     if connection.curl {

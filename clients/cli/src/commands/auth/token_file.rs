@@ -9,8 +9,8 @@ use coracle_client::api::auth::Secret;
 use coracle_client::{Error, draw_token};
 
 use crate::support::atomic_file::{self, FileMode};
-use crate::support::credentials;
 use crate::support::exit::Failure;
+use crate::support::input;
 use crate::support::input::STDIO_NAME;
 
 /// A token and the file that holds it.
@@ -26,7 +26,7 @@ impl<'a> TokenFile<'a> {
         if path == Path::new(STDIO_NAME) {
             return Err(Failure::Usage("cannot write this token to standard output: specify a file".into()));
         }
-        credentials::reject_token_as_path(path)?;
+        input::reject_token_as_path(path)?;
         atomic_file::ensure_absent([&path.to_owned()], "specify another file")?;
         let token = draw_token();
         atomic_file::write(path, &format!("{}\n", token.0), FileMode::Owner, false)?;

@@ -9,7 +9,7 @@ use std::io::Read;
 use std::net::IpAddr;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use coracle_client::api::Instant;
 use coracle_tls::{Facts, Revoked, Role, certificates};
@@ -19,6 +19,7 @@ use rcgen::{
     date_time_ymd,
 };
 
+use super::ca_kind::{CaKind, now};
 use super::issued;
 use crate::support::atomic_file::{self, FileMode, path_error};
 use crate::support::exit::Failure;
@@ -27,31 +28,7 @@ const DAY: u64 = 24 * 3600;
 /// Certificates and revocation lists are backdated by this many seconds, to tolerate clocks that are behind.
 const BACKDATE_SECONDS: u64 = 3600;
 
-/// Which of the two CAs: the one that signs node certificates, or the one that signs client certificates.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize)]
-pub enum CaKind {
-    #[serde(rename = "node")]
-    Nodes,
-    #[serde(rename = "client")]
-    Clients,
-}
-
 impl CaKind {
-    pub const BOTH: [Self; 2] = [Self::Nodes, Self::Clients];
-
-    /// The base name of the CA's files.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Nodes => "nodes-ca",
-            Self::Clients => "clients-ca",
-        }
-    }
-
-    /// The paths of the CA's key, certificate and revocation list, in that order.
-    pub fn files(self, dir: &Path) -> [PathBuf; 3] {
-        ["key", "pem", "crl"].map(|ending| dir.join(format!("{}.{ending}", self.name())))
-    }
-
     fn common_name(self, key: &KeyPair) -> String {
         let last = key.public_key_raw().iter().rev().take(6);
         last.fold(format!("Coracle {} ", self.name()), |mut name, byte| {
@@ -66,10 +43,6 @@ impl CaKind {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params
     }
-}
-
-pub fn now() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Converts Unix seconds to rcgen's time type. This is a macro because naming that type would need another dependency.

@@ -13,7 +13,7 @@ use coracle_client::api::Instant;
 use coracle_tls::{Facts, Revoked, Role, certificates};
 use serde::Serialize;
 
-use super::ca::{CaKind, now};
+use super::ca_kind::{CaKind, now};
 use crate::support::atomic_file::{self, FileMode, path_error};
 use crate::support::exit::Failure;
 

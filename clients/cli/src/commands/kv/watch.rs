@@ -87,7 +87,7 @@ pub async fn print_updates<I: Serialize + Clone>(
     let json = matches!(connection.output().format(), OutputFormat::Json | OutputFormat::Ndjson);
     while let Some(update) = updates.next().await {
         let update = update?;
-        report_stream_status(&update);
+        output::report_stream_status(&update);
         let mut out = std::io::stdout().lock();
         if json {
             if let Some(frame) = as_frame(update) {
@@ -111,21 +111,6 @@ pub async fn print_updates<I: Serialize + Clone>(
         out.flush()?;
     }
     Ok(())
-}
-
-/// Reports gaps, lag and reconnections on standard error, since the data on standard output does not show them.
-pub fn report_stream_status<I>(update: &Update<I>) {
-    match update {
-        Update::Gap { from, to } => {
-            report!(
-                "coracle: changes after revision {from} up to {to} were compacted; continuing with the current state"
-            );
-        }
-        Update::Lagged { .. } => report!("coracle: this client is reading the stream too slowly; resuming"),
-        Update::Bye { .. } => report!("coracle: the node closed the stream; resuming on another node"),
-        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
-        _ => {}
-    }
 }
 
 /// Converts an update back to its stream frame. Returns `None` for updates about the connection.

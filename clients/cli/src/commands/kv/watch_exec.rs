@@ -7,7 +7,6 @@ use coracle_client::api::Entry;
 use coracle_client::{Error, Kv, Update, Watch};
 use futures::StreamExt;
 
-use crate::commands::kv::watch::report_stream_status;
 use crate::supervisor::SupervisedCommand;
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
@@ -22,7 +21,7 @@ pub async fn run_on_each_change(
 ) -> Result<(), Failure> {
     let (mut last_entries, mut read_at) = (None, 0);
     while let Some(update) = watch.next().await {
-        match update.inspect(report_stream_status)? {
+        match update.inspect(output::report_stream_status)? {
             Update::Snapshot { more: false, .. } => {}
             Update::Change { revision, .. } if revision > read_at => {}
             _ => continue,

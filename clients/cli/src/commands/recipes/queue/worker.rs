@@ -15,6 +15,7 @@ use tokio::sync::watch;
 use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{Signal, Signals};
 use crate::support::connection::{Connection, retry_while_unavailable};
+use crate::support::curl::reject_dot_segment;
 use crate::support::exit::{Failure, INTERRUPTED};
 use crate::support::script;
 
@@ -127,11 +128,7 @@ pub async fn run(connection: &Connection, work: QueueWorkArgs) -> Result<(), Fai
 }
 
 fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failure> {
-    if matches!(work.queue.as_str(), "." | "..") {
-        return Err(Failure::Usage(
-            "the names . and .. are not allowed, because URLs treat them as relative path segments".into(),
-        ));
-    }
+    reject_dot_segment(&work.queue)?;
     report!("coracle: the printed command processes one message at a time, and does not renew its delivery");
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();
