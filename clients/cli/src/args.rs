@@ -177,7 +177,7 @@ impl Command {
                 | Self::Snapshot(
                     snapshot::SnapshotCommand::Verify { .. } | snapshot::SnapshotCommand::Restore(_)
                 )
-                | Self::Token(auth::token::TokenCommand::Draw | auth::token::TokenCommand::Rescue { .. })
+                | Self::Token(auth::token::TokenCommand::Generate | auth::token::TokenCommand::Rescue { .. })
                 | Self::Recover(_)
                 | Self::Completion { .. }
         )
@@ -240,13 +240,6 @@ mod tests {
         Args::command().debug_assert();
     }
 
-    #[test]
-    fn kv_del_has_rm_and_delete_aliases() {
-        for line in ["coracle kv rm a", "coracle kv delete a"] {
-            assert!(matches!(parse(line).unwrap().command, Command::Kv(kv::KvCommand::Del(_))), "{line}");
-        }
-    }
-
     /// An option with the same name as a global one would silently receive the global option's value or default.
     #[test]
     fn no_command_shadows_a_global_option() {
@@ -285,42 +278,69 @@ mod tests {
         assert_eq!(missing, BTreeSet::new());
     }
 
-    /// Scripts depend on these command names, so none may be removed by accident.
+    /// The commands and aliases of version 0.1.1, as `PARENT: NAMES`.
+    const RELEASED: &str = "\
+        : serve dev cert kv lock semaphore elect election queue barrier latch counter group fence service topic
+        : session txn events cluster init role user token whoami auth
+        : snapshot import-etcd ready recover compact hash bench completion version
+        cert: authority node server client revoke secret
+        kv: get put del rm delete ls tree watch history edit import export
+        lock: hold ls show break transfer
+        semaphore: hold ls show limit break transfer
+        election: ls show observe resign transfer
+        queue: send receive ack nack peek rm ls show config delete purge redrive pause resume open break work
+        barrier: create enter leave ls show open close await rm
+        latch: create down await ls show rm
+        counter: get ls add set rm
+        group: join ls show rm
+        fence: check ls show rm
+        service: register deregister ls show pick watch drain config
+        topic: pub sub ls show config delete subscription
+        topic subscription: set ls show delete receive ack nack seek
+        session: ls show rm renew new
+        cluster: status members join replace remove promote transfer set health
+        role: set show ls list rm delete
+        user: add set password show ls list rm delete
+        token: new show ls list revoke rm delete draw rescue
+        auth: status open close login logout
+        snapshot: save verify restore";
+
+    fn find<'a>(root: &'a clap::Command, path: &str) -> &'a clap::Command {
+        path.split_whitespace().fold(root, |parent, word| {
+            parent.find_subcommand(word).unwrap_or_else(|| panic!("no such command: coracle {path}"))
+        })
+    }
+
+    /// Scripts depend on these spellings, so none may be removed.
     #[test]
     fn released_commands_still_exist() {
-        let promised = "
-            serve dev txn events compact hash bench completion version elect ready init whoami
-            role set|show|ls|list|rm|delete
-            user add|set|password|show|logins|ls|list|rm|delete
-            token new|rotate|show|ls|list|revoke|draw|rescue
-            auth status|check|open|close|login|logout
-            kv get|put|del|ls|tree|watch|history|edit|import|export
-            session ls|show|rm|new
-            lock ls|show|break|transfer
-            semaphore ls|show|limit
-            election ls|show|observe|resign|transfer
-            queue send|receive|ack|nack|peek|ls|show|config|purge|redrive|pause|resume|work
-            topic pub|sub|ls|show|subscription
-            service register|ls|show|pick|watch|drain
-            barrier enter|leave|ls|show
-            latch await|down|ls|show
-            counter get|add|set|ls
-            group join|ls|show
-            fence check|ls|show
-            snapshot save|verify|restore
-            cluster status|members|join|remove|promote|transfer|health";
         let root = Args::command();
-        for line in promised.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
-            let (under, words): (_, Vec<&str>) = if rest.contains('|') {
-                let under = root.find_subcommand(first);
-                (under.unwrap_or_else(|| panic!("coracle {first}")), rest.split('|').collect())
-            } else {
-                (&root, line.split(' ').collect())
-            };
-            for word in words {
-                assert!(under.find_subcommand(word).is_some(), "coracle {} {word}", under.get_name());
+        for line in RELEASED.lines() {
+            let (parent, names) = line.split_once(':').unwrap();
+            for name in names.split_whitespace() {
+                find(&root, &format!("{parent} {name}"));
             }
+        }
+    }
+
+    #[test]
+    fn released_spellings_are_aliases_of_the_standard_names() {
+        let root = Args::command();
+        for (released, name) in [
+            ("auth close", "enable"),
+            ("auth open", "disable"),
+            ("token draw", "generate"),
+            ("token delete", "revoke"),
+            ("cert authority", "ca"),
+            ("cluster remove", "delete"),
+            ("kv del", "delete"),
+            ("queue rm", "delete-message"),
+            ("queue delete", "delete"),
+        ] {
+            assert_eq!(find(&root, released).get_name(), name, "{released}");
+        }
+        for parent in ["kv", "role", "user", "session", "group", "counter", "fence", "barrier", "latch"] {
+            assert_eq!(find(&root, &format!("{parent} rm")).get_name(), "delete", "{parent}");
         }
     }
 

@@ -81,7 +81,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                 command,
                 Command::Cluster(
                     commands::cluster::ClusterCommand::Replace { .. }
-                        | commands::cluster::ClusterCommand::Remove { .. }
+                        | commands::cluster::ClusterCommand::Delete { .. }
                 )
             );
             let result = runtime.block_on(async {

@@ -132,7 +132,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
     for (path, help) in &all {
         let is_many_calls =
             ["kv edit", "kv export", "queue work", "bench", "cluster health", "cluster replace", "role set"];
-        let is_by_name = ["cluster remove", "cluster promote", "cluster transfer"];
+        let is_by_name = ["cluster delete", "cluster promote", "cluster transfer"];
         let is_local = [
             "serve",
             "dev",
@@ -141,7 +141,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "snapshot verify",
             "snapshot restore",
             "import-etcd",
-            "token draw",
+            "token generate",
             "token rescue",
         ];
         let has_none = is_local.contains(&&*path.join(" ")) || path.first().is_some_and(|it| it == "cert");
@@ -160,7 +160,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "recover" => Some(format!("coracle recover --from '{0}' --data '{0}'", txn.display())),
             "snapshot restore" => Some(format!("coracle snapshot restore '{0}' --data '{0}'", txn.display())),
             "import-etcd" => Some(format!("coracle import-etcd '{}'", txn.display())),
-            "token draw" => Some("coracle token draw".to_owned()),
+            "token generate" => Some("coracle token generate".to_owned()),
             "token rescue" => Some(format!("coracle token rescue - --data '{}'", txn.display())),
             "auth login" => Some("coracle auth login --user ann".to_owned()),
             "auth logout" => Some("coracle auth logout".to_owned()),

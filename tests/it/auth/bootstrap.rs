@@ -143,7 +143,7 @@ async fn invalid_auth_settings_prevent_bootstrap() {
     fs::write(folder.join("weak"), "cor_123").unwrap();
     let node = &mut cluster.nodes[0];
     for (flag, path, why) in [
-        ("--admin-token-file", "weak", "token draw"),
+        ("--admin-token-file", "weak", "token generate"),
         ("--admin-token-file", "no/folder", "cannot write"),
         ("--admin-token-file", "n1/other", "must be named admin.token"),
         ("--default-peer-secret-file", "absent", "the initial members need a shared peer secret"),

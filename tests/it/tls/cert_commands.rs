@@ -20,7 +20,7 @@ fn keys_are_private_and_never_silently_overwritten() {
             "{output:?}"
         );
     };
-    refused("cert client ann", "create a CA with `coracle cert authority`");
+    refused("cert client ann", "create a CA with `coracle cert ca`");
     for line in ["cert authority", "cert node n1 10.0.0.1 n1.example", "cert client ann", "cert secret s"] {
         run(folder, line);
         refused(line, "already exists");

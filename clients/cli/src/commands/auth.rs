@@ -58,11 +58,11 @@ pub enum AuthCommand {
         rule: String,
     },
     /// Disable authentication, so that every client has full access; roles, users and tokens are kept
-    #[command(after_help = "Example:\n  coracle auth open")]
-    Open,
+    #[command(visible_alias = "open", after_help = "Example:\n  coracle auth disable")]
+    Disable,
     /// Enable authentication on a cluster that has an administrator; `coracle init` creates the first one
-    #[command(after_help = "Example:\n  coracle auth close")]
-    Close,
+    #[command(visible_alias = "close", after_help = "Example:\n  coracle auth enable")]
+    Enable,
     /// Log in with the password of --user, and print a token that is valid for 12 hours by default
     #[command(after_help = "Example:\n  export CORACLE_TOKEN=$(coracle auth login --user ann)")]
     Login,
@@ -77,7 +77,7 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
     }
     let client = connection.anonymous().client()?;
     if connection.curl {
-        report!("coracle: generate the token first, and save it: TOKEN=$(coracle token draw)");
+        report!("coracle: generate the token first, and save it: TOKEN=$(coracle token generate)");
         return Ok(client.auth().init(&Secret("shown".to_owned())).await.map(drop)?);
     }
     let file = TokenFile::read_or_generate(&init.file)?;
@@ -181,8 +181,8 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
             connection.output().item(&check, &fields)?;
             if check.allowed { Ok(()) } else { Err(Failure::Exit(CONDITION_FAILED)) }
         }
-        AuthCommand::Open => shown(connection.client()?.auth().set_closed(false).await?),
-        AuthCommand::Close => shown(connection.client()?.auth().set_closed(true).await?),
+        AuthCommand::Disable => shown(connection.client()?.auth().set_closed(false).await?),
+        AuthCommand::Enable => shown(connection.client()?.auth().set_closed(true).await?),
         AuthCommand::Login => {
             let (user, password) = user_credentials(connection)?;
             let login = connection.anonymous().client()?.auth().login(&user, &password).await?;

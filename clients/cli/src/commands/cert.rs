@@ -19,8 +19,8 @@ use crate::support::output::Output;
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Create two CAs, one for nodes and one for clients, so that a client cannot impersonate a node
-    #[command(after_help = "Example:\n  coracle cert authority --dir certs")]
-    Authority {
+    #[command(visible_alias = "authority", after_help = "Example:\n  coracle cert ca --dir certs")]
+    Ca {
         #[command(flatten)]
         folder: CertDirArg,
         /// Validity period of the CAs, in days
@@ -183,7 +183,7 @@ fn warn_if_incomplete(dir: &Path) {
 
 pub fn run(output: Output, cert: CertCommand) -> Result<(), Failure> {
     match cert {
-        CertCommand::Authority { folder, days } => {
+        CertCommand::Ca { folder, days } => {
             for file in ca::create(&folder.dir, days)? {
                 println!("{}", file.display());
             }

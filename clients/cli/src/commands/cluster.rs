@@ -47,8 +47,8 @@ pub enum ClusterCommand {
         member: String,
     },
     /// Remove a member permanently
-    #[command(after_help = "Example:\n  coracle cluster remove n4")]
-    Remove {
+    #[command(visible_alias = "remove", after_help = "Example:\n  coracle cluster delete n4")]
+    Delete {
         /// ID or name of the member
         member: String,
     },
@@ -78,7 +78,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
         script::show(connection, script::MEMBER, &variables, &[])
     };
     match cluster {
-        ClusterCommand::Remove { member } if needs_script(&member) => by_name(&member, "DELETE", ""),
+        ClusterCommand::Delete { member } if needs_script(&member) => by_name(&member, "DELETE", ""),
         ClusterCommand::Promote { member } if needs_script(&member) => by_name(&member, "POST", "/promote"),
         ClusterCommand::Transfer { member } if needs_script(&member) => by_name(&member, "POST", "/transfer"),
         ClusterCommand::Status => status(connection).await,
@@ -97,7 +97,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
             connection.output().item(&item, &shown)
         }
         ClusterCommand::Replace { member } => replace::run(connection, &member).await,
-        ClusterCommand::Remove { member } => {
+        ClusterCommand::Delete { member } => {
             let client = connection.client()?;
             let id = resolve_id(connection, &client, &member).await?;
             client.cluster().remove(&id).await?;

@@ -35,9 +35,12 @@ pub enum KvCommand {
     )]
     Put(KvPutArgs),
     /// Delete a key, or all keys with a prefix
-    #[command(after_help = "Examples:\n  coracle kv del app/color\n  coracle kv del --prefix app/")]
-    #[command(alias = "rm", alias = "delete")]
-    Del(KvDelArgs),
+    #[command(
+        visible_alias = "del",
+        visible_alias = "rm",
+        after_help = "Examples:\n  coracle kv delete app/color\n  coracle kv delete --prefix app/"
+    )]
+    Delete(KvDeleteArgs),
     /// List keys
     #[command(
         after_help = "Examples:\n  coracle kv ls\n  coracle kv ls app/ --folder\n  coracle kv ls app/ --count"
@@ -94,7 +97,7 @@ pub struct KvPutArgs {
 
 #[derive(Debug, clap::Args)]
 #[command(group(clap::ArgGroup::new("what").required(true).args(["key", "prefix"])))]
-pub struct KvDelArgs {
+pub struct KvDeleteArgs {
     /// Key to delete
     key: Option<OsString>,
     /// Prefix of the keys to delete
@@ -109,7 +112,7 @@ pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> 
     match kv {
         KvCommand::Get(args) => get(connection, args).await,
         KvCommand::Put(args) => put(connection, args).await,
-        KvCommand::Del(args) => del(connection, args).await,
+        KvCommand::Delete(args) => delete(connection, args).await,
         KvCommand::Ls(args) => list::ls(connection, args).await,
         KvCommand::Tree(args) => list::tree(connection, args).await,
         KvCommand::History(args) => list::history(connection, args).await,
@@ -177,7 +180,7 @@ async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
     connection.output().item(&done, &fields)
 }
 
-async fn del(connection: &Connection, args: KvDelArgs) -> Result<(), Failure> {
+async fn delete(connection: &Connection, args: KvDeleteArgs) -> Result<(), Failure> {
     let kv = connection.client()?.kv();
     let done = match (args.key, args.prefix) {
         (Some(key), _) => {

@@ -23,8 +23,8 @@ pub enum SessionCommand {
         id: SessionId,
     },
     /// Close a session, which releases everything that it holds
-    #[command(after_help = "Example:\n  coracle session rm 7587d8aa00000001")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle session delete 7587d8aa00000001")]
+    Delete {
         /// ID of the session
         id: SessionId,
     },
@@ -93,7 +93,7 @@ pub async fn run(connection: &Connection, session: SessionCommand) -> Result<(),
     match session {
         SessionCommand::Ls => list(connection).await,
         SessionCommand::Show { id } => show(connection, id).await,
-        SessionCommand::Rm { id } => {
+        SessionCommand::Delete { id } => {
             let closed = connection.client()?.sessions().close(id).await?;
             let fields =
                 [("released", closed.released.len().to_string()), ("revision", closed.revision.to_string())];

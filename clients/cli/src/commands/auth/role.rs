@@ -40,8 +40,8 @@ pub enum RoleCommand {
     #[command(visible_alias = "list", after_help = "Example:\n  coracle role ls")]
     Ls,
     /// Delete a role, and remove it from all users and tokens that have it
-    #[command(visible_alias = "delete", after_help = "Example:\n  coracle role rm team-a")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle role delete team-a")]
+    Delete {
         /// Name of the role
         name: String,
     },
@@ -111,7 +111,7 @@ pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failu
                 ]
             })
         }
-        RoleCommand::Rm { name } => {
+        RoleCommand::Delete { name } => {
             let deleted = auth.delete_role_v2(&name).await?;
             if !deleted.removed_from.is_empty() {
                 report!(

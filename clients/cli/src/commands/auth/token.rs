@@ -58,7 +58,11 @@ pub enum TokenCommand {
         own: bool,
     },
     /// Revoke a token, and end the waits and streams that use it
-    #[command(visible_alias = "rm", alias = "delete", after_help = "Example:\n  coracle token revoke ci")]
+    #[command(
+        visible_alias = "delete",
+        visible_alias = "rm",
+        after_help = "Example:\n  coracle token revoke ci"
+    )]
     Revoke {
         /// Name of the token
         name: String,
@@ -67,8 +71,11 @@ pub enum TokenCommand {
         own: bool,
     },
     /// Generate a token without contacting a cluster, for `serve --admin-token-file`
-    #[command(after_help = "Example:\n  (umask 077; coracle token draw > admin.token)")]
-    Draw,
+    #[command(
+        visible_alias = "draw",
+        after_help = "Example:\n  (umask 077; coracle token generate > admin.token)"
+    )]
+    Generate,
     /// Replace a lost `admin` token from a node's machine; also enables authentication if it is disabled
     #[command(after_help = "Example:\n  sudo coracle token rescue --data /var/lib/coracle new.token\n\n\
                             Run it as the node's user or as root. If the node is stopped, the token is replaced when it next starts.")]
@@ -133,7 +140,7 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
             let done = if own { auth.revoke_own_token(&name).await } else { auth.revoke_token(&name).await };
             print_deleted(connection, &done?)
         }
-        TokenCommand::Draw => crate::support::output::value(format!("{}\n", draw_token().0).as_bytes()),
+        TokenCommand::Generate => crate::support::output::value(format!("{}\n", draw_token().0).as_bytes()),
         TokenCommand::Rescue { file, data } => {
             let data =
                 coracle_server::config::path(data).map_err(|why| Failure::Usage(format!("--data: {why}")))?;

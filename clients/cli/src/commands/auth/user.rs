@@ -66,8 +66,8 @@ pub enum UserCommand {
     #[command(visible_alias = "list", after_help = "Example:\n  coracle user ls")]
     Ls,
     /// Delete a user and its tokens
-    #[command(visible_alias = "delete", after_help = "Example:\n  coracle user rm ann")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle user delete ann")]
+    Delete {
         /// Name of the user
         name: String,
     },
@@ -135,7 +135,7 @@ pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failu
             let row = |user: &UserInfo| fields(user).map(|(_, value)| value).into();
             return connection.output().list(&auth.users().await?, &["USER", "PASSWORD", "ROLES"], row);
         }
-        UserCommand::Rm { name } => return print_deleted(connection, &auth.delete_user(&name).await?),
+        UserCommand::Delete { name } => return print_deleted(connection, &auth.delete_user(&name).await?),
     };
     connection.output().item(&user, &fields(&user))
 }

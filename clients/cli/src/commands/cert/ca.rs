@@ -109,7 +109,7 @@ impl CertificateAuthority {
         let locked = opened.map_err(|error| {
             path_error(
                 &key_file,
-                format_args!("cannot read the CA key: {error}; create a CA with `coracle cert authority`, or specify its directory with --dir"),
+                format_args!("cannot read the CA key: {error}; create a CA with `coracle cert ca`, or specify its directory with --dir"),
             )
         })?;
         // Some file systems have no locks.
@@ -121,7 +121,7 @@ impl CertificateAuthority {
         let foreign = || {
             path_error(
                 &own,
-                "the file must contain only the certificate that `coracle cert authority` created for this CA key",
+                "the file must contain only the certificate that `coracle cert ca` created for this CA key",
             )
         };
         let until = *facts.ok_or_else(foreign)?.valid.end();

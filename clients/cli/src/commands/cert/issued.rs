@@ -76,7 +76,7 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
     if sides.is_empty() {
         return Err(path_error(
             dir,
-            "no CA in this directory; create one with `coracle cert authority`, or specify its directory with --dir",
+            "no CA in this directory; create one with `coracle cert ca`, or specify its directory with --dir",
         ));
     }
     let mut all = Vec::new();

@@ -95,7 +95,7 @@ async fn ensure_member_is_down(
 ) -> Result<(), Failure> {
     let refused = || {
         report!(
-            "coracle: cannot replace {} (member {}): it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster remove {}`",
+            "coracle: cannot replace {} (member {}): it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster delete {}`",
             old.name,
             old.id,
             old.id

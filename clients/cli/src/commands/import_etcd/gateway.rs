@@ -104,7 +104,7 @@ impl GatewayClient {
             Some(here) if here.max(SHORTEST_TTL) != ttl.max(SHORTEST_TTL) => Err(Failure::Coded(
                 CONDITION_FAILED,
                 format!(
-                    "a lease already exists with a different TTL; `coracle session rm {lease:016x}` deletes it and its keys: here={here}s source={ttl}s"
+                    "a lease already exists with a different TTL; `coracle session delete {lease:016x}` deletes it and its keys: here={here}s source={ttl}s"
                 ),
             )),
             _ => Ok(()),

@@ -66,8 +66,11 @@ pub enum BarrierCommand {
         wait: Option<Span>,
     },
     /// Delete a barrier; its waiters fail with `barrier_broken`
-    #[command(after_help = "Examples:\n  coracle barrier rm step\n  coracle barrier rm --prefix build-")]
-    Rm(NameOrPrefixArg),
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:\n  coracle barrier delete step\n  coracle barrier delete --prefix build-"
+    )]
+    Delete(NameOrPrefixArg),
 }
 
 #[derive(Debug, clap::Args)]
@@ -193,7 +196,7 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
                 Err(error) => Err(error.into()),
             }
         }
-        BarrierCommand::Rm(NameOrPrefixArg { name, prefix }) => {
+        BarrierCommand::Delete(NameOrPrefixArg { name, prefix }) => {
             let deleted = match name {
                 Some(name) => client.barrier(name).delete().await?,
                 None => client.barriers().delete_prefix(&prefix.unwrap_or_default()).await?,

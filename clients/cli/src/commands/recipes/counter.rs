@@ -54,8 +54,11 @@ pub enum CounterCommand {
         if_absent: bool,
     },
     /// Delete a counter, which resets it to 0
-    #[command(after_help = "Examples:\n  coracle counter rm sold\n  coracle counter rm --prefix build-")]
-    Rm(NameOrPrefixArg),
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:\n  coracle counter delete sold\n  coracle counter delete --prefix build-"
+    )]
+    Delete(NameOrPrefixArg),
 }
 
 pub async fn run(connection: &Connection, counter: CounterCommand) -> Result<(), Failure> {
@@ -94,10 +97,10 @@ pub async fn run(connection: &Connection, counter: CounterCommand) -> Result<(),
             }
             print_update(connection, set.await?)
         }
-        CounterCommand::Rm(NameOrPrefixArg { name: Some(name), .. }) => {
+        CounterCommand::Delete(NameOrPrefixArg { name: Some(name), .. }) => {
             print_update(connection, client.counter(&name).delete().await?)
         }
-        CounterCommand::Rm(NameOrPrefixArg { name: None, prefix }) => {
+        CounterCommand::Delete(NameOrPrefixArg { name: None, prefix }) => {
             let deleted = client.counters().delete_prefix(&prefix.unwrap_or_default()).await?;
             connection.output().item(&deleted, &[("deleted", deleted.deleted.to_string())])
         }

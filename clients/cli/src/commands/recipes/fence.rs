@@ -30,8 +30,11 @@ pub enum FenceCommand {
         resource: String,
     },
     /// Delete the fencing token recorded for a resource
-    #[command(after_help = "Examples:\n  coracle fence rm printer-7\n  coracle fence rm --prefix build-")]
-    Rm(NameOrPrefixArg),
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:\n  coracle fence delete printer-7\n  coracle fence delete --prefix build-"
+    )]
+    Delete(NameOrPrefixArg),
 }
 
 pub async fn run(connection: &Connection, fence: FenceCommand) -> Result<(), Failure> {
@@ -52,7 +55,7 @@ pub async fn run(connection: &Connection, fence: FenceCommand) -> Result<(), Fai
             let fence = client.fence(&resource).show().await?;
             connection.output().item(&fence, &[("token", fence.token.to_string())])
         }
-        FenceCommand::Rm(NameOrPrefixArg { name, prefix }) => {
+        FenceCommand::Delete(NameOrPrefixArg { name, prefix }) => {
             let deleted = match name {
                 Some(name) => client.fence(&name).delete().await?,
                 None => client.fences().delete_prefix(&prefix.unwrap_or_default()).await?,

@@ -49,8 +49,8 @@ pub enum GroupCommand {
         slots: Option<u64>,
     },
     /// Remove a member from a group
-    #[command(after_help = "Example:\n  coracle group rm workers w1")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle group delete workers w1")]
+    Delete {
         /// Name of the group
         group: String,
         /// ID of the group member
@@ -122,7 +122,7 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
             };
             print_group(connection, &shown)
         }
-        GroupCommand::Rm { group, id } => {
+        GroupCommand::Delete { group, id } => {
             let left = connection.client()?.group(&group).remove(&id).await?;
             connection.output().item(&left, &[("deleted", left.deleted.to_string())])
         }

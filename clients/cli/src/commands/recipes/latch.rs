@@ -56,8 +56,11 @@ pub enum LatchCommand {
         name: String,
     },
     /// Delete a latch
-    #[command(after_help = "Examples:\n  coracle latch rm nightly\n  coracle latch rm --prefix build-")]
-    Rm(NameOrPrefixArg),
+    #[command(
+        visible_alias = "rm",
+        after_help = "Examples:\n  coracle latch delete nightly\n  coracle latch delete --prefix build-"
+    )]
+    Delete(NameOrPrefixArg),
 }
 
 pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Failure> {
@@ -107,7 +110,7 @@ pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Fai
             })
         }
         LatchCommand::Show { name } => print_latch(connection, &client.latch(name).show().await?),
-        LatchCommand::Rm(NameOrPrefixArg { name, prefix }) => {
+        LatchCommand::Delete(NameOrPrefixArg { name, prefix }) => {
             let deleted = match name {
                 Some(name) => client.latch(name).delete().await?,
                 None => client.latches().delete_prefix(&prefix.unwrap_or_default()).await?,

@@ -50,8 +50,8 @@ pub enum QueueCommand {
     )]
     Peek(QueuePeekArgs),
     /// Delete one message, in any state
-    #[command(after_help = "Example:\n  coracle queue rm mail 812-0")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle queue delete-message mail 812-0")]
+    DeleteMessage {
         /// Name of the queue
         queue: String,
         /// ID of the message
@@ -294,7 +294,7 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let messages = named(&args.queue)?.peek(args.state.map(Into::into), args.limit).await?;
             output.list(&messages, &["ID", "STATE", "TRIES", "SENT", "GROUP", "VALUE"], message_row)
         }
-        QueueCommand::Rm { queue, id } => {
+        QueueCommand::DeleteMessage { queue, id } => {
             let done = named(&queue)?.remove(&id).await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])
         }
