@@ -115,7 +115,7 @@ async fn dry_run_lists_clients_that_would_be_rejected() {
                 "quiet c --token-file ci kv put b 1; c init --dry-run -o table || echo $?",
                 "…token:ci from 127.0.0.1…write kv/b…\n4\n",
             ),
-            ("c auth status -o table; [ ! -e admin.token ]", "…open\nwould reject…token:ci…"),
+            ("c auth status -o table; [ ! -e admin.token ]", "…full access\nwould reject…token:ci…"),
             ("c auth check token:ci 'write kv/b' -o raw || echo $?", "false\n4\n"),
             (
                 "quiet c role set r --add 'write kv/b'; c init --dry-run -o raw; c auth check role:r 'write kv/b' -o raw",
@@ -145,7 +145,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
             ),
             (
                 "c --token-file ci whoami -o table 2>&1 | xargs",
-                "principal token:ci cluster closed token ci expires 2…",
+                "principal token:ci authentication enabled token ci expires 2…",
             ),
             (
                 "c --token-file old whoami -o raw 2>&1",
@@ -167,7 +167,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
                 "quiet c token revoke laptop --own --user ann --password-file pw; fails c --token-file own whoami",
                 "6\n…",
             ),
-            ("admin user logins ann -o table | head -1 | xargs", "MADE EXPIRES\n"),
+            ("admin user logins ann -o table | head -1 | xargs", "CREATED EXPIRES\n"),
             ("admin role rm a 2>&1 >out", "…warning…user:ann, token:ci\n"),
         ],
     );

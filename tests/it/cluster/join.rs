@@ -215,5 +215,5 @@ async fn dead_member_is_unhealthy_when_another_node_has_its_address() {
     cluster.nodes[2].kill9();
     let (code, output) = coracle(&first, "cluster health -o table");
     assert_eq!(code, Some(5), "{output}");
-    assert!(output.contains("n1 answers there"), "{output}");
+    assert!(output.contains("reaches member n1 instead"), "{output}");
 }

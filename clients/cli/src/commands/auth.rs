@@ -103,7 +103,7 @@ pub async fn init(connection: &Connection, init: InitArgs) -> Result<(), Failure
             join_names(&others)
         );
     }
-    let fields = [("token file", path.clone()), ("also let in", join_names(&others))];
+    let fields = [("token file", path.clone()), ("other principals", join_names(&others))];
     connection.output().item(&json!({"closed": true, "token_file": path, "others": others}), &fields)
 }
 
@@ -143,8 +143,7 @@ async fn other_principals(client: &Coracle) -> Result<Vec<String>, Failure> {
 
 pub async fn whoami(connection: &Connection) -> Result<(), Failure> {
     let me = connection.client()?.auth().me_v2().await?;
-    let cluster = if me.closed { "closed" } else { "open: everybody may do everything" };
-    let mut fields = vec![("principal", readable(me.principal.as_bytes())), ("cluster", cluster.to_owned())];
+    let mut fields = vec![("principal", readable(me.principal.as_bytes())), auth_field(me.closed)];
     fields.extend(me.token_name.as_ref().map(|name| ("token", readable(name.as_bytes()))));
     let never = me.token_name.as_ref().map(|_| "never".to_owned());
     fields.extend(me.expires.map(|end| end.to_string()).or(never).map(|end| ("expires", end)));
@@ -154,10 +153,14 @@ pub async fn whoami(connection: &Connection) -> Result<(), Failure> {
 }
 
 pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failure> {
-    let shown = |status: Status| {
-        connection
-            .output()
-            .item(&status, &[("cluster", if status.closed { "closed" } else { "open" }.to_owned())])
+    let print_status = |status: Status| {
+        let output = connection.output();
+        let field = match output.format() {
+            // Scripts compare the raw output with these two words.
+            OutputFormat::Raw => ("", if status.closed { "closed" } else { "open" }.to_owned()),
+            _ => auth_field(status.closed),
+        };
+        output.item(&status, &[field])
     };
     match auth {
         AuthCommand::Status => {
@@ -167,10 +170,10 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
             let is_brief =
                 status.closed || connection.output().format_or(OutputFormat::Json) == OutputFormat::Raw;
             if is_brief || !auth.dry_run().await.is_ok_and(|it| it.active) {
-                return shown(status);
+                return print_status(status);
             }
             let report = ClusterDryRun::collect(connection, None).await?;
-            let fields = [vec![("cluster", "open".to_owned())], report.fields()].concat();
+            let fields = [vec![auth_field(false)], report.fields()].concat();
             connection.output().item(&json!({"closed": false, "dry_run": report}), &fields)
         }
         AuthCommand::Check { subject, rule } => {
@@ -181,8 +184,8 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
             connection.output().item(&check, &fields)?;
             if check.allowed { Ok(()) } else { Err(Failure::Exit(CONDITION_FAILED)) }
         }
-        AuthCommand::Disable => shown(connection.client()?.auth().set_closed(false).await?),
-        AuthCommand::Enable => shown(connection.client()?.auth().set_closed(true).await?),
+        AuthCommand::Disable => print_status(connection.client()?.auth().set_closed(false).await?),
+        AuthCommand::Enable => print_status(connection.client()?.auth().set_closed(true).await?),
         AuthCommand::Login => {
             let (user, password) = user_credentials(connection)?;
             let login = connection.anonymous().client()?.auth().login(&user, &password).await?;
@@ -191,6 +194,11 @@ pub async fn run(connection: &Connection, auth: AuthCommand) -> Result<(), Failu
         }
         AuthCommand::Logout => print_deleted(connection, &connection.client()?.auth().logout().await?),
     }
+}
+
+fn auth_field(is_enabled: bool) -> (&'static str, String) {
+    let state = if is_enabled { "enabled" } else { "disabled: every client has full access" };
+    ("authentication", state.to_owned())
 }
 
 /// Returns the name and password of `--user`. With `--curl` the password is a placeholder, and there is no prompt.

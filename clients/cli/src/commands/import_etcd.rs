@@ -149,7 +149,7 @@ impl EtcdImportSummary {
             ("unchanged", self.unchanged.to_string()),
             ("too large", self.too_large.to_string()),
             ("lease ended", self.lease_ended.to_string()),
-            ("only here", self.only_here.to_string()),
+            ("only in target", self.only_here.to_string()),
             ("leases", self.leases.to_string()),
             ("bytes", human_bytes(self.bytes)),
             ("source revision", self.source_revision.to_string()),

@@ -1,5 +1,6 @@
 //! Defines the exit codes, and the error type that all commands return.
 
+use std::fmt;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -67,6 +68,16 @@ impl Failure {
     }
 }
 
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Client(error) => write!(f, "{error}"),
+            Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => f.write_str(text),
+            Failure::Exit(code) => write!(f, "failed with exit code {code}"),
+        }
+    }
+}
+
 /// Maps a client error to its exit code.
 pub fn exit_code(error: &Error) -> u8 {
     match error {
@@ -119,6 +130,13 @@ mod tests {
     use coracle_client::api::{Effect, Problem};
 
     use super::*;
+
+    #[test]
+    fn a_failure_displays_only_its_message() {
+        assert_eq!(Failure::Usage("no key given".into()).to_string(), "no key given");
+        let error = || Error::Invalid("bad URL".into());
+        assert_eq!(Failure::Client(error()).to_string(), error().to_string());
+    }
 
     #[test]
     fn every_kind_of_error_has_its_code() {

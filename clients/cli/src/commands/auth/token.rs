@@ -131,7 +131,7 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
         TokenCommand::Rotate { overlap, save } => rotate(connection, overlap, save).await,
         TokenCommand::Ls { own } => {
             let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.tokens_v2().await };
-            let header = ["TOKEN", "MADE", "EXPIRES", "USER", "ROLES", "LAST USED"];
+            let header = ["TOKEN", "CREATED", "EXPIRES", "USER", "ROLES", "LAST USED"];
             let row = |it: &TokenInfo| fields(it).into_iter().chain([last_use(it)]).map(|(_, value)| value).collect();
             connection.output().list(&with_last_use(connection, list).await?, &header, row)
         }
@@ -288,7 +288,7 @@ async fn rescue(data: &Path, file: &Path, timeout: Duration) -> Result<(), Failu
 fn fields(token: &TokenInfo) -> [(&'static str, String); 5] {
     [
         ("token", readable(token.name.as_bytes())),
-        ("made", token.made.to_string()),
+        ("created", token.made.to_string()),
         ("expires", token.expires.map_or("never".to_owned(), |end| end.to_string())),
         ("user", join_names(token.user.as_slice())),
         ("roles", join_names(&token.roles)),

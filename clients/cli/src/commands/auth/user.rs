@@ -129,7 +129,7 @@ pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failu
         UserCommand::Show { name } => auth.user(&name).await?,
         UserCommand::Logins { name } => {
             let row = |it: &LoginInfo| vec![it.made.to_string(), it.expires.to_string()];
-            return connection.output().list(&auth.logins(&name).await?, &["MADE", "EXPIRES"], row);
+            return connection.output().list(&auth.logins(&name).await?, &["CREATED", "EXPIRES"], row);
         }
         UserCommand::Ls => {
             let row = |user: &UserInfo| fields(user).map(|(_, value)| value).into();

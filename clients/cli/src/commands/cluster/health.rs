@@ -39,38 +39,38 @@ pub async fn run(connection: &Connection) -> Result<(), Failure> {
     let advertised = members.iter().map(|member| member.client_url.trim_end_matches('/'));
     let given = connection.url.split(',').map(|url| url.trim().trim_end_matches('/'));
     let urls: BTreeSet<&str> = advertised.chain(given).filter(|url| !url.is_empty()).collect();
-    let asked = futures::future::join_all(urls.into_iter().map(|url| probe(connection, url, own))).await;
+    let probes = futures::future::join_all(urls.into_iter().map(|url| probe(connection, url, own))).await;
 
     let mut healths = Vec::new();
     for member in &members {
-        let mut of_this_cluster = asked.iter().filter(|a| a.other_cluster.is_none());
+        let mut of_this_cluster = probes.iter().filter(|a| a.other_cluster.is_none());
         let by_id =
             of_this_cluster.find(|a| a.status.as_ref().is_ok_and(|status| status.member_id == member.id));
-        let by_url = || asked.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
+        let by_url = || probes.iter().find(|a| a.url == member.client_url.trim_end_matches('/'));
         healths.push(match by_id.or_else(by_url) {
-            Some(asked) => asked.health(member),
+            Some(probe) => probe.health(member),
             None => MemberHealth {
                 name: member.name.clone(),
                 url: String::new(),
                 ready: false,
-                problem: Some("no URL leads to it".to_owned()),
+                problem: Some("none of the known URLs reaches this member".to_owned()),
                 milliseconds: 0,
                 revision: None,
                 leader: None,
             },
         });
     }
-    for asked in &asked {
-        let Some(other) = asked.other_cluster else { continue };
+    for probe in &probes {
+        let Some(other) = probe.other_cluster else { continue };
         let own = own.map(|own| own.to_string()).unwrap_or_default();
         report!(
             "coracle: the URLs lead to different clusters: {} belongs to \"{other}\", but {} to \"{own}\". Stop the one that was replaced, or correct the URLs",
-            asked.url,
+            probe.url,
             client.endpoint()
         );
-        if healths.iter().all(|health| health.url != asked.url) {
-            let name = asked.status.as_ref().map(|status| status.name.clone()).unwrap_or_default();
-            healths.push(asked.row(name, None));
+        if healths.iter().all(|health| health.url != probe.url) {
+            let name = probe.status.as_ref().map(|status| status.name.clone()).unwrap_or_default();
+            healths.push(probe.row(name, None));
         }
     }
     connection.output().list(
@@ -113,7 +113,8 @@ impl HealthProbe {
         let status = self.status.as_ref();
         // If a different member responds at this URL, its response proves nothing about `member`.
         let other_member = status.ok().filter(|status| status.member_id != member.id);
-        let other_member = other_member.map(|status| format!("{} answers there", status.name));
+        let other_member =
+            other_member.map(|status| format!("the URL reaches member {} instead", status.name));
         self.row(member.name.clone(), other_member)
     }
 
@@ -145,7 +146,7 @@ async fn probe(connection: &Connection, url: &str, own: Option<ClusterIdentity>)
     let client = match connection.client_for_node(url, Duration::from_secs(3)) {
         Ok(client) => client,
         Err(failure) => {
-            let problem = format!("{failure:?}");
+            let problem = failure.to_string();
             return HealthProbe {
                 url: url.to_owned(),
                 milliseconds: 0,

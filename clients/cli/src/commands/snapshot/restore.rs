@@ -164,8 +164,8 @@ pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<()
     let restored = coracle_server::recover(&recover.from, &recover.data, beginning).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
     print_summary(connection, &restored, &recover.data, 1)?;
-    let RestoreReport { name, old_members: former, revision, .. } = &restored.cluster;
-    let others: Vec<_> = former.iter().filter(|other| *other != name).map(String::as_str).collect();
+    let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
+    let others: Vec<_> = old_members.iter().filter(|other| *other != name).map(String::as_str).collect();
     if !others.is_empty() {
         report!(
             "coracle: warning: writes acknowledged only by {} may be lost. The recovered data is from {name} and ends at revision {revision}, written at {}. Its last writes may never have been acknowledged",
@@ -218,7 +218,7 @@ fn print_summary(
     connection: &Connection,
     restored: &RestoreSummary,
     data: &Path,
-    founders: usize,
+    initial_members: usize,
 ) -> Result<(), Failure> {
     let RestoreReport { name, revision, term, index, epoch, ended, .. } = &restored.cluster;
     let (data, written) = (data.display().to_string(), last_write_time(&restored.cluster));
@@ -229,16 +229,15 @@ fn print_summary(
         "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced,
     });
     let start = format!("coracle serve --name {} --data {}", quote(name), quote(&data));
-    let what =
-        if founders == 1 { "a cluster of one in".into() } else { format!("one of {founders} founders in") };
     let mut fields = vec![
-        (&*what, data),
+        ("data directory", data),
+        ("initial members", initial_members.to_string()),
         ("revision", revision.to_string()),
         ("last log entry", format!("term {term}, index {index}")),
         ("last written", written),
-        ("new epoch", format!("{epoch} or later: the second in which it first serves")),
+        ("new epoch", format!("{epoch} or later: the Unix time at which the cluster first serves requests")),
         ("sessions ended", ended.sessions.to_string()),
-        ("keys gone with them", ended.keys.to_string()),
+        ("ephemeral keys deleted", ended.keys.to_string()),
     ];
     fields.extend(
         restored
@@ -246,7 +245,10 @@ fn print_summary(
             .iter()
             .map(|(name, before, now)| ("counter", format!("{name:?} from {before} to {now}"))),
     );
-    fields.push(("start it with", if founders == 1 { start } else { format!("{start} and its addresses") }));
+    fields.push((
+        "start command",
+        if initial_members == 1 { start } else { format!("{start} (add its address flags)") },
+    ));
     connection.output().item(&shown, &fields)
 }
 
