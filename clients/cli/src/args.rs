@@ -2,6 +2,10 @@
 //!
 //! Doc comments on clap types are the `--help` text, here and in every command's module.
 
+mod help;
+#[cfg(test)]
+mod reference;
+
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -42,9 +46,14 @@ pub struct Args {
 }
 
 impl Args {
+    /// The definition of the command line, with its help arranged under headings.
+    pub fn definition() -> clap::Command {
+        help::arrange(Self::command())
+    }
+
     /// Parses this process's arguments. Exits the process after printing help or a usage error.
     pub fn parse_or_exit() -> Self {
-        let root = Self::command();
+        let root = Self::definition();
         let words = dash_values::escape_dash_values(&root, std::env::args_os());
         let parsed =
             root.try_get_matches_from(&words).and_then(|mut found| Self::from_arg_matches_mut(&mut found));
@@ -237,7 +246,7 @@ mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        Args::command().debug_assert();
+        Args::definition().debug_assert();
     }
 
     /// An option with the same name as a global one would silently receive the global option's value or default.

@@ -15,7 +15,6 @@ mod support;
 use std::io::Write;
 use std::process::ExitCode;
 
-use clap::CommandFactory;
 use coracle_client::Error;
 use coracle_client::api::Code;
 
@@ -67,7 +66,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
         Command::Cert(cert) => commands::cert::run(connection.output(), cert),
         Command::Completion { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Args::command(), "coracle", &mut script);
+            clap_complete::generate(shell, &mut Args::definition(), "coracle", &mut script);
             Ok(std::io::stdout().write_all(&script)?)
         }
         command => {

@@ -89,8 +89,9 @@ fn the_settings_show_where_they_come_from() {
 fn commands(path: &[String], found: &mut Vec<(Vec<String>, String)>) {
     let arguments: Vec<&str> = path.iter().map(String::as_str).chain(["--help"]).collect();
     let help = String::from_utf8(coracle(&arguments).stdout).unwrap();
-    let listed =
-        help.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    // The top level has several headings, which end at its options.
+    let (first, end) = if path.is_empty() { ("Server:", "Options:") } else { ("Commands:", "") };
+    let listed = help.lines().skip_while(|line| *line != first).skip(1).take_while(|line| *line != end);
     let names = listed.filter_map(|line| line.strip_prefix("  ")).filter(|line| !line.starts_with(' '));
     for name in names.filter_map(|line| line.split(' ').next()).filter(|name| *name != "help") {
         commands(&[path, &[name.to_owned()]].concat(), found);
@@ -191,7 +192,8 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             }
             tried += 1;
         }
-        assert!(tried > before || help.contains("Commands:"), "no example of {path:?} was tried");
+        let has_commands = path.is_empty() || help.contains("Commands:");
+        assert!(tried > before || has_commands, "no example of {path:?} was tried");
     }
     assert!(tried > 30, "examples are no longer found in the help: tried={tried}");
 }

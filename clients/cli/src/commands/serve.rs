@@ -43,7 +43,7 @@ impl clap::Args for ServeArgs {
             .help("Print every setting with its value and source, then exit");
         let settings = SETTINGS.iter().map(|setting| {
             // clap needs a `'static` string. The leak is small: one string per flag.
-            let arg = Arg::new(setting.name).long(&*setting.flag().leak());
+            let arg = Arg::new(setting.name).long(&*setting.flag().leak()).help_heading(setting.heading);
             if setting.value_name.is_empty() {
                 // A boolean flag without a value means true.
                 let arg = arg.num_args(0..=1).require_equals(true).default_missing_value("true");
