@@ -65,6 +65,21 @@ impl MethodAccess {
                 | Self::Cluster(Verb::Read)
         )
     }
+
+    /// The permission that is checked before the method runs, and how current the policy must be.
+    pub fn permission(self) -> Option<(RequiredPermission, PolicyRead)> {
+        Some(match self {
+            Self::NoAuth | Self::AuthOptional | Self::Writes | Self::Reads => {
+                return None;
+            }
+            Self::Cluster(verb) => (verb.on(NameSet::all(ResourceType::CLUSTER)), PolicyRead::Local),
+            Self::ReadsPolicy => (Privilege::ReadAccess.permission(), PolicyRead::Linearizable),
+            Self::SavesBackup => (Privilege::Backup.permission(), PolicyRead::LinearizableOrLocal),
+            Self::AddsMember => (Privilege::Join.permission(), PolicyRead::Linearizable),
+            Self::Admin => (RequiredPermission::admin(), PolicyRead::Linearizable),
+            Self::AdminWithoutQuorum => (RequiredPermission::admin(), PolicyRead::LinearizableOrLocal),
+        })
+    }
 }
 
 /// A v3 method or a v2 route.
@@ -115,17 +130,7 @@ pub async fn admit(
 
 /// Requires the permission that `access` names, if any.
 pub async fn authorize(client: &EtcdCaller, access: MethodAccess) -> Result<(), ApiError> {
-    let (permission, read) = match access {
-        MethodAccess::NoAuth | MethodAccess::AuthOptional | MethodAccess::Writes | MethodAccess::Reads => {
-            return Ok(());
-        }
-        MethodAccess::Cluster(verb) => (verb.on(NameSet::all(ResourceType::CLUSTER)), PolicyRead::Local),
-        MethodAccess::ReadsPolicy => (Privilege::ReadAccess.permission(), PolicyRead::Linearizable),
-        MethodAccess::SavesBackup => (Privilege::Backup.permission(), PolicyRead::LinearizableOrLocal),
-        MethodAccess::AddsMember => (Privilege::Join.permission(), PolicyRead::Linearizable),
-        MethodAccess::Admin => (RequiredPermission::admin(), PolicyRead::Linearizable),
-        MethodAccess::AdminWithoutQuorum => (RequiredPermission::admin(), PolicyRead::LinearizableOrLocal),
-    };
+    let Some((permission, read)) = access.permission() else { return Ok(()) };
     Box::pin(client.authorize([Some(permission.into()), None], read)).await
 }
 

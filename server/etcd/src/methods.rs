@@ -177,8 +177,36 @@ impl EtcdMethod {
 }
 
 #[cfg(test)]
+#[path = "../../process/tests/http/reference/page.rs"]
+mod page;
+
+#[cfg(test)]
 mod tests {
+    use std::fmt::Write as _;
+
+    use coracle_app::auth::rules::permission_text;
+
     use super::*;
+
+    fn permission(access: MethodAccess) -> String {
+        match (access, access.permission()) {
+            (_, Some((required, _))) => format!("`{}`", permission_text(&required)),
+            (NoAuth, None) => "nothing".to_owned(),
+            (AuthOptional, None) => "nothing; anonymous clients see less".to_owned(),
+            (_, None) => "authentication, and permission for each key or lease in the request".to_owned(),
+        }
+    }
+
+    #[test]
+    fn the_permissions_page_matches_the_methods() {
+        let code = |path: &str| if path.is_empty() { "none".to_owned() } else { format!("`{path}`") };
+        let mut text = "| gRPC method | JSON path | Permission |\n|---|---|---|\n".to_owned();
+        for method in METHODS {
+            let permission = page::inline(&permission(method.access));
+            writeln!(text, "| {} | {} | {permission} |", code(method.grpc), code(method.json)).unwrap();
+        }
+        page::assert_section("permissions.md", "etcd", &text);
+    }
 
     #[test]
     fn every_method_is_documented() {

@@ -9,6 +9,7 @@ mod openapi;
 mod protocol;
 mod reads;
 mod recipes;
+mod reference;
 mod startup;
 mod support;
 mod validation;

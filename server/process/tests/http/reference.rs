@@ -1,0 +1,131 @@
+//! Generates the reference pages for configuration, limits and HTTP permissions.
+
+mod page;
+
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
+use std::time::Duration;
+
+use coracle_api::ByteSize;
+use coracle_server::Config;
+use coracle_server::config::SETTINGS;
+use serde_json::Value;
+use tokio::time::{Instant, sleep};
+
+use self::page::{assert_section, inline};
+use crate::support::server::start;
+
+#[test]
+fn the_configuration_page_matches_the_settings() {
+    let mut text = String::new();
+    for group in SETTINGS.chunk_by(|a, b| a.heading == b.heading) {
+        writeln!(text, "\n## {}\n", group[0].heading).unwrap();
+        text.push_str(
+            "| Flag | Environment variable | File key | Default | Description |\n|---|---|---|---|---|\n",
+        );
+        for setting in group {
+            // A default that is not a literal value is described at the end of the help.
+            let described = setting.help.strip_suffix(']').and_then(|help| help.rsplit_once(" [default: "));
+            let (help, default) = match described {
+                Some((help, default)) => (help, inline(default)),
+                None if setting.default.is_empty() => (setting.help, "none".to_owned()),
+                None => (setting.help, format!("`{}`", setting.default)),
+            };
+            let flag = format!("--{} {}", setting.flag(), setting.value_name);
+            let (flag, variable, key) = (flag.trim_end(), setting.variable(), setting.name);
+            writeln!(text, "| `{flag}` | `{variable}` | `{key}` | {default} | {} |", inline(help)).unwrap();
+        }
+    }
+    assert_section("configuration.md", "settings", &text);
+}
+
+/// The settings that change limits: the name, a value other than the default, and the limits that it changes.
+const ADJUSTABLE: &[(&str, &str, &[&str])] = &[
+    ("max_value", "1KiB", &["value_bytes_max"]),
+    ("max_waiters", "7", &["waiting_requests_max"]),
+    ("max_streams", "9", &["streams_max"]),
+    ("quota", "128MiB", &["quota_bytes", "idempotency_bytes_max"]),
+];
+
+/// Returns the limits of a node that is started with `flags`, which must include the quota.
+async fn limits(flags: &[(&str, &str)]) -> BTreeMap<String, Value> {
+    let flags = flags.iter().map(|&(name, value)| (name.to_owned(), value.to_owned()));
+    let mut given = Config::load(flags, [], None).unwrap();
+    let quota = given.quota.0;
+    let server = start(|config| {
+        given.data.clone_from(&config.data);
+        (given.listen, given.peer_listen) = (config.listen, config.peer_listen);
+        given.segment_bytes = config.segment_bytes;
+        *config = given;
+    })
+    .await;
+    // The leader applies the quota flag in the background.
+    let deadline = Instant::now() + Duration::from_secs(50);
+    loop {
+        let limits = server.expect(200, "GET", "/v1/limits", "").await.json();
+        if limits["quota_bytes"] == quota {
+            return serde_json::from_value(limits).unwrap();
+        }
+        assert!(Instant::now() < deadline, "the quota was not applied: {limits}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+fn document() -> Value {
+    serde_json::from_str(coracle_server::openapi()).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limits_page_matches_the_endpoint() {
+    // Without the flag, the quota would depend on this machine's memory.
+    let quota = SETTINGS.iter().find(|setting| setting.name == "quota").unwrap();
+    let defaults = limits(&[(quota.name, quota.default)]).await;
+    let flags: Vec<_> = ADJUSTABLE.iter().map(|&(name, value, _)| (name, value)).collect();
+    let adjusted = limits(&flags).await;
+
+    let document = document();
+    let response = &document["paths"]["/v1/limits"]["get"]["responses"]["200"];
+    let target = response["content"]["application/json"]["schema"]["$ref"].as_str().unwrap();
+    let fields = &document.pointer(target.trim_start_matches('#')).unwrap()["properties"];
+
+    let mut text = "| Limit | Default | Meaning | Flag |\n|---|---|---|---|\n".to_owned();
+    for (name, value) in &defaults {
+        let setting = ADJUSTABLE.iter().find(|(_, _, limits)| limits.contains(&name.as_str()));
+        assert_eq!(setting.is_some(), adjusted[name] != *value, "whether a setting changes {name}");
+        let flag = setting.map(|(setting, ..)| format!("`--{}`", setting.replace('_', "-")));
+        let default = match value.as_u64() {
+            Some(bytes) if name.contains("bytes") && bytes >= 1024 => {
+                format!("{bytes} ({})", ByteSize(bytes))
+            }
+            Some(number) => number.to_string(),
+            None => value.as_str().unwrap().to_owned(),
+        };
+        let meaning = fields[name]["description"].as_str();
+        let meaning = inline(meaning.unwrap_or_else(|| panic!("{name} has no description")));
+        writeln!(text, "| `{name}` | {default} | {meaning} | {} |", flag.unwrap_or_default()).unwrap();
+    }
+    assert_section("limits.md", "limits", &text);
+}
+
+#[test]
+fn the_permissions_page_matches_the_routes() {
+    let document = document();
+    let mut routes = BTreeMap::new();
+    for (path, methods) in document["paths"].as_object().unwrap() {
+        for (method, operation) in methods.as_object().unwrap() {
+            routes.insert((path, method.to_uppercase()), operation);
+        }
+    }
+    let mut text = String::new();
+    for tag in document["tags"].as_array().unwrap() {
+        writeln!(text, "\n### {}\n\n| Request | Permission |\n|---|---|", tag["name"].as_str().unwrap())
+            .unwrap();
+        for ((path, method), operation) in routes.iter().filter(|(_, it)| it["tags"][0] == tag["name"]) {
+            let permission = operation["x-right"].as_str().unwrap();
+            let is_one_rule = permission.split(' ').count() == 2 && !permission.starts_with("the ");
+            let permission = if is_one_rule { format!("`{permission}`") } else { inline(permission) };
+            writeln!(text, "| `{method} {path}` | {permission} |").unwrap();
+        }
+    }
+    assert_section("permissions.md", "http", &text);
+}
