@@ -244,7 +244,7 @@ def kubernetes(engine):
         assert pods[1].status_of(manifest.client_port, "/v1/kv/color", f"coracle{rest}:7070", token) == 200, rest
 
     print("--- Kubernetes: rolling update as in the manual, each pod at a new address")
-    manual = (DEPLOY.parent / "docs/operations/install.md").read_text()
+    manual = (DEPLOY.parent / "docs/operations/kubernetes.md").read_text()
     manifest.set_env(re.search(r"^kubectl set env statefulset/coracle (.*)$", manual, re.MULTILINE)[1].split())
     for index in reversed(range(len(pods))):
         engine.call(pods[index - 1].address, "coracle")
