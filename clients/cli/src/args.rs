@@ -79,7 +79,7 @@ pub enum Command {
     Kv(kv::KvCommand),
     /// Hold a lock while a command runs or until interrupted, or manage locks
     Lock(lock::LockArgs),
-    /// Hold semaphore permits while a command runs or until interrupted, or manage semaphores
+    /// Hold permits while a command runs or until interrupted, or manage semaphores
     Semaphore(semaphore::SemaphoreArgs),
     /// Campaign in an election, and lead while a command runs or until interrupted
     Elect(election::ElectArgs),
@@ -113,7 +113,7 @@ pub enum Command {
     /// Manage sessions (leases), to which locks and ephemeral keys are attached
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Run a transaction: check conditions, then apply one of two lists of operations atomically
+    /// Run a transaction: check conditions, then apply operations atomically
     Txn(txn::TxnArgs),
     /// Stream the changes of all resource types
     Events(events::EventsArgs),
@@ -145,7 +145,7 @@ pub enum Command {
     /// Check whether a node is ready to serve requests; exits with code 5 if not
     #[command(after_help = ready::HELP)]
     Ready,
-    /// Create a new cluster from one member's data directory, after quorum is permanently lost
+    /// Create a new cluster from one member's data, after quorum is permanently lost
     Recover(restore::RecoverArgs),
     /// Discard the history of old revisions
     Compact(maintenance::CompactArgs),

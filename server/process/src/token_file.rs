@@ -13,7 +13,7 @@ pub fn read_token_file(file: &Path) -> Result<Option<Secret>, String> {
     }
     match File::open(file).and_then(Secret::read_token) {
         Ok(token) if token.is_token() => Ok(Some(token)),
-        Ok(_) => Err("its content is not in the format that `coracle token draw` generates".to_owned()),
+        Ok(_) => Err("its content is not in the format that `coracle token generate` prints".to_owned()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(error) => Err(error.to_string()),
     }

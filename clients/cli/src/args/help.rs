@@ -34,7 +34,7 @@ pub(super) const HEADINGS: &[(&str, &[&str])] = &[
 const HELP_ABOUT: &str = "Print the help of a command";
 
 pub(super) fn arrange(root: Command) -> Command {
-    // clap has only one heading for subcommands, so the list is written here and placed as `before-help`.
+    // clap has only one heading for subcommands, so the list is written into the help template.
     let (header, literal) = (*root.get_styles().get_header(), *root.get_styles().get_literal());
     let width = root.get_subcommands().map(|command| command.get_name().len()).max().unwrap_or(0);
     let mut list = String::new();
@@ -47,13 +47,13 @@ pub(super) fn arrange(root: Command) -> Command {
         }
     }
     let template = format!(
-        "{{about-with-newline}}\n{{usage-heading}} {{usage}}\n\n{{before-help}}{header}Options:{header:#}\n{{options}}{{after-help}}"
+        "{{about-with-newline}}\n{{usage-heading}} {{usage}}{list}\n\n{header}Options:{header:#}\n{{options}}{{after-help}}"
     );
     // clap copies each global option into every subcommand that has no argument with the same ID. So with these hidden
     // copies, `serve` still parses the options.
     let hidden: Vec<Arg> =
         root.get_arguments().filter(|arg| arg.is_global_set()).map(|arg| arg.clone().hide(true)).collect();
-    root.before_help(list.trim_start().to_owned()).help_template(template).mut_subcommands(|command| {
+    root.help_template(template).mut_subcommands(|command| {
         if command.get_name() == "serve" { command.args(&hidden) } else { command }
     })
 }

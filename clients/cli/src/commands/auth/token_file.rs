@@ -43,7 +43,7 @@ impl<'a> TokenFile<'a> {
         };
         let token = File::open(path).and_then(Secret::read_token).map_err(|error| wrong(&error))?;
         if !token.is_token() {
-            return Err(wrong(&"expected the format that `coracle token generate` generates"));
+            return Err(wrong(&"expected the format that `coracle token generate` prints"));
         }
         report!("coracle: using the existing token in {}", path.display());
         if found.permissions().mode() & 0o004 != 0 {
