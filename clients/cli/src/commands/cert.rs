@@ -1,7 +1,7 @@
 //! The `cert` command, which creates TLS certificates and the peer secret as local files. It never contacts a node.
 
 pub mod ca;
-mod ca_kind;
+pub mod ca_kind;
 mod issued;
 
 use std::path::{Path, PathBuf};

@@ -6,7 +6,8 @@ use std::path::{Path, PathBuf};
 
 use coracle_client::{TlsOptions, quote};
 
-use crate::commands::cert::ca::{self, CaKind, CertificateAuthority};
+use crate::commands::cert::ca::{self, CertificateAuthority};
+use crate::commands::cert::ca_kind::CaKind;
 use crate::support::exit::Failure;
 
 /// The name of the certificate directory inside the data directory of `dev`.
