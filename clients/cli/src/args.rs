@@ -2,6 +2,10 @@
 //!
 //! Doc comments on clap types are the `--help` text, here and in every command's module.
 
+mod help;
+#[cfg(test)]
+mod reference;
+
 use std::sync::LazyLock;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
@@ -42,9 +46,14 @@ pub struct Args {
 }
 
 impl Args {
+    /// The definition of the command line, with its help arranged under headings.
+    pub fn definition() -> clap::Command {
+        help::arrange(Self::command())
+    }
+
     /// Parses this process's arguments. Exits the process after printing help or a usage error.
     pub fn parse_or_exit() -> Self {
-        let root = Self::command();
+        let root = Self::definition();
         let words = dash_values::escape_dash_values(&root, std::env::args_os());
         let parsed =
             root.try_get_matches_from(&words).and_then(|mut found| Self::from_arg_matches_mut(&mut found));
@@ -70,7 +79,7 @@ pub enum Command {
     Kv(kv::KvCommand),
     /// Hold a lock while a command runs or until interrupted, or manage locks
     Lock(lock::LockArgs),
-    /// Hold semaphore permits while a command runs or until interrupted, or manage semaphores
+    /// Hold permits while a command runs or until interrupted, or manage semaphores
     Semaphore(semaphore::SemaphoreArgs),
     /// Campaign in an election, and lead while a command runs or until interrupted
     Elect(election::ElectArgs),
@@ -104,7 +113,7 @@ pub enum Command {
     /// Manage sessions (leases), to which locks and ephemeral keys are attached
     #[command(subcommand)]
     Session(session::SessionCommand),
-    /// Run a transaction: check conditions, then apply one of two lists of operations atomically
+    /// Run a transaction: check conditions, then apply operations atomically
     Txn(txn::TxnArgs),
     /// Stream the changes of all resource types
     Events(events::EventsArgs),
@@ -136,7 +145,7 @@ pub enum Command {
     /// Check whether a node is ready to serve requests; exits with code 5 if not
     #[command(after_help = ready::HELP)]
     Ready,
-    /// Create a new cluster from one member's data directory, after quorum is permanently lost
+    /// Create a new cluster from one member's data, after quorum is permanently lost
     Recover(restore::RecoverArgs),
     /// Discard the history of old revisions
     Compact(maintenance::CompactArgs),
@@ -165,6 +174,27 @@ impl Command {
             | Self::Topic(topic::TopicCommand::Pub(topic::TopicPubArgs { value, .. })) => value.file.as_ref(),
             _ => None,
         }
+    }
+
+    /// Whether the command sends no request to the HTTP API, and so has no curl equivalent.
+    pub fn is_local(&self) -> bool {
+        matches!(
+            self,
+            Self::Serve(_)
+                | Self::Dev(_)
+                | Self::Cert(_)
+                | Self::Snapshot(
+                    snapshot::SnapshotCommand::Verify { .. } | snapshot::SnapshotCommand::Restore(_)
+                )
+                | Self::Token(auth::token::TokenCommand::Generate | auth::token::TokenCommand::Rescue { .. })
+                | Self::Recover(_)
+                | Self::Completion { .. }
+        )
+    }
+
+    /// Whether the request carries its credentials in the body instead of a header.
+    pub fn has_credentials_in_body(&self) -> bool {
+        matches!(self, Self::Init(_) | Self::Auth(auth::AuthCommand::Login))
     }
 
     /// Whether the command is long-running and typically started at boot, alongside the nodes.
@@ -216,14 +246,7 @@ mod tests {
 
     #[test]
     fn the_definition_is_consistent() {
-        Args::command().debug_assert();
-    }
-
-    #[test]
-    fn kv_del_has_rm_and_delete_aliases() {
-        for line in ["coracle kv rm a", "coracle kv delete a"] {
-            assert!(matches!(parse(line).unwrap().command, Command::Kv(kv::KvCommand::Del(_))), "{line}");
-        }
+        Args::definition().debug_assert();
     }
 
     /// An option with the same name as a global one would silently receive the global option's value or default.
@@ -264,42 +287,69 @@ mod tests {
         assert_eq!(missing, BTreeSet::new());
     }
 
-    /// Scripts depend on these command names, so none may be removed by accident.
+    /// The commands and aliases of version 0.1.1, as `PARENT: NAMES`.
+    const RELEASED: &str = "\
+        : serve dev cert kv lock semaphore elect election queue barrier latch counter group fence service topic
+        : session txn events cluster init role user token whoami auth
+        : snapshot import-etcd ready recover compact hash bench completion version
+        cert: authority node server client revoke secret
+        kv: get put del rm delete ls tree watch history edit import export
+        lock: hold ls show break transfer
+        semaphore: hold ls show limit break transfer
+        election: ls show observe resign transfer
+        queue: send receive ack nack peek rm ls show config delete purge redrive pause resume open break work
+        barrier: create enter leave ls show open close await rm
+        latch: create down await ls show rm
+        counter: get ls add set rm
+        group: join ls show rm
+        fence: check ls show rm
+        service: register deregister ls show pick watch drain config
+        topic: pub sub ls show config delete subscription
+        topic subscription: set ls show delete receive ack nack seek
+        session: ls show rm renew new
+        cluster: status members join replace remove promote transfer set health
+        role: set show ls list rm delete
+        user: add set password show ls list rm delete
+        token: new show ls list revoke rm delete draw rescue
+        auth: status open close login logout
+        snapshot: save verify restore";
+
+    fn find<'a>(root: &'a clap::Command, path: &str) -> &'a clap::Command {
+        path.split_whitespace().fold(root, |parent, word| {
+            parent.find_subcommand(word).unwrap_or_else(|| panic!("no such command: coracle {path}"))
+        })
+    }
+
+    /// Scripts depend on these spellings, so none may be removed.
     #[test]
     fn released_commands_still_exist() {
-        let promised = "
-            serve dev txn events compact hash bench completion version elect ready init whoami
-            role set|show|ls|list|rm|delete
-            user add|set|password|show|logins|ls|list|rm|delete
-            token new|rotate|show|ls|list|revoke|draw|rescue
-            auth status|check|open|close|login|logout
-            kv get|put|del|ls|tree|watch|history|edit|import|export
-            session ls|show|rm|new
-            lock ls|show|break|transfer
-            semaphore ls|show|limit
-            election ls|show|observe|resign|transfer
-            queue send|receive|ack|nack|peek|ls|show|config|purge|redrive|pause|resume|work
-            topic pub|sub|ls|show|subscription
-            service register|ls|show|pick|watch|drain
-            barrier enter|leave|ls|show
-            latch await|down|ls|show
-            counter get|add|set|ls
-            group join|ls|show
-            fence check|ls|show
-            snapshot save|verify|restore
-            cluster status|members|join|remove|promote|transfer|health";
         let root = Args::command();
-        for line in promised.lines().map(str::trim).filter(|line| !line.is_empty()) {
-            let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
-            let (under, words): (_, Vec<&str>) = if rest.contains('|') {
-                let under = root.find_subcommand(first);
-                (under.unwrap_or_else(|| panic!("coracle {first}")), rest.split('|').collect())
-            } else {
-                (&root, line.split(' ').collect())
-            };
-            for word in words {
-                assert!(under.find_subcommand(word).is_some(), "coracle {} {word}", under.get_name());
+        for line in RELEASED.lines() {
+            let (parent, names) = line.split_once(':').unwrap();
+            for name in names.split_whitespace() {
+                find(&root, &format!("{parent} {name}"));
             }
+        }
+    }
+
+    #[test]
+    fn released_spellings_are_aliases_of_the_standard_names() {
+        let root = Args::command();
+        for (released, name) in [
+            ("auth close", "enable"),
+            ("auth open", "disable"),
+            ("token draw", "generate"),
+            ("token delete", "revoke"),
+            ("cert authority", "ca"),
+            ("cluster remove", "delete"),
+            ("kv del", "delete"),
+            ("queue rm", "delete-message"),
+            ("queue delete", "delete"),
+        ] {
+            assert_eq!(find(&root, released).get_name(), name, "{released}");
+        }
+        for parent in ["kv", "role", "user", "session", "group", "counter", "fence", "barrier", "latch"] {
+            assert_eq!(find(&root, &format!("{parent} rm")).get_name(), "delete", "{parent}");
         }
     }
 

@@ -1,6 +1,7 @@
 //! The `cert` command, which creates TLS certificates and the peer secret as local files. It never contacts a node.
 
 pub mod ca;
+pub mod ca_kind;
 mod issued;
 
 use std::path::{Path, PathBuf};
@@ -8,7 +9,8 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 use coracle_tls::Secret;
 
-use self::ca::{CaKind, CertificateAuthority};
+use self::ca::CertificateAuthority;
+use self::ca_kind::CaKind;
 use crate::support::atomic_file;
 use crate::support::atomic_file::FileMode;
 use crate::support::exit::Failure;
@@ -17,8 +19,8 @@ use crate::support::output::Output;
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Create two CAs, one for nodes and one for clients, so that a client cannot impersonate a node
-    #[command(after_help = "Example:\n  coracle cert authority --dir certs")]
-    Authority {
+    #[command(visible_alias = "authority", after_help = "Example:\n  coracle cert ca --dir certs")]
+    Ca {
         #[command(flatten)]
         folder: CertDirArg,
         /// Validity period of the CAs, in days
@@ -181,7 +183,7 @@ fn warn_if_incomplete(dir: &Path) {
 
 pub fn run(output: Output, cert: CertCommand) -> Result<(), Failure> {
     match cert {
-        CertCommand::Authority { folder, days } => {
+        CertCommand::Ca { folder, days } => {
             for file in ca::create(&folder.dir, days)? {
                 println!("{}", file.display());
             }

@@ -1,5 +1,6 @@
 //! Defines the exit codes, and the error type that all commands return.
 
+use std::fmt;
 use std::io::Write;
 use std::process::ExitCode;
 
@@ -38,6 +39,11 @@ pub enum Failure {
 }
 
 impl Failure {
+    /// The usage error for `--stale` on a command that writes.
+    pub fn stale_write() -> Self {
+        Failure::Usage("--stale applies only to reads, and this command writes".into())
+    }
+
     pub fn code(&self) -> u8 {
         match self {
             Failure::Client(error) => exit_code(error),
@@ -59,6 +65,16 @@ impl Failure {
             Failure::Exit(_) => {}
         }
         ExitCode::from(self.code())
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Failure::Client(error) => write!(f, "{error}"),
+            Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => f.write_str(text),
+            Failure::Exit(code) => write!(f, "failed with exit code {code}"),
+        }
     }
 }
 
@@ -114,6 +130,13 @@ mod tests {
     use coracle_client::api::{Effect, Problem};
 
     use super::*;
+
+    #[test]
+    fn a_failure_displays_only_its_message() {
+        assert_eq!(Failure::Usage("no key given".into()).to_string(), "no key given");
+        let error = || Error::Invalid("bad URL".into());
+        assert_eq!(Failure::Client(error()).to_string(), error().to_string());
+    }
 
     #[test]
     fn every_kind_of_error_has_its_code() {

@@ -14,12 +14,12 @@ use coracle_client::{Auth, Error, draw_token};
 
 use super::token_file::TokenFile;
 use super::{join_names, member_queries, print_deleted, token_output};
-use crate::support::auth_hints;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::credentials::CliCredentials;
 use crate::support::exit::Failure;
 use crate::support::input::STDIO_NAME;
+use crate::support::token_expiry;
 
 /// How long `token rescue` waits by default. A running node checks for a rescue request every second.
 const RESCUE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -58,7 +58,11 @@ pub enum TokenCommand {
         own: bool,
     },
     /// Revoke a token, and end the waits and streams that use it
-    #[command(visible_alias = "rm", alias = "delete", after_help = "Example:\n  coracle token revoke ci")]
+    #[command(
+        visible_alias = "delete",
+        visible_alias = "rm",
+        after_help = "Example:\n  coracle token revoke ci"
+    )]
     Revoke {
         /// Name of the token
         name: String,
@@ -67,8 +71,11 @@ pub enum TokenCommand {
         own: bool,
     },
     /// Generate a token without contacting a cluster, for `serve --admin-token-file`
-    #[command(after_help = "Example:\n  (umask 077; coracle token draw > admin.token)")]
-    Draw,
+    #[command(
+        visible_alias = "draw",
+        after_help = "Example:\n  (umask 077; coracle token generate > admin.token)"
+    )]
+    Generate,
     /// Replace a lost `admin` token from a node's machine; also enables authentication if it is disabled
     #[command(after_help = "Example:\n  sudo coracle token rescue --data /var/lib/coracle new.token\n\n\
                             Run it as the node's user or as root. If the node is stopped, the token is replaced when it next starts.")]
@@ -124,7 +131,7 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
         TokenCommand::Rotate { overlap, save } => rotate(connection, overlap, save).await,
         TokenCommand::Ls { own } => {
             let list = async |auth: Auth| if own { auth.own_tokens().await } else { auth.tokens_v2().await };
-            let header = ["TOKEN", "MADE", "EXPIRES", "USER", "ROLES", "LAST USED"];
+            let header = ["TOKEN", "CREATED", "EXPIRES", "USER", "ROLES", "LAST USED"];
             let row = |it: &TokenInfo| fields(it).into_iter().chain([last_use(it)]).map(|(_, value)| value).collect();
             connection.output().list(&with_last_use(connection, list).await?, &header, row)
         }
@@ -133,7 +140,7 @@ pub async fn run(connection: &Connection, token: TokenCommand) -> Result<(), Fai
             let done = if own { auth.revoke_own_token(&name).await } else { auth.revoke_token(&name).await };
             print_deleted(connection, &done?)
         }
-        TokenCommand::Draw => crate::support::output::value(format!("{}\n", draw_token().0).as_bytes()),
+        TokenCommand::Generate => crate::support::output::value(format!("{}\n", draw_token().0).as_bytes()),
         TokenCommand::Rescue { file, data } => {
             let data =
                 coracle_server::config::path(data).map_err(|why| Failure::Usage(format!("--data: {why}")))?;
@@ -176,7 +183,7 @@ async fn rotate(
     overlap: Option<Span>,
     save: Option<PathBuf>,
 ) -> Result<(), Failure> {
-    auth_hints::silence_expiry_warning();
+    token_expiry::silence_expiry_warning();
     let (auth, mut rotation) = (connection.client()?.auth(), Rotation::default());
     rotation.overlap = overlap;
     if connection.curl {
@@ -281,7 +288,7 @@ async fn rescue(data: &Path, file: &Path, timeout: Duration) -> Result<(), Failu
 fn fields(token: &TokenInfo) -> [(&'static str, String); 5] {
     [
         ("token", readable(token.name.as_bytes())),
-        ("made", token.made.to_string()),
+        ("created", token.made.to_string()),
         ("expires", token.expires.map_or("never".to_owned(), |end| end.to_string())),
         ("user", join_names(token.user.as_slice())),
         ("roles", join_names(&token.roles)),

@@ -66,8 +66,8 @@ pub enum UserCommand {
     #[command(visible_alias = "list", after_help = "Example:\n  coracle user ls")]
     Ls,
     /// Delete a user and its tokens
-    #[command(visible_alias = "delete", after_help = "Example:\n  coracle user rm ann")]
-    Rm {
+    #[command(visible_alias = "rm", after_help = "Example:\n  coracle user delete ann")]
+    Delete {
         /// Name of the user
         name: String,
     },
@@ -129,13 +129,13 @@ pub async fn run(connection: &Connection, user: UserCommand) -> Result<(), Failu
         UserCommand::Show { name } => auth.user(&name).await?,
         UserCommand::Logins { name } => {
             let row = |it: &LoginInfo| vec![it.made.to_string(), it.expires.to_string()];
-            return connection.output().list(&auth.logins(&name).await?, &["MADE", "EXPIRES"], row);
+            return connection.output().list(&auth.logins(&name).await?, &["CREATED", "EXPIRES"], row);
         }
         UserCommand::Ls => {
             let row = |user: &UserInfo| fields(user).map(|(_, value)| value).into();
             return connection.output().list(&auth.users().await?, &["USER", "PASSWORD", "ROLES"], row);
         }
-        UserCommand::Rm { name } => return print_deleted(connection, &auth.delete_user(&name).await?),
+        UserCommand::Delete { name } => return print_deleted(connection, &auth.delete_user(&name).await?),
     };
     connection.output().item(&user, &fields(&user))
 }

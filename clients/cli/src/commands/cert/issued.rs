@@ -13,7 +13,7 @@ use coracle_client::api::Instant;
 use coracle_tls::{Facts, Revoked, Role, certificates};
 use serde::Serialize;
 
-use super::ca::{CaKind, now};
+use super::ca_kind::{CaKind, now};
 use crate::support::atomic_file::{self, FileMode, path_error};
 use crate::support::exit::Failure;
 
@@ -76,7 +76,7 @@ pub fn list(dir: &Path) -> Result<Vec<IssuedCertificate>, Failure> {
     if sides.is_empty() {
         return Err(path_error(
             dir,
-            "no CA in this directory; create one with `coracle cert authority`, or specify its directory with --dir",
+            "no CA in this directory; create one with `coracle cert ca`, or specify its directory with --dir",
         ));
     }
     let mut all = Vec::new();
