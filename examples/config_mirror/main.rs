@@ -193,13 +193,13 @@ fn cli(cluster: &Cluster, words: &[&str], folder: &Path) -> Result<Command> {
     Ok(command)
 }
 
-async fn wait_for(mut child: ChildGuard, name: &str, patience: Duration) -> Result<()> {
-    let end = Instant::now() + patience;
+async fn wait_for(mut child: ChildGuard, name: &str, time_limit: Duration) -> Result<()> {
+    let end = Instant::now() + time_limit;
     loop {
         match child.0.try_wait()? {
             Some(status) if status.success() => return Ok(()),
             Some(status) => bail!("{name}: {status}"),
-            None if Instant::now() > end => bail!("{name} was not done after {patience:?}"),
+            None if Instant::now() > end => bail!("{name} was not done after {time_limit:?}"),
             None => tokio::time::sleep(Duration::from_millis(20)).await,
         }
     }

@@ -140,16 +140,16 @@ impl Console {
         let kept = self.client.topic(GOODS).show().await?.messages;
         ensure!(kept == orders as u64, "the table of goods has {kept} entries");
         for name in living {
-            let told = self.seen.told.get(*name).copied().unwrap_or(0);
-            ensure!(told > 0, "{name} never reported progress");
+            let counted = self.seen.told.get(*name).copied().unwrap_or(0);
+            ensure!(counted > 0, "{name} never reported progress");
         }
         let registered = self.client.kv().list(PROGRAMS).all().await?;
         let registered: Vec<_> = registered.items.iter().filter_map(|entry| entry.key.as_str()).collect();
         let expected: Vec<String> = living.iter().map(|name| format!("{PROGRAMS}{name}")).collect();
         ensure!(registered == expected, "unexpected set of registered workers: {registered:?}");
         ensure!(self.seen.returned > 0, "no message of the killed worker was redelivered");
-        let told: usize = self.seen.told.values().sum();
-        println!("observed  {told} progress reports, {} requeued deliveries", self.seen.returned);
+        let counted: usize = self.seen.told.values().sum();
+        println!("observed  {counted} progress reports, {} requeued deliveries", self.seen.returned);
         self.drained().await
     }
 

@@ -60,7 +60,7 @@ async fn work(
 
 /// Follows the settings, starting with the current value, and publishes which value is in use.
 async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Duration>> {
-    let (tell, pace) = watch::channel(Duration::from_millis(100));
+    let (pace_sender, pace) = watch::channel(Duration::from_millis(100));
     let mut messages = client.topic(SETTINGS).subscribe().from_first();
     let (client, name) = (client.clone(), name.to_owned());
     let (first, came) = tokio::sync::oneshot::channel();
@@ -71,7 +71,7 @@ async fn settings(client: &Coracle, name: &str) -> Result<watch::Receiver<Durati
             for message in messages.iter().filter(|message| message.key.as_deref() == Some("pace")) {
                 let text = message.value.as_str().unwrap_or_default();
                 let Ok(span) = text.parse::<Span>() else { continue };
-                tell.send_replace(span.as_duration());
+                pace_sender.send_replace(span.as_duration());
                 if client.topic(NOTES).publish(text).key(&name).await.is_ok()
                     && let Some(first) = first.take()
                 {

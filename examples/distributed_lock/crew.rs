@@ -97,12 +97,12 @@ impl LockWorkers {
             .spawn()
             .context("cannot start a worker")?;
         let lines = BufReader::new(child.stdout.take().context("no stdout")?).lines();
-        let tell = self.tell.clone();
+        let sender = self.tell.clone();
         std::thread::spawn(move || {
-            for said in lines.map_while(Result::ok).filter_map(|line| WorkerReport::parse(&line)) {
-                let _ = tell.send((number, said));
+            for report in lines.map_while(Result::ok).filter_map(|line| WorkerReport::parse(&line)) {
+                let _ = sender.send((number, report));
             }
-            let _ = tell.send((number, WorkerReport::Gone));
+            let _ = sender.send((number, WorkerReport::Gone));
         });
         self.workers[number] = Some(child);
         Ok(())
@@ -110,9 +110,10 @@ impl LockWorkers {
 
     /// Returns the next report of any worker.
     pub async fn next(&mut self) -> Result<(usize, WorkerReport)> {
-        let heard = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
-        let (number, said) = heard.context("no worker reported anything for 30 s")?.context("no workers")?;
-        match said {
+        let received = tokio::time::timeout(SILENCE_MAX, self.heard.recv()).await;
+        let (number, report) =
+            received.context("no worker reported anything for 30 s")?.context("no workers")?;
+        match report {
             WorkerReport::Holds(token) | WorkerReport::Began(token) => {
                 self.holding.insert(number, token);
             }
@@ -127,7 +128,7 @@ impl LockWorkers {
             }
             WorkerReport::Gone => self.interrupted.extend(self.holding.remove(&number)),
         }
-        Ok((number, said))
+        Ok((number, report))
     }
 
     /// Waits for a worker to begin a section, and returns its number and fencing token.

@@ -144,11 +144,11 @@ async fn pause_a_holder(crew: &mut LockWorkers) -> Result<()> {
 async fn both_refuse(crew: &mut LockWorkers, holder: usize, token: u64) -> Result<bool> {
     let mut by_file = false;
     loop {
-        let (worker, said) = crew.next().await?;
+        let (worker, report) = crew.next().await?;
         if worker != holder {
             continue;
         }
-        match said {
+        match report {
             WorkerReport::RefusedByFile { late, seen } if late == token => {
                 println!("rejected  by the file: append with token {late}; it has seen {seen}");
                 by_file = true;

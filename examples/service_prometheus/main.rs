@@ -70,10 +70,11 @@ async fn play(folder: &Path, exporters: usize) -> Result<()> {
 
     // Prometheus asks one node; the leader, which will be killed, is another.
     let leader = cluster.leader().await?.name.clone();
-    let asked = cluster.nodes.iter().find(|node| node.name != leader).context("three nodes")?.url.clone();
+    let queried_node =
+        cluster.nodes.iter().find(|node| node.name != leader).context("three nodes")?.url.clone();
     let port = free_ports(1)?[0];
-    let _prometheus = prometheus(&program, folder, &asked, port)?;
-    println!("prometheus  http://127.0.0.1:{port}, discovers at {asked}/v1/services/{SERVICE}");
+    let _prometheus = prometheus(&program, folder, &queried_node, port)?;
+    println!("prometheus  http://127.0.0.1:{port}, discovers at {queried_node}/v1/services/{SERVICE}");
 
     let mut all = BTreeMap::new();
     for (n, port) in free_ports(exporters)?.into_iter().enumerate() {

@@ -34,7 +34,7 @@ impl Cluster {
     pub async fn start(folder: &Path, flags: &[&str]) -> Result<Self> {
         let binary = crate::coracle_binary()?;
         let ports = free_ports(6)?;
-        let founders: Vec<String> =
+        let initial_members: Vec<String> =
             (0..3).map(|i| format!("n{}=127.0.0.1:{}", i + 1, ports[2 * i + 1])).collect();
         let nodes = (0..3)
             .map(|i| {
@@ -44,7 +44,7 @@ impl Cluster {
                     ("--name", name.clone()),
                     ("--listen", format!("127.0.0.1:{}", ports[2 * i])),
                     ("--peer-listen", format!("127.0.0.1:{}", ports[2 * i + 1])),
-                    ("--initial-cluster", founders.join(",")),
+                    ("--initial-cluster", initial_members.join(",")),
                 ];
                 let arguments = own
                     .into_iter()
@@ -148,19 +148,19 @@ impl Node {
     ///
     /// # Errors
     /// Fails if it is not ready within `patience`. The error includes the end of its log.
-    pub async fn ready(&self, patience: Duration) -> Result<()> {
+    pub async fn ready(&self, time_limit: Duration) -> Result<()> {
         let client = Coracle::builder()
             .endpoints([self.url.as_str()])
             .deadline(Duration::from_secs(1))
             .attempt_timeout(Duration::from_secs(1))
             .build()?;
-        let end = Instant::now() + patience;
+        let end = Instant::now() + time_limit;
         while let Err(error) = client.ready().await {
             if Instant::now() > end {
                 let log = std::fs::read_to_string(&self.log).unwrap_or_default();
                 let last: Vec<&str> = log.lines().rev().take(15).collect();
                 let last: Vec<&str> = last.into_iter().rev().collect();
-                bail!("{} is not ready after {patience:?}: {error}\n{}", self.name, last.join("\n"));
+                bail!("{} is not ready after {time_limit:?}: {error}\n{}", self.name, last.join("\n"));
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }

@@ -39,14 +39,14 @@ impl Process {
     ///
     /// # Errors
     /// Fails if it does not exit in time.
-    pub async fn ended(&mut self, patience: Duration) -> Result<std::process::ExitStatus> {
-        let end = Instant::now() + patience;
+    pub async fn ended(&mut self, time_limit: Duration) -> Result<std::process::ExitStatus> {
+        let end = Instant::now() + time_limit;
         loop {
             if let Some(status) = self.child.try_wait()? {
                 return Ok(status);
             }
             if Instant::now() > end {
-                bail!("{} has not exited after {patience:?}", self.name);
+                bail!("{} has not exited after {time_limit:?}", self.name);
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
@@ -81,7 +81,7 @@ pub fn installed(program: &str) -> Result<PathBuf> {
 /// # Errors
 /// Fails if there is no response within two seconds, or if the response is not HTTP.
 pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
-    let asking = async {
+    let querying = async {
         let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
         let request = format!("GET {path} HTTP/1.0\r\nHost: localhost\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
@@ -90,7 +90,7 @@ pub async fn get(port: u16, path: &str) -> Result<(u16, String)> {
         Ok::<_, std::io::Error>(answer)
     };
     let answer =
-        tokio::time::timeout(Duration::from_secs(2), asking).await.context("the request timed out")??;
+        tokio::time::timeout(Duration::from_secs(2), querying).await.context("the request timed out")??;
     let answer = String::from_utf8_lossy(&answer).into_owned();
     let (head, body) = answer.split_once("\r\n\r\n").context("not an HTTP response")?;
     let status = head.split(' ').nth(1).and_then(|word| word.parse().ok()).context("no HTTP status")?;

@@ -41,10 +41,14 @@ async fn json(folder: &Path, url: &str, line: &str) -> Value {
 }
 
 /// Asserts that a command exits with this code and prints this text.
-async fn fails(folder: &Path, url: &str, line: &str, code: i32, says: &str) {
+async fn fails(folder: &Path, url: &str, line: &str, code: i32, expected_text: &str) {
     let output = run(folder, url, line).await;
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(code) && said.contains(says), "{line}: {}: {said}", output.status);
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(code) && stderr.contains(expected_text),
+        "{line}: {}: {stderr}",
+        output.status
+    );
 }
 
 /// Runs `snapshot verify`. It contacts no node, so it gets no URL.

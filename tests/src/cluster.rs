@@ -47,8 +47,8 @@ impl Cluster {
         let folder = TempDir::with_prefix("coracle-test-").expect("a temporary folder");
         let mut nodes: Vec<Node> = (1..=count).map(|n| Node::new(&format!("n{n}"), folder.path())).collect();
         if count > 1 {
-            let founder = |node: &Node| format!("{}={}", node.name, node.peer_address());
-            let initial_members = nodes.iter().map(founder).collect::<Vec<_>>().join(",");
+            let initial_member = |node: &Node| format!("{}={}", node.name, node.peer_address());
+            let initial_members = nodes.iter().map(initial_member).collect::<Vec<_>>().join(",");
             for node in &mut nodes {
                 node.add_args(&["--initial-cluster", &initial_members]);
             }

@@ -69,19 +69,19 @@ fn unreachable_cluster_exits_with_5() {
 #[test]
 fn curl_is_shown_and_not_run() {
     let output = coracle(&["kv", "put", "app/color", "blue", "--curl"]);
-    let shown = String::from_utf8(output.stdout).unwrap();
+    let printed = String::from_utf8(output.stdout).unwrap();
     assert!(output.status.success());
     assert!(
-        shown.starts_with("curl -X PUT http://127.0.0.1:9/v1/kv/app") && shown.contains("blue"),
-        "{shown}"
+        printed.starts_with("curl -X PUT http://127.0.0.1:9/v1/kv/app") && printed.contains("blue"),
+        "{printed}"
     );
 }
 
 #[test]
 fn the_settings_show_where_they_come_from() {
     let output = coracle(&["serve", "--quota", "1GiB", "--print-config"]);
-    let shown = String::from_utf8(output.stdout).unwrap();
-    let quota = shown.lines().find(|line| line.contains("quota")).expect("the quota is shown");
+    let printed = String::from_utf8(output.stdout).unwrap();
+    let quota = printed.lines().find(|line| line.contains("quota")).expect("the quota is shown");
     assert!(quota.contains("1GiB") && quota.contains("flag"), "{quota}");
 }
 
@@ -177,16 +177,16 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
                 (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
             // A body with a secret is piped in, from a variable.
             let curl = out.split_once(r#":?}" | "#).map_or(&*out, |(_, curl)| curl);
-            let shown =
+            let printed =
                 code(&output) == Some(0) && curl.starts_with("curl ") && out.contains(UNREACHABLE_URL);
             let refused = code(&output) == Some(2) && err.contains("no curl command");
             if has_script {
                 assert!(out.contains(UNREACHABLE_URL) && out.lines().count() == 1, "{example:?}: {output:?}");
                 assert!(Command::new("sh").arg("-nc").arg(&*out).status().unwrap().success(), "{out}");
             } else {
-                assert!(if has_none { refused } else { shown }, "{example:?}: {output:?}");
+                assert!(if has_none { refused } else { printed }, "{example:?}: {output:?}");
             }
-            if shown {
+            if printed {
                 let (method, target) = method_and_target(&out);
                 assert_eq!(document::fault(method, target), None, "{example:?}: {out}");
             }
@@ -227,18 +227,18 @@ fn serve_rejects_client_security_flags() {
 /// Regression test: with a misspelled variable, the command used to go silently to the node on this machine.
 #[test]
 fn a_misspelt_variable_of_the_connection_is_named() {
-    let said = |name: &str| {
+    let printed = |name: &str| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_coracle"));
         let output = command.args(["kv", "get", "a", "--curl"]).env_clear().env(name, "x").output().unwrap();
         String::from_utf8(output.stderr).unwrap()
     };
     for (name, meant) in [("ULR", "URL"), ("ADDR", "URL"), ("CA_CERT", "CACERT"), ("TIMOUT", "TIMEOUT")] {
         assert!(
-            said(&format!("CORACLE_{name}")).ends_with(&format!("the nearest is CORACLE_{meant}\n")),
+            printed(&format!("CORACLE_{name}")).ends_with(&format!("the nearest is CORACLE_{meant}\n")),
             "{name}"
         );
     }
     for name in ["CORACLE_TOKEN", "CORACLE_TLS_CERT", "CORACLE_KV_KEY", "CORACLE_DATA"] {
-        assert_eq!(said(name), "");
+        assert_eq!(printed(name), "");
     }
 }

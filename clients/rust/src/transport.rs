@@ -236,9 +236,9 @@ impl Transport {
         // The TLS alert that rejects the client certificate is seen only if the request wins a race with it, so probe.
         if (!was_reached || self.routes.has_client_certificate())
             && is_unsent(&error)
-            && let Some(refusal) = Box::pin(self.routes.probe_tls_rejection(route)).await
+            && let Some(tls_rejection) = Box::pin(self.routes.probe_tls_rejection(route)).await
         {
-            return Err(tls_failure(&refusal, url));
+            return Err(tls_failure(&tls_rejection, url));
         }
         Err(classify_send_error(&error, url, was_reached))
     }

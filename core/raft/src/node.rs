@@ -65,10 +65,10 @@ impl Node {
     }
 
     /// Reads this node's local state. The closure blocks the applying of entries, so it must be short.
-    pub fn read<T>(&self, look: impl FnOnce(&Store) -> T) -> T {
+    pub fn read<T>(&self, read_fn: impl FnOnce(&Store) -> T) -> T {
         let applied = self.0.shared.read();
         let _counted = self.0.shared.read_costs.begin();
-        look(&applied.store)
+        read_fn(&applied.store)
     }
 
     /// Returns the cost of the longest read since the last call. Measured only with the feature `steps`.

@@ -171,9 +171,19 @@ async fn write_restored_member(
     // Written last, because the identity is what makes the directory valid.
     identity.write(data).map_err(|error| data_error(data, &error))?;
 
-    let former = position.membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
+    let previous_members =
+        position.membership.membership().nodes().map(|(_, member)| member.name.clone()).collect();
     let (term, index) = position.applied.map_or((0, 0), |id| (id.leader_id.term, id.index));
-    Ok(RestoreReport { name: own.name, revision, term, index, time, old_members: former, epoch, ended })
+    Ok(RestoreReport {
+        name: own.name,
+        revision,
+        term,
+        index,
+        time,
+        old_members: previous_members,
+        epoch,
+        ended,
+    })
 }
 
 /// Creates an empty log with a vote in `term`, which is above all terms of the old cluster.

@@ -38,20 +38,20 @@ pub fn page(root: &Path, name: &str) -> Result<(), String> {
     let blocks = blocks(&text).map_err(|error| format!("{name}:{error}"))?;
     let given = std::env::var(PORT).ok().map(|port| port.parse().expect(PORT));
     let folder = tempfile::tempdir().expect("a folder");
-    let mut desk =
+    let mut work_dir =
         PageRunner { page: name, port: given.unwrap_or_else(ports), terminals: 0, open: Vec::new(), folder };
     // A page that shows how to start nodes has its own.
     let starts = |block: &Block| block.commands.iter().any(|typed| typed.text.starts_with("coracle dev"));
     if given.is_none() && !blocks.iter().any(starts) {
-        let mut terminal = desk.terminal();
-        let line = desk.as_here("coracle dev --nodes 1 --ephemeral");
+        let mut terminal = work_dir.terminal();
+        let line = work_dir.as_here("coracle dev --nodes 1 --ephemeral");
         let running = terminal.enter(&line);
         if !started(&running, START) || running.ended().is_some() {
             return Err(format!("{name}: its node does not start\n{}", running.said().1));
         }
-        desk.open.push(terminal);
+        work_dir.open.push(terminal);
     }
-    desk.work(&blocks)
+    work_dir.work(&blocks)
 }
 
 /// Returns the first port for three nodes, which are 100 apart and each have a peer port. Pages never share ports.
@@ -64,17 +64,17 @@ fn ports() -> u16 {
 }
 
 /// Whether the command prints something or finishes in time.
-fn started(running: &RunningCommand, patience: Duration) -> bool {
-    eventually(patience, || running.ended().is_some() || !running.said().0.is_empty())
+fn started(running: &RunningCommand, time_limit: Duration) -> bool {
+    eventually(time_limit, || running.ended().is_some() || !running.said().0.is_empty())
 }
 
 impl PageRunner<'_> {
     /// Opens a terminal with `coracle`, and with a curl that reports the HTTP status.
     fn terminal(&mut self) -> Terminal {
         let folder = self.folder.path();
-        let (desk, home, programs) = (folder.join("desk"), folder.join("home"), folder.join("bin"));
+        let (work_dir, home, programs) = (folder.join("desk"), folder.join("home"), folder.join("bin"));
         if self.terminals == 0 {
-            for new in [&desk, &home, &programs] {
+            for new in [&work_dir, &home, &programs] {
                 std::fs::create_dir(new).expect("a folder");
             }
             let settings =
@@ -90,7 +90,7 @@ impl PageRunner<'_> {
             ("HOME", home.display().to_string()),
             ("CORACLE_URL", format!("http://localhost:{}", self.port)),
         ];
-        Terminal::open(&desk, folder.join(format!("terminal-{}", self.terminals)), &environment)
+        Terminal::open(&work_dir, folder.join(format!("terminal-{}", self.terminals)), &environment)
     }
 
     /// Replaces the ports in a command with those of this run.
@@ -171,8 +171,12 @@ fn wrong(note: &Expectation, running: &RunningCommand) -> Option<String> {
     // 000 is no answer at all.
     let refused = status.filter(|status| !(100..400).contains(status));
     if refused != note.status && (running.ended().is_some() || refused.is_some()) {
-        let said = note.status.map_or_else(|| "no refusal".to_owned(), |status| status.to_string());
-        return Some(format!("answered with {}, and the line says {said}", status.unwrap_or_default()));
+        let expected_status =
+            note.status.map_or_else(|| "no refusal".to_owned(), |status| status.to_string());
+        return Some(format!(
+            "answered with {}, and the line says {expected_status}",
+            status.unwrap_or_default()
+        ));
     }
     let code = running.ended().filter(|code| *code != note.exit.unwrap_or_default());
     // `curl --fail` ends with a code of its own.

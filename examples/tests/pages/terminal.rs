@@ -24,8 +24,8 @@ pub struct RunningCommand {
 }
 
 /// Polls until the condition holds, and returns whether it did so in time.
-pub fn eventually(patience: Duration, mut so: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + patience;
+pub fn eventually(time_limit: Duration, mut so: impl FnMut() -> bool) -> bool {
+    let end = Instant::now() + time_limit;
     loop {
         if so() {
             return true;

@@ -85,16 +85,16 @@ pub fn services(count: usize, meter: &mut Meter) {
         ("pick by key", Strategy::Sticky),
     ] {
         let (key, zone) = ("".into(), Some("zone-1".into()));
-        let mut wish = PickRequest { strategy, key, zone, count: 1, exclude: BTreeSet::new() };
+        let mut pick_request = PickRequest { strategy, key, zone, count: 1, exclude: BTreeSet::new() };
         // What is made at the first pick is not each pick's cost.
-        pool.pick(&wish, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
+        pool.pick(&pick_request, PickContext { cursor: 0, random: 0, now: Timestamp(1) });
         meter.measure(what, FEW, |number| {
             if strategy == Strategy::Sticky {
-                wish.key = number.to_string().into();
+                pick_request.key = number.to_string().into();
             }
             let draw =
                 PickContext { cursor: number as u64, random: number as u64 * 7_919, now: Timestamp(1) };
-            assert_eq!(pool.pick(&wish, draw).candidates.len(), 1);
+            assert_eq!(pool.pick(&pick_request, draw).candidates.len(), 1);
         });
     }
     let before = fixture.store.revision();

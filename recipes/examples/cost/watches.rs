@@ -19,7 +19,7 @@ pub fn streams(count: usize, meter: &mut Meter) {
         watchers.insert(Selection::Range(key(10 * number), key(10 * number + 10)));
         watchers.insert(Selection::Session(SessionId(number as u64 + 1)));
     }
-    let mut told = |what, key: &dyn Fn(usize) -> Key, session: &dyn Fn(usize) -> Attach, how_many| {
+    let mut measure = |what, key: &dyn Fn(usize) -> Key, session: &dyn Fn(usize) -> Attach, how_many| {
         let before = fixture.store.revision();
         (0..few).for_each(|number| fixture.put_as(key(number), session(number), Precondition::None));
         let changes: Vec<_> = fixture.store.changes_after(before).expect("kept").cloned().collect();
@@ -31,21 +31,21 @@ pub fn streams(count: usize, meter: &mut Meter) {
         fixture.discard_history();
     };
     let none = |_| Attach::None;
-    told(
+    measure(
         "a write that nobody watches",
         &|number| Key::new(coracle_store::ResourceType::KV, &number.to_be_bytes()),
         &none,
         0,
     );
-    told("a write in the range of one", &|number| key(10 * scattered_index(number, count) + 5), &none, 1);
-    told(
+    measure("a write in the range of one", &|number| key(10 * scattered_index(number, count) + 5), &none, 1);
+    measure(
         "a write to a key, a prefix and a range of one each",
         &|number| key(10 * scattered_index(number, count)),
         &none,
         3,
     );
     let own = |number| Attach::Session(SessionId((scattered_index(number, few.min(count)) + 1) as u64));
-    told(
+    measure(
         "a key that comes to a session",
         &|number| Key::new(coracle_store::ResourceType::KV, format!("own/{number}").as_bytes()),
         &own,

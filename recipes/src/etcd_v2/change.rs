@@ -138,11 +138,11 @@ impl TreeChange<'_, '_> {
         self.record_event(None, Some(previous), true)
     }
 
-    fn record_event(self, node: Option<Node>, previous: Option<Node>, is_told: bool) -> Event {
+    fn record_event(self, node: Option<Node>, previous: Option<Node>, is_reported: bool) -> Event {
         let Self { txn, action, path, index } = self;
         let ends_directory = node.is_none() && previous.as_ref().is_some_and(|it| it.value.is_none());
         let event = Event { action, path, ends_directory, index, time: txn.now(), node, previous };
-        history::add(txn, &event, is_told);
+        history::add(txn, &event, is_reported);
         event
     }
 }

@@ -94,12 +94,12 @@ pub fn counts(view: View<'_>) -> ActionCounts {
 }
 
 /// Counts an event and evicts old ones. The event is stored for watchers only if `is_told` is true.
-pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_told: bool) {
+pub(super) fn add(txn: &mut Txn<'_>, event: &Event, is_reported: bool) {
     let mut head = HistoryHead::read(txn.view());
     head.index = event.index;
     head.counts.0[event.action as usize] += 1;
     head.cleared = head.cleared.max(event.index.saturating_sub(MAX_EVENTS));
-    if is_told {
+    if is_reported {
         let row = crate::encode_value(event);
         head.bytes += row.len();
         txn.put(key(event.index), row, ContentType::Binary, None);

@@ -110,8 +110,8 @@ pub(super) fn close_after(txn: &mut Txn<'_>, lock: &Lock, hold: &Hold, cause: Ca
     let config = get(lock, txn.view()).unwrap_or_default();
     clear_overdue(txn, lock, hold);
     if cause == Cause::SessionExpired {
-        let asked = hold.lock_delay.unwrap_or(Millis(0));
-        close(txn, lock, hold, ClosureRule::LockDelay, after(txn.now(), asked.max(config.lock_delay)));
+        let requested = hold.lock_delay.unwrap_or(Millis(0));
+        close(txn, lock, hold, ClosureRule::LockDelay, after(txn.now(), requested.max(config.lock_delay)));
     }
     if hold.terms == Mode::Exclusive {
         close(txn, lock, hold, ClosureRule::MinHold, after(hold.since, config.min_hold));

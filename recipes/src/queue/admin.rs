@@ -175,7 +175,7 @@ pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outc
     let mut queue_txn = QueueTxn::open(txn, queue);
     if queue_txn.config.paused != paused {
         queue_txn.config.paused = paused;
-        let stays = if queue_txn.txn.level().implied_queue_config() {
+        let remains = if queue_txn.txn.level().implied_queue_config() {
             if !queue_txn.head.configured {
                 queue_txn.config.implied = Some(true);
             }
@@ -183,10 +183,10 @@ pub(super) fn pause(txn: &mut Txn<'_>, queue: &str, paused: bool) -> Result<Outc
         } else {
             legacy::keeps_config(&queue_txn, queue)
         };
-        if !stays {
+        if !remains {
             queue_txn.config.implied = None;
         }
-        queue_txn.save_config(stays);
+        queue_txn.save_config(remains);
     }
     queue_txn.finish();
     Ok(Outcome::Done)

@@ -35,13 +35,13 @@ pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRej
 impl QueueTxn<'_, '_> {
     /// Empties the queue, and starts a new incarnation if this entry cannot remove all keys.
     fn start_incarnation(&mut self) {
-        let former = self.keys.incarnation;
-        if !self.clean_up_incarnation(former) {
+        let old_incarnation = self.keys.incarnation;
+        if !self.clean_up_incarnation(old_incarnation) {
             // The number must exceed all earlier ones, including any from this same entry.
-            let incarnation = self.txn.revision().0.max(former.unwrap_or(0) + 1);
+            let incarnation = self.txn.revision().0.max(old_incarnation.unwrap_or(0) + 1);
             self.head.incarnations_to_clean = Some(self.head.incarnations_to_clean.unwrap_or(0) + 1);
             (self.keys.incarnation, self.head.incarnation) = (Some(incarnation), Some(incarnation));
-            timers::set_cleanup(self.txn, &self.keys, former);
+            timers::set_cleanup(self.txn, &self.keys, old_incarnation);
         }
         if let Some(at) = self.head.retention.take() {
             timers::clear_retention(self.txn, &self.keys, at);

@@ -31,11 +31,11 @@ struct KeyStretch {
 #[must_use]
 pub fn messages(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<MessageDetails> {
     let keys = QueueKeys::current(view, queue);
-    let shown = |position: Vec<u8>| {
+    let render = |position: Vec<u8>| {
         let id = MessageId::from_end(&position)?;
         message_handle(view, &keys, id, position).map(|found| found.read())
     };
-    positions(view, queue, request).into_iter().filter_map(shown).collect()
+    positions(view, queue, request).into_iter().filter_map(render).collect()
 }
 
 /// Like [`messages`], but returns only the cursors and reads no message.

@@ -73,10 +73,10 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         if empty && let Some(at) = self.head.retention.take() {
             timers::clear_retention(self.txn, &self.keys, at);
         }
-        let stays = self.config.kind == Kind::Barrier
+        let remains = self.config.kind == Kind::Barrier
             || self.head.incarnations_to_clean.is_some()
             || self.keeps_dropped_count();
-        if self.head.is_idle() && !stays {
+        if self.head.is_idle() && !remains {
             self.txn.delete(&self.keys.head(), Cause::Command);
         } else if self.head != self.before {
             self.txn.put(self.keys.head(), encoded(&self.head), ContentType::Binary, None);

@@ -172,7 +172,7 @@ pub(super) fn settle(
         return Err(Rejection::NoSubscription.into());
     };
     let visibility = match how {
-        Settle::Renew(asked) => Some(asked.unwrap_or(subscription.settings.visibility)),
+        Settle::Renew(requested) => Some(requested.unwrap_or(subscription.settings.visibility)),
         Settle::Ack | Settle::Nack(_) => None,
     };
     let mut dead_letters = DeadLetters::for_entry();

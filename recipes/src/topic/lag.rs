@@ -95,9 +95,13 @@ impl LagCounter {
     pub fn scan(&self, view: View<'_>, past: bool) -> LagBatch {
         let next = self.next.last().filter(|_| self.counting.is_empty());
         let from = next.map_or(self.at, |next| self.at.max(position(&self.subject, self.of[*next].1.cursor)));
-        let looks = if past { HISTORICAL_SCAN_BATCH } else { SCAN_BATCH };
-        let limits =
-            ScanLimits { messages: usize::MAX, bytes: usize::MAX, scanned: looks, whole_revisions: false };
+        let scan_limit = if past { HISTORICAL_SCAN_BATCH } else { SCAN_BATCH };
+        let limits = ScanLimits {
+            messages: usize::MAX,
+            bytes: usize::MAX,
+            scanned: scan_limit,
+            whole_revisions: false,
+        };
         let mut heads = Vec::new();
         let walked = read::scan(view, &self.subject, from, limits, |_, place, _, head| {
             // Messages published after the starting revision are not counted.

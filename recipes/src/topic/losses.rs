@@ -145,10 +145,10 @@ pub fn find_gap(
     subject: &str,
     filter: Option<&str>,
     after: MessagePosition,
-    heard: u64,
+    last_loss_seen: u64,
 ) -> Option<(u64, u64)> {
     if subject::is_pattern(subject) {
-        let newest = newest_loss_of_pattern(view, subject, filter, after, heard)?.0;
+        let newest = newest_loss_of_pattern(view, subject, filter, after, last_loss_seen)?.0;
         // If the reader is in the middle of a revision, the gap covers the rest of that revision.
         return Some((after.revision.0.min(newest - 1), newest));
     }
@@ -156,10 +156,11 @@ pub fn find_gap(
     let log = topic.log(view).unwrap_or_else(|| topic.initial_state(view));
     if log.floor_revision == Revision(0) {
         // There is no tombstone. A reader of an earlier incarnation may have missed messages, but a new reader has not.
-        let known = heard == 0 && after.seq > 0 && after.seq < log.floor;
+        let known = last_loss_seen == 0 && after.seq > 0 && after.seq < log.floor;
         return known.then_some((after.seq, log.floor));
     }
-    let newest = newest_loss_of_topic(view, &topic, &log, filter, |place| place.seq > after.seq, heard)?;
+    let newest =
+        newest_loss_of_topic(view, &topic, &log, filter, |place| place.seq > after.seq, last_loss_seen)?;
     Some((after.seq, newest.seq))
 }
 
@@ -176,15 +177,15 @@ fn newest_loss_of_topic(
     log: &TopicState,
     filter: Option<&str>,
     is_ahead: impl Fn(MessagePosition) -> bool,
-    heard: u64,
+    last_loss_seen: u64,
 ) -> Option<MessagePosition> {
     let floor = log.floor_position();
-    if !is_ahead(floor) || log.loss_number() <= heard {
+    if !is_ahead(floor) || log.loss_number() <= last_loss_seen {
         return None;
     }
     match filter {
         None => Some(floor),
-        Some(filter) => lost_keys::newest(view, topic, log, filter, is_ahead, heard),
+        Some(filter) => lost_keys::newest(view, topic, log, filter, is_ahead, last_loss_seen),
     }
 }
 
@@ -194,16 +195,24 @@ fn newest_loss_of_pattern(
     pattern: &str,
     filter: Option<&str>,
     after: MessagePosition,
-    heard: u64,
+    last_loss_seen: u64,
 ) -> Option<Revision> {
     let losses = losses(view);
-    if heard >= losses.count || after >= losses.newest {
+    if last_loss_seen >= losses.count || after >= losses.newest {
         return None;
     }
     let of = |name: &str, log: &TopicState| {
         let covered = subject::covers(pattern, name);
-        let lost =
-            || newest_loss_of_topic(view, &TopicHandle::new(name), log, filter, |place| place > after, heard);
+        let lost = || {
+            newest_loss_of_topic(
+                view,
+                &TopicHandle::new(name),
+                log,
+                filter,
+                |place| place > after,
+                last_loss_seen,
+            )
+        };
         covered.then(lost).flatten().map(|place| place.revision)
     };
     let (mut newest, mut last) = (None, None::<String>);
@@ -217,14 +226,14 @@ fn newest_loss_of_pattern(
         newest = newest.max(TopicHandle::new(&name).log(view).and_then(|log| of(&name, &log)));
         last = Some(name);
     }
-    if losses.gone > heard && losses.newest_gone > after {
+    if losses.gone > last_loss_seen && losses.newest_gone > after {
         for (_, record) in view.scan(RESOURCE_TYPE, global_key(TOMBSTONES, &[]).name()) {
             let bucket: Vec<TopicTombstone> = decoded(&record.value);
             newest = newest.max(bucket.iter().filter_map(|gone| of(&gone.name, &gone.log)).max());
         }
         // The watermark does not record which topics it covers, so any of them may match.
         let TopicWatermark { revision, lost, .. } = watermark(view);
-        let is_news = revision > after.revision && lost.unwrap_or(UNNUMBERED) > heard;
+        let is_news = revision > after.revision && lost.unwrap_or(UNNUMBERED) > last_loss_seen;
         newest = newest.max(is_news.then_some(revision));
     }
     newest

@@ -132,7 +132,7 @@ pub(super) fn newest(
     log: &TopicState,
     filter: &str,
     is_ahead: impl Fn(MessagePosition) -> bool,
-    heard: u64,
+    last_loss_seen: u64,
 ) -> Option<MessagePosition> {
     let Some(UnknownKeyLoss { position, number }) = log.unknown_key_loss else {
         return Some(log.floor_position());
@@ -140,12 +140,13 @@ pub(super) fn newest(
     let one = (!subject::is_pattern(filter)).then(|| bucket(filter));
     let rows =
         view.scan(RESOURCE_TYPE, bucket_key(topic.name, one.as_slice()).name()).map(|(_, record)| record);
-    let former = one.and_then(|_| view.get(&bucket_key(topic.name, &[TOMBSTONE_BUCKET])));
-    let lost = rows.chain(former).flat_map(|record| decoded::<Vec<LostKey>>(&record.value));
+    let legacy = one.and_then(|_| view.get(&bucket_key(topic.name, &[TOMBSTONE_BUCKET])));
+    let lost = rows.chain(legacy).flat_map(|record| decoded::<Vec<LostKey>>(&record.value));
     let lost =
         lost.filter(|lost| subject::covers(filter, &lost.key)).map(|lost| (lost.position, lost.number));
-    let lost =
-        lost.chain([(position, number)]).filter(|(position, number)| is_ahead(*position) && *number > heard);
+    let lost = lost
+        .chain([(position, number)])
+        .filter(|(position, number)| is_ahead(*position) && *number > last_loss_seen);
     lost.map(|(position, _)| position).max()
 }
 

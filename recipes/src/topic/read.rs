@@ -270,7 +270,7 @@ pub fn before_last(
     view: View<'_>,
     subject: &str,
     before: Option<MessagePosition>,
-    looks: usize,
+    scan_limit: usize,
 ) -> Result<MessagePosition, MessagePosition> {
     if !subject::is_pattern(subject) {
         let newest = TopicHandle::new(subject).newest(view);
@@ -279,7 +279,7 @@ pub fn before_last(
     }
     let mut last = None;
     for (publish_id, publication) in
-        log::publications_back(view, before.map(MessagePosition::publish_id)).take(looks)
+        log::publications_back(view, before.map(MessagePosition::publish_id)).take(scan_limit)
     {
         if subject::covers(subject, &publication.topic) {
             return Ok(MessagePosition::after(Revision(publish_id.revision.0 - 1)));

@@ -208,13 +208,13 @@ fn report_gap(txn: &Txn<'_>, name: &SubscriptionName, subscription: &mut Subscri
     if !txn.level().numbers_losses() {
         return legacy::report_gap(txn, name, subscription);
     }
-    let (heard, filter) = (subscription.last_loss_seen, subscription.settings.filter.as_deref());
-    let (after, known) = (subscription.cursor, heard.unwrap_or_default());
+    let (last_loss_seen, filter) = (subscription.last_loss_seen, subscription.settings.filter.as_deref());
+    let (after, known) = (subscription.cursor, last_loss_seen.unwrap_or_default());
     let ahead = losses::find_gap(txn.view(), &name.subject, filter, after, known);
     // A subscription that was notified before losses were numbered has only a position.
-    let ahead = ahead.filter(|(_, to)| heard.is_some() || *to > subscription.gap_reported_upto);
-    let told = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
-    let ahead = ahead.map(|(from, to)| (from.max(told), to));
+    let ahead = ahead.filter(|(_, to)| last_loss_seen.is_some() || *to > subscription.gap_reported_upto);
+    let reported_upto = if subject::is_pattern(&name.subject) { 0 } else { subscription.gap_reported_upto };
+    let ahead = ahead.map(|(from, to)| (from.max(reported_upto), to));
     if let Some((_, to)) = ahead {
         (subscription.last_loss_seen, subscription.gap_reported_upto) =
             (Some(losses::latest_loss_number(txn.view())), to);

@@ -240,12 +240,12 @@ pub fn pending(
     name: &SubscriptionName,
     subscription: &Subscription,
     after: MessagePosition,
-    looks: usize,
+    scan_limit: usize,
 ) -> PendingScan {
     if subscription.returned > 0 {
         return PendingScan { ready: true, upto: after, scanned: 0, end: true };
     }
-    let limits = ScanLimits { messages: 1, bytes: usize::MAX, scanned: looks, whole_revisions: false };
+    let limits = ScanLimits { messages: 1, bytes: usize::MAX, scanned: scan_limit, whole_revisions: false };
     let wanted = |head: &read::MessageMetadata<'_>| subscription.accepts(name, head.key, head.dead.as_ref());
     let TopicScan { found, upto, scanned, end } = read::matching(view, &name.subject, after, limits, wanted);
     PendingScan { ready: !found.is_empty(), upto, scanned, end }
@@ -266,8 +266,9 @@ impl Subscription {
     /// Whether retention has removed unconsumed messages, and the next receive will report that.
     #[must_use]
     pub fn has_unreported_gap(&self, view: View<'_>, name: &SubscriptionName) -> bool {
-        let (filter, heard) = (self.settings.filter.as_deref(), self.last_loss_seen.unwrap_or_default());
-        let ahead = losses::find_gap(view, &name.subject, filter, self.cursor, heard);
+        let (filter, last_loss_seen) =
+            (self.settings.filter.as_deref(), self.last_loss_seen.unwrap_or_default());
+        let ahead = losses::find_gap(view, &name.subject, filter, self.cursor, last_loss_seen);
         self.missed.is_some()
             || ahead.is_some_and(|(_, to)| self.last_loss_seen.is_some() || to > self.gap_reported_upto)
     }

@@ -247,6 +247,6 @@ fn nothing_is_taken_below_its_level_or_beyond_its_limits() {
         assert!(matches!(refused, Err(DriverError::Store(StoreRejection::OutOfBounds(..)))), "{refused:?}");
         run(&mut driver, &most, verb()).unwrap();
     }
-    let refusal = etcd_v2::Rejection { reason: Reason::Root, index: 3 };
-    assert_eq!(run(&mut driver, "/a/..", verb()), Err(DriverError::Recipe(Rejection::V2(refusal))));
+    let rejection = etcd_v2::Rejection { reason: Reason::Root, index: 3 };
+    assert_eq!(run(&mut driver, "/a/..", verb()), Err(DriverError::Recipe(Rejection::V2(rejection))));
 }

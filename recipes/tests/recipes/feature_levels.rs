@@ -134,23 +134,23 @@ fn every_entry_is_judged() {
     for run in entries(&tape).chunk_by(|a, b| a.run == b.run) {
         let (mut open, mut closed) = (store(false), store(true));
         for entry in run {
-            let Ok(mut asked) = Command::decode(&tape[entry.command.clone()]) else { continue };
-            if matches!(asked.action, Action::One(Operation::Program(_))) {
-                let of_bob = command(bob.clone(), asked.action.clone()).encode();
+            let Ok(mut submitted) = Command::decode(&tape[entry.command.clone()]) else { continue };
+            if matches!(submitted.action, Action::One(Operation::Program(_))) {
+                let of_bob = command(bob.clone(), submitted.action.clone()).encode();
                 let result = closed.apply(entry.time, &of_bob).result;
                 assert!(
                     matches!(result, Err(Rejection::Denied(_) | Rejection::Malformed)),
-                    "{asked:?}: {result:?}"
+                    "{submitted:?}: {result:?}"
                 );
                 denied += 1;
             }
             let is_duty = matches!(
-                asked.action,
+                submitted.action,
                 Action::Expire(_) | Action::MarkSuspect(..) | Action::Advance | Action::RaiseLevel(_)
             );
-            asked.principal = if is_duty { Principal::cluster() } else { ann.clone() };
+            submitted.principal = if is_duty { Principal::cluster() } else { ann.clone() };
             let (expected, actual) =
-                (open.apply(entry.time, &asked.encode()), closed.apply(entry.time, &asked.encode()));
+                (open.apply(entry.time, &submitted.encode()), closed.apply(entry.time, &submitted.encode()));
             // That key has another size.
             if matches!(expected.result, Err(Rejection::QuotaExceeded(..)))
                 || matches!(actual.result, Err(Rejection::QuotaExceeded(..)))
@@ -163,7 +163,7 @@ fn every_entry_is_judged() {
             }
             assert!(
                 actual == expected || actual.result == Err(Rejection::Malformed),
-                "{asked:?}: {actual:?}"
+                "{submitted:?}: {actual:?}"
             );
         }
         let rights = closed.policy().rights(&ann, closed.now()).unwrap();

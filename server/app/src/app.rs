@@ -268,9 +268,9 @@ impl App {
         }
         // A read that needs no leader must not wait for one here.
         let deadline = if self.is_cut_off() { Instant::now() } else { self.deadline() };
-        let (asked, now) = (self.node.remaining_ttls(sessions, deadline).await, Instant::now());
+        let (from_leader, now) = (self.node.remaining_ttls(sessions, deadline).await, Instant::now());
         let known = sessions.iter().map(|session| self.renewals.valid_for(*session, now));
-        asked.into_iter().zip(known).map(|(asked, known)| asked.or(known)).collect()
+        from_leader.into_iter().zip(known).map(|(from_leader, known)| from_leader.or(known)).collect()
     }
 }
 

@@ -156,8 +156,12 @@ async fn initialize(app: &App, caller: &Caller) -> Result<(), ApiError> {
     Ok(())
 }
 
-async fn propose_request(app: &App, caller: Caller, ask: EtcdCommand) -> Result<AppReply<Outcome>, ApiError> {
-    AppReply::of(propose(app, caller, Action::Etcd(ask)).await?)
+async fn propose_request(
+    app: &App,
+    caller: Caller,
+    command: EtcdCommand,
+) -> Result<AppReply<Outcome>, ApiError> {
+    AppReply::of(propose(app, caller, Action::Etcd(command)).await?)
 }
 
 pub(crate) async fn propose(app: &App, caller: Caller, action: Action) -> Result<Reply, ApiError> {

@@ -91,7 +91,7 @@ fn errors_describe_the_damage() {
     let page_of_kind = |kind| (0..ours.len()).step_by(PAGE).find(|at| ours[at + 8] == kind).unwrap();
     let (branch, root) = (page_of_kind(1), ours.len() - PAGE);
     let named_key = root + ours[root..].windows(3).position(|name| name == b"key").unwrap();
-    for (file, says) in [
+    for (file, expected_text) in [
         (Vec::new(), "it is empty"),
         (b"{\"keys\": []}".repeat(1000), "does not start with a bbolt header"),
         (vec![0x1f, 0x8b, 8, 0], "gzip"),
@@ -110,8 +110,8 @@ fn errors_describe_the_damage() {
         // A branch that is its own child.
         (changed(ours.clone(), branch + 24, &ours[branch..branch + 8]), "used twice"),
     ] {
-        let said = all(&file).expect_err(says).to_string();
-        assert!(said.contains(says), "{says}: {said}");
+        let error_text = all(&file).expect_err(expected_text).to_string();
+        assert!(error_text.contains(expected_text), "{expected_text}: {error_text}");
     }
 }
 

@@ -139,11 +139,11 @@ macro_rules! settings {
         ];
 
         impl Config {
-            fn read(layers: &Layers, former: &LegacySettings) -> Result<Self, ConfigError> {
+            fn read(layers: &Layers, legacy: &LegacySettings) -> Result<Self, ConfigError> {
                 Ok(Self {
                     $($($name: {
                         let rule: SettingParser<$type> = rule!($($rule)?);
-                        layers.read(stringify!($name), |text| rule(former, text))?
+                        layers.read(stringify!($name), |text| rule(legacy, text))?
                     },)*)*
                     origins: SETTINGS.iter().map(|setting| layers.of(setting.name).origin.clone()).collect(),
                     warnings: Vec::new(),

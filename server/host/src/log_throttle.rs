@@ -16,7 +16,7 @@ impl LogReminder {
     pub fn is_due(&self, message: &str) -> bool {
         let mut last = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let is_due =
-            last.as_ref().is_none_or(|(said, at)| said != message || at.elapsed() >= REPEAT_INTERVAL);
+            last.as_ref().is_none_or(|(logged, at)| logged != message || at.elapsed() >= REPEAT_INTERVAL);
         if is_due {
             *last = Some((message.to_owned(), Instant::now()));
         }

@@ -124,7 +124,7 @@ impl ClientSocket {
         probing.max_outage = probing.max_outage.filter(|_| wanted);
         let stream = self.stream();
         let socket = SockRef::from(stream.tcp());
-        let tell = || -> io::Result<()> {
+        let configure = || -> io::Result<()> {
             match (self.is_probed.swap(wanted, Ordering::Relaxed), wanted) {
                 (false, true) => {
                     let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_retries(PROBES);
@@ -139,7 +139,7 @@ impl ClientSocket {
                 kernel::set_user_timeout(&socket, probing.max_outage)
             }
         };
-        if let Err(error) = tell() {
+        if let Err(error) = configure() {
             tracing::debug!(%error, "failed to set the TCP keepalive options of a connection");
         }
     }

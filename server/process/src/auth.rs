@@ -149,11 +149,13 @@ fn audit(app: &App, request: &AdminTokenRequest, revision: coracle_store::Revisi
 /// Logs the outcome of the bootstrap, and deletes a token that this node generated but that was not installed.
 fn finish_bootstrap(app: &App, node: &Node, request: &AdminTokenRequest) {
     let file = app.config.admin_token_file.as_deref();
-    let shown = file.unwrap_or(Path::new("--admin-token-file")).display();
+    let file_name = file.unwrap_or(Path::new("--admin-token-file")).display();
     let is_good =
         |digest: [u8; 32]| admin::read_policy(app, |_, policy| policy.token(&digest.into()).is_some());
     if request.digest.is_some_and(is_good) {
-        return tracing::info!("the new cluster has authentication enabled: its admin token is in {shown}");
+        return tracing::info!(
+            "the new cluster has authentication enabled: its admin token is in {file_name}"
+        );
     }
     let is_ours = |file: &&Path| {
         read_token_file(file).is_ok_and(|it| it.map(|it| *admin::digest(&it)) == request.digest)
@@ -172,7 +174,7 @@ fn finish_bootstrap(app: &App, node: &Node, request: &AdminTokenRequest) {
         );
     } else {
         tracing::warn!(
-            "another initial member enabled authentication for the new cluster: the admin token is in that member's --admin-token-file (see its log), not in {shown}"
+            "another initial member enabled authentication for the new cluster: the admin token is in that member's --admin-token-file (see its log), not in {file_name}"
         );
     }
 }

@@ -131,8 +131,9 @@ impl Server {
             listener.local_addr().map_err(|reason| RunError::Listen { address: config.listen, reason })?;
         config.listen = address;
         let listeners = [listener].into_iter().chain(etcd_listener(&config).await?).collect();
-        let told = AdvertisedAddresses::new(&config, Some(own));
-        let (peer, client) = (told.peer.unwrap_or_default(), told.client.unwrap_or_default());
+        let advertised_addresses = AdvertisedAddresses::new(&config, Some(own));
+        let (peer, client) =
+            (advertised_addresses.peer.unwrap_or_default(), advertised_addresses.client.unwrap_or_default());
         let (peer, is_advertised) = (data_dir.peer_address(&config, peer), config.advertise_peer.is_some());
         let start = data_dir.bootstrap_or_join(&mut config, &peer, &client).await?;
         let member = Member::new(config.name.clone(), peer, client.clone());

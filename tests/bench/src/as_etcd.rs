@@ -131,9 +131,9 @@ impl AsEtcd {
             let service = Etcd::open(&cluster.hosts(), shape, self.connections).await?;
             load::prepare(&service, InitialData::Keys, shape).await
         };
-        let patience = FILLING_TIME_MIN + Duration::from_secs((keys / FILLING_PER_SECOND_MIN).into());
+        let time_limit = FILLING_TIME_MIN + Duration::from_secs((keys / FILLING_PER_SECOND_MIN).into());
         let filled =
-            timeout(patience, filling).await.with_context(|| format!("timed out after {patience:?}"));
+            timeout(time_limit, filling).await.with_context(|| format!("timed out after {time_limit:?}"));
         filled.flatten().with_context(|| format!("write {keys} keys to {} by gRPC", program.title))?;
         Ok(cluster)
     }

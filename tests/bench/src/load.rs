@@ -59,7 +59,7 @@ struct LoadState {
 pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut()) -> Result<LoadResults> {
     let cast = plan.workload.roles(plan.shape.clients);
     let backlog = plan.workload.backlog();
-    let scene = Rc::new(LoadState {
+    let shared_state = Rc::new(LoadState {
         measuring: Cell::new(false),
         ended: Cell::new(false),
         latencies: RefCell::new(Histogram::new_with_bounds(1, LATENCY_US_MAX, 3)?),
@@ -90,20 +90,20 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
         let rate = plan.rate.filter(|_| number < paced);
         let pace = rate.map(|rate| Pace::new(begun, rate, paced, number));
         if cast.feeds(number) {
-            loops.spawn_local(feed(client, pace, scene.clone()));
+            loops.spawn_local(feed(client, pace, shared_state.clone()));
         } else {
-            loops.spawn_local(repeat(client, pace, scene.clone()));
+            loops.spawn_local(repeat(client, pace, shared_state.clone()));
         }
     }
     sleep(plan.warmup).await;
     at_edge();
     let opened = Instant::now();
-    scene.measuring.set(true);
+    shared_state.measuring.set(true);
     sleep(plan.window).await;
-    scene.measuring.set(false);
+    shared_state.measuring.set(false);
     let window = opened.elapsed();
     at_edge();
-    scene.ended.set(true);
+    shared_state.ended.set(true);
 
     let mut leaving = JoinSet::new();
     let farewell = async {
@@ -117,14 +117,14 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
     if let Ok(ended) = timeout(DRAIN_TIMEOUT, farewell).await {
         ended?;
     } else {
-        scene.count(format!("{} clients were not answered within {DRAIN_TIMEOUT:?}", loops.len()));
+        shared_state.count(format!("{} clients were not answered within {DRAIN_TIMEOUT:?}", loops.len()));
     }
     drop(timeout(CLEANUP_TIMEOUT, leaving.join_all()).await);
     if let Err(error) = timeout(CLEANUP_TIMEOUT, service.audit()).await.context("timed out").flatten() {
-        scene.count(format!("afterwards: {error:#}"));
+        shared_state.count(format!("afterwards: {error:#}"));
     }
-    let latencies = scene.latencies.borrow().clone();
-    let errors = scene.errors.take();
+    let latencies = shared_state.latencies.borrow().clone();
+    let errors = shared_state.errors.take();
     Ok(LoadResults { latencies, window, errors })
 }
 
@@ -147,34 +147,34 @@ pub async fn prepare<S: Service>(service: &S, found: InitialData, shape: Shape) 
     service.audit().await.context("verify the initial data")
 }
 
-async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<LoadState>) -> C {
-    while !scene.ended.get() {
+async fn repeat<C: Client>(mut client: C, mut pace: Option<Pace>, shared_state: Rc<LoadState>) -> C {
+    while !shared_state.ended.get() {
         let due = due(&mut pace).await;
         match client.step(due).await {
             Ok(()) => {
-                scene.record(client.made().unwrap_or(due).elapsed());
-                if scene.bounded {
-                    scene.room.add_permits(1);
+                shared_state.record(client.made().unwrap_or(due).elapsed());
+                if shared_state.bounded {
+                    shared_state.room.add_permits(1);
                 }
             }
-            Err(error) => scene.fail(&mut client, &error).await,
+            Err(error) => shared_state.fail(&mut client, &error).await,
         }
     }
-    scene.workers.set(scene.workers.get() - 1);
-    if scene.workers.get() == 0 {
-        scene.room.close();
+    shared_state.workers.set(shared_state.workers.get() - 1);
+    if shared_state.workers.get() == 0 {
+        shared_state.room.close();
     }
     client
 }
 
 /// Produces items until the last worker has ended, because each worker's final step needs an item.
-async fn feed<C: Client>(mut client: C, mut pace: Option<Pace>, scene: Rc<LoadState>) -> C {
-    while let Ok(place) = scene.room.acquire().await {
+async fn feed<C: Client>(mut client: C, mut pace: Option<Pace>, shared_state: Rc<LoadState>) -> C {
+    while let Ok(place) = shared_state.room.acquire().await {
         place.forget();
         let due = due(&mut pace).await;
         if let Err(error) = client.step(due).await {
-            scene.fail(&mut client, &error).await;
-            scene.room.add_permits(1);
+            shared_state.fail(&mut client, &error).await;
+            shared_state.room.add_permits(1);
         }
     }
     client

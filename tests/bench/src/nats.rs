@@ -270,8 +270,8 @@ impl Link {
                     return Ok(Message { reply: reply.first().map(|&reply| reply.to_owned()), payload });
                 }
                 ["HMSG", _, _, .., length] => {
-                    let said = self.payload(length).await?;
-                    let status = said[..].split(|&byte| byte == b'\r').next().unwrap_or_default();
+                    let received = self.payload(length).await?;
+                    let status = received[..].split(|&byte| byte == b'\r').next().unwrap_or_default();
                     bail!("{subject}: {}", String::from_utf8_lossy(status));
                 }
                 ["PING"] => {

@@ -84,7 +84,7 @@ async fn observe(
     ended: Rc<Cell<bool>>,
 ) -> Result<()> {
     let mut connection = Connection::dial(&host).await?;
-    let (mut before, mut asked) = (metrics(&mut connection).await?, began.elapsed());
+    let (mut before, mut sampled_at) = (metrics(&mut connection).await?, began.elapsed());
     while !ended.get() {
         sleep(EVERY).await;
         let (now, to) = (metrics(&mut connection).await?, began.elapsed());
@@ -94,15 +94,15 @@ async fn observe(
         let happened = |what, from| spans.borrow_mut().push(Span { what, from, to });
         if grown("coracle_checkpoints_total") > 0.0 {
             let took = Duration::try_from_secs_f64(grown("coracle_checkpoint_seconds_total"))?;
-            happened(BackgroundWork::Checkpoint, asked.saturating_sub(took));
+            happened(BackgroundWork::Checkpoint, sampled_at.saturating_sub(took));
         }
         if grown("coracle_wal_segments_total") > 0.0 {
-            happened(BackgroundWork::Segment, asked);
+            happened(BackgroundWork::Segment, sampled_at);
         }
         if grown("coracle_compact_revision") > 0.0 {
-            happened(BackgroundWork::Compaction, asked);
+            happened(BackgroundWork::Compaction, sampled_at);
         }
-        (before, asked) = (now, to);
+        (before, sampled_at) = (now, to);
     }
     Ok(())
 }

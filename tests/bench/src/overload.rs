@@ -98,47 +98,47 @@ pub async fn run(options: Overload) -> Result<()> {
     if options.nice != 0 {
         rustix::process::setpriority_process(None, options.nice).context("change this process's priority")?;
     }
-    let scene = Rc::<OverloadState>::default();
+    let shared_state = Rc::<OverloadState>::default();
     let mut tasks = JoinSet::new();
     for number in 0..options.connections {
         let connection = Connection::dial(&hosts[number % hosts.len()]).await?;
-        tasks.spawn_local(put_when_due(connection, number, shape, scene.clone()));
+        tasks.spawn_local(put_when_due(connection, number, shape, shared_state.clone()));
     }
     for number in 0..options.sessions {
         let connection = Connection::dial(&hosts[number % hosts.len()]).await?;
-        tasks.spawn_local(renew_and_release(connection, number, scene.clone()));
+        tasks.spawn_local(renew_and_release(connection, number, shared_state.clone()));
     }
     // Sessions and locks are there before the overload is.
     sleep(PAUSE * 5).await;
     let rate = highest * options.times;
-    tasks.spawn_local(offer(rate, scene.clone()));
+    tasks.spawn_local(offer(rate, shared_state.clone()));
 
     sleep(WARMUP).await;
     let (before, opened) = (watched.read()?, Instant::now());
-    scene.unsent.set(0);
-    scene.measuring.set(true);
+    shared_state.unsent.set(0);
+    shared_state.measuring.set(true);
     sleep(Duration::from_secs(options.seconds)).await;
-    scene.measuring.set(false);
+    shared_state.measuring.set(false);
     let (after, window) = (watched.read()?, opened.elapsed());
-    scene.ended.set(true);
+    shared_state.ended.set(true);
     while let Some(task) = tasks.join_next().await {
         task??;
         // Wake the idle connections for their last put.
-        scene.free.borrow_mut().drain(..).for_each(|turn| turn.notify_one());
+        shared_state.free.borrow_mut().drain(..).for_each(|turn| turn.notify_one());
     }
-    report(&scene, highest, window, [&before, &after], &watched)
+    report(&shared_state, highest, window, [&before, &after], &watched)
 }
 
 fn report(
-    scene: &OverloadState,
+    shared_state: &OverloadState,
     peak: f64,
     window: Duration,
     edges: [&Reading; 2],
     watched: &Watched,
 ) -> Result<()> {
     let seconds = window.as_secs_f64();
-    let puts = scene.puts.borrow();
-    let (sent, unsent) = (puts.count(), scene.unsent.get());
+    let puts = shared_state.puts.borrow();
+    let (sent, unsent) = (puts.count(), shared_state.unsent.get());
     println!(
         "offered {}/s: sent {}/s, the rest found no free connection",
         grouped((sent + unsent).to_f64() / seconds),
@@ -147,9 +147,11 @@ fn report(
     let good = puts.good().to_f64() / seconds;
     println!("goodput {}/s: {:.0} % of the peak (target: at least 80 %)", grouped(good), 100.0 * good / peak);
     println!("\n| Response | Count | p50 | p99 | p99.9 | max |\n|---|---|---|---|---|---|");
-    for (title, answers) in
-        [("put", &*puts), ("renewal", &scene.renewals.borrow()), ("release", &scene.releases.borrow())]
-    {
+    for (title, answers) in [
+        ("put", &*puts),
+        ("renewal", &shared_state.renewals.borrow()),
+        ("release", &shared_state.releases.borrow()),
+    ] {
         for (status, latencies) in &answers.by_status {
             println!("| {title}: {status} | {}", cells(latencies));
         }
@@ -180,18 +182,18 @@ fn report(
 }
 
 /// Assigns due puts to idle connections. A put that finds no idle connection is only counted.
-async fn offer(rate: f64, scene: Rc<OverloadState>) -> Result<()> {
+async fn offer(rate: f64, shared_state: Rc<OverloadState>) -> Result<()> {
     let (began, mut offered) = (Instant::now(), 0.0);
     let mut turn = interval(TURN);
-    while !scene.ended.get() {
+    while !shared_state.ended.get() {
         turn.tick().await;
-        let mut free = scene.free.borrow_mut();
+        let mut free = shared_state.free.borrow_mut();
         let due = began.elapsed().as_secs_f64() * rate;
         while offered < due {
             offered += 1.0;
             match free.pop_front() {
                 Some(connection) => connection.notify_one(),
-                None => scene.unsent.set(scene.unsent.get() + 1),
+                None => shared_state.unsent.set(shared_state.unsent.get() + 1),
             }
         }
     }
@@ -202,18 +204,18 @@ async fn put_when_due(
     mut connection: Connection,
     number: usize,
     shape: Shape,
-    scene: Rc<OverloadState>,
+    shared_state: Rc<OverloadState>,
 ) -> Result<()> {
     let (mut choice, mut key, mut value) = (KeyChoice::new(number, shape.keys), String::new(), Vec::new());
     let turn = Rc::new(Notify::new());
-    while !scene.ended.get() {
-        scene.free.borrow_mut().push_back(turn.clone());
+    while !shared_state.ended.get() {
+        shared_state.free.borrow_mut().push_back(turn.clone());
         turn.notified().await;
         key_name(&mut key, choice.choose());
         fill_value(&mut value, &key, shape.value_bytes);
         let path = format_args!("/v1/kv/{key}");
         let request = Request { method: "PUT", path, headers: format_args!(""), body: &value };
-        ask(&mut connection, request, &scene, &scene.puts).await?;
+        ask(&mut connection, request, &shared_state, &shared_state.puts).await?;
     }
     Ok(())
 }
@@ -222,7 +224,7 @@ async fn put_when_due(
 async fn renew_and_release(
     mut connection: Connection,
     number: usize,
-    scene: Rc<OverloadState>,
+    shared_state: Rc<OverloadState>,
 ) -> Result<()> {
     let answer = connection.call(post(format_args!("/v1/sessions?ttl=60s"))).await?;
     ensure!(answer.status == 201, "POST /v1/sessions returned status {}", answer.status);
@@ -230,15 +232,21 @@ async fn renew_and_release(
     let session = session["id"].as_str().context("session response has no id")?.to_owned();
     let mut held = false;
     let others = RefCell::default();
-    while !scene.ended.get() {
-        ask(&mut connection, post(format_args!("/v1/sessions/{session}/renew")), &scene, &scene.renewals)
-            .await?;
+    while !shared_state.ended.get() {
+        ask(
+            &mut connection,
+            post(format_args!("/v1/sessions/{session}/renew")),
+            &shared_state,
+            &shared_state.renewals,
+        )
+        .await?;
         if held {
             let path = format_args!("/v1/locks/overload-{number}/release?session={session}");
-            held = ask(&mut connection, post(path), &scene, &scene.releases).await? != Some(200);
+            held =
+                ask(&mut connection, post(path), &shared_state, &shared_state.releases).await? != Some(200);
         } else {
             let path = format_args!("/v1/locks/overload-{number}/acquire?session={session}");
-            held = ask(&mut connection, post(path), &scene, &others).await? == Some(200);
+            held = ask(&mut connection, post(path), &shared_state, &others).await? == Some(200);
         }
         sleep(PAUSE).await;
     }
@@ -253,7 +261,7 @@ const fn post(path: fmt::Arguments<'_>) -> Request<'_> {
 async fn ask(
     connection: &mut Connection,
     request: Request<'_>,
-    scene: &OverloadState,
+    shared_state: &OverloadState,
     answers: &RefCell<ResponseStats>,
 ) -> Result<Option<u16>> {
     let began = Instant::now();
@@ -264,7 +272,7 @@ async fn ask(
     };
     let status = response.status;
     let silent = status == 503 && !response.has_header(b"retry-after");
-    if scene.measuring.get() {
+    if shared_state.measuring.get() {
         answers.borrow_mut().take(status, silent, began.elapsed())?;
     }
     Ok(Some(status))

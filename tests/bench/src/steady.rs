@@ -66,12 +66,12 @@ impl Steady {
 
         let mut running = self.begin(cluster, self.length, &rates)?;
         let begun = Instant::now();
-        let mut looks = interval_at(begun + WARMUP, self.every);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let mut sample_timer = interval_at(begun + WARMUP, self.every);
+        sample_timer.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut curve, mut steady) = (Curve::default(), Vec::new());
         loop {
             tokio::select! {
-                _ = looks.tick() => {
+                _ = sample_timer.tick() => {
                     let resident = cluster.pids().into_iter().map(rss_kib).collect::<Result<Vec<_>>>()?;
                     eprintln!("{:>6.0} s  {} MiB", begun.elapsed().as_secs_f64(), mib(&resident));
                     curve.samples.push((begun.elapsed(), resident));

@@ -317,16 +317,16 @@ async fn repeat(
     mut client: impl Client,
     mut pace: Pace,
     began: Instant,
-    scene: Rc<SamplingState>,
+    shared_state: Rc<SamplingState>,
 ) -> Result<()> {
-    while !scene.ended.get() {
+    while !shared_state.ended.get() {
         let due = pace.next().await;
         let done = client.step(due).await;
         let us = u64::try_from(due.elapsed().as_micros()).unwrap_or(LATENCY_US_MAX);
         // Failed operations are included, because they did not succeed in time either.
-        scene.samples.borrow_mut().push(Sample { due: due - began, us });
+        shared_state.samples.borrow_mut().push(Sample { due: due - began, us });
         if let Err(error) = done {
-            *scene.errors.borrow_mut().entry(format!("{error:#}")).or_default() += 1;
+            *shared_state.errors.borrow_mut().entry(format!("{error:#}")).or_default() += 1;
             client.recover().await?;
         }
     }

@@ -200,10 +200,10 @@ async fn joining_node_needs_the_token() {
     newcomer.restart().await;
 }
 
-fn rescue(data: &Path, file: &Path, patience: &str) -> Output {
+fn rescue(data: &Path, file: &Path, time_limit: &str) -> Output {
     let mut command = Command::new(program::path());
     command
-        .args(["token", "rescue", "--timeout", patience, "--data"])
+        .args(["token", "rescue", "--timeout", time_limit, "--data"])
         .args([data, file])
         .output()
         .expect("it runs")
@@ -248,12 +248,12 @@ async fn a_lost_token_is_replaced_from_the_disk() {
 
 #[tokio::test]
 async fn restored_cluster_keeps_authentication_and_tokens_and_reports_it() {
-    let mut scene = super::closed().await;
-    super::allow(&scene, "reader", &["read kv/*"]);
-    super::run(&scene, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
-    scene.cluster.nodes[0].kill9();
-    let output = super::run(&scene, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
+    let mut fixture = super::closed().await;
+    super::allow(&fixture, "reader", &["read kv/*"]);
+    super::run(&fixture, "admin kv put a b; admin snapshot save backup; admin token revoke reader");
+    fixture.cluster.nodes[0].kill9();
+    let output = super::run(&fixture, "rm -r n1; c snapshot restore backup --data n1 --name n1 2>&1");
     assert!(output.contains("authentication is enabled") && output.contains("cert secret"), "{output}");
-    scene.cluster.nodes[0].restart().await;
-    super::prints(&scene, &[("fails c kv get a", "6\n…"), ("c --token-file reader kv get a -o raw", "b…")]);
+    fixture.cluster.nodes[0].restart().await;
+    super::prints(&fixture, &[("fails c kv get a", "6\n…"), ("c --token-file reader kv get a -o raw", "b…")]);
 }

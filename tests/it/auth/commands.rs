@@ -176,7 +176,7 @@ async fn tokens_are_rotated_without_an_administrator_and_mistakes_cause_warnings
 /// No command makes a hidden request that needs more permissions.
 #[tokio::test]
 async fn each_command_works_with_minimal_permissions() {
-    let scene = closed().await;
+    let fixture = closed().await;
     // `upto` runs a command until its output contains the text. The command must then exit on SIGTERM.
     let words = r#"upto() { t=$1; shift; : >o; coracle "$@" >o 2>&1 & p=$!
         until grep -q "$t" o; do kill -0 $p || { cat o >&2; exit 1; }; sleep 0.05; done; kill $p; wait $p || [ $? = 143 ]; };"#;
@@ -211,29 +211,29 @@ async fn each_command_works_with_minimal_permissions() {
     .into_iter()
     .enumerate()
     {
-        allow(&scene, &format!("r{number}"), rules);
-        run(&scene, &format!("{words} export CORACLE_TOKEN_FILE=r{number}; {line}"));
+        allow(&fixture, &format!("r{number}"), rules);
+        run(&fixture, &format!("{words} export CORACLE_TOKEN_FILE=r{number}; {line}"));
     }
-    let log = scene.cluster.nodes[0].log();
+    let log = fixture.cluster.nodes[0].log();
     assert_eq!(log.lines().find(|line| line.contains("permission_denied")), None);
-    prints(&scene, &[("fails c --token-file r0 lock ls", "6\n…use a prefix…")]);
-    let log = || scene.cluster.nodes[0].log();
+    prints(&fixture, &[("fails c --token-file r0 lock ls", "6\n…use a prefix…")]);
+    let log = || fixture.cluster.nodes[0].log();
     crate::supervisor::fixture::eventually("a refusal would show", || log().contains("permission_denied"))
         .await;
 }
 
 #[tokio::test]
 async fn an_import_skips_version_control_and_excluded_files() {
-    let scene = Scene::new().await;
+    let fixture = Scene::new().await;
     run(
-        &scene,
+        &fixture,
         "mkdir -p d/.git d/sub/.hg d/keys d/CVS; ln -s .git/config d/link
         for f in .git/config sub/.hg/hgrc sub/.git sub/a.bak sub/keys keys/k CVS/ann app.yml; do echo 1 >d/$f; done",
     );
     let import = "c kv import d --prefix p/ --exclude '*.bak' --exclude keys/";
     let keys = "p/CVS/ann\np/app.yml\np/sub/keys\n";
     prints(
-        &scene,
+        &fixture,
         &[
             (&format!("{import} --dry-run -o raw"), keys),
             ("c kv ls p/ -o raw", ""),

@@ -16,16 +16,16 @@ const WORDS: &str = r#"set -e; c() { coracle "$@"; }; admin() { coracle --token-
 quiet() { "$@" >/dev/null; }; fails() { "$@" 2>err >/dev/null || echo $?; cat err; };"#;
 
 /// Runs a shell line that must succeed, and returns its output.
-fn run(scene: &Scene, line: &str) -> String {
-    let output = scene.command(&format!("{WORDS} {line}")).output().expect("a shell");
+fn run(fixture: &Scene, line: &str) -> String {
+    let output = fixture.command(&format!("{WORDS} {line}")).output().expect("a shell");
     assert!(output.status.success(), "{line}: {output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
 /// Asserts that each line prints the expected text, in which `…` matches anything.
-fn prints(scene: &Scene, lines: &[(&str, &str)]) {
+fn prints(fixture: &Scene, lines: &[(&str, &str)]) {
     for (line, expected) in lines {
-        let printed = run(scene, line);
+        let printed = run(fixture, line);
         let mut parts = expected.split('…');
         let rest = printed.strip_prefix(parts.next().expect("a first part"));
         let rest = parts.fold(rest, |rest, part| Some(rest?.split_once(part)?.1));
@@ -34,13 +34,16 @@ fn prints(scene: &Scene, lines: &[(&str, &str)]) {
 }
 
 async fn closed() -> Scene {
-    let scene = Scene::new().await;
-    run(&scene, "c init");
-    scene
+    let fixture = Scene::new().await;
+    run(&fixture, "c init");
+    fixture
 }
 
 /// Creates a role and a token named `name`, and saves the token in a file of that name.
-fn allow(scene: &Scene, name: &str, rules: &[&str]) {
+fn allow(fixture: &Scene, name: &str, rules: &[&str]) {
     let rules = rules.iter().map(|rule| format!("--allow '{rule}'")).collect::<Vec<_>>().join(" ");
-    run(scene, &format!("admin role set {name} {rules}; admin token new {name} --role {name} --save {name}"));
+    run(
+        fixture,
+        &format!("admin role set {name} {rules}; admin token new {name} --role {name} --save {name}"),
+    );
 }

@@ -65,9 +65,9 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
         is_over.store(true, Ordering::Relaxed);
         allowed
     };
-    let (told, allowed) = tokio::join!(writers, administrator);
-    let written: Vec<_> = told.iter().flat_map(|(written, _)| written).collect();
-    assert!(!written.is_empty() && told.iter().any(|(_, denied)| *denied > 0));
+    let (write_results, allowed) = tokio::join!(writers, administrator);
+    let written: Vec<_> = write_results.iter().flat_map(|(written, _)| written).collect();
+    assert!(!written.is_empty() && write_results.iter().any(|(_, denied)| *denied > 0));
     for revision in written {
         assert!(allowed.iter().any(|while_so| while_so.contains(revision)), "{revision} {allowed:?}");
     }
@@ -93,8 +93,8 @@ async fn lagging_node_honors_revoked_and_granted_permissions() {
         let (rules, status): (&[&str], _) = if round % 2 == 0 { (&["read kv/k"], 200) } else { (&[], 403) };
         cluster.nodes[behind].pause();
         allow(&https[leader], rules).await;
-        let asked = by(TEAM, https[behind].get("/v1/kv/k")).send();
-        let (reply, ()) = tokio::join!(asked, async {
+        let request = by(TEAM, https[behind].get("/v1/kv/k")).send();
+        let (reply, ()) = tokio::join!(request, async {
             tokio::time::sleep(std::time::Duration::from_millis(50)).await;
             cluster.nodes[behind].resume();
         });

@@ -15,11 +15,11 @@ struct Commands {
 }
 
 impl Commands {
-    async fn start(scene: &Scene, admin: &str, credentials: &str, ttl: &str) -> Self {
-        let start = |line: &str| scene.start(&format!("coracle {credentials} {line}"));
-        run(scene, &format!("{admin} kv put a before"));
-        let blocker = scene.start(&format!("{admin} elect a --ttl 5m 2>blocker"));
-        scene.has("blocker", "held").await;
+    async fn start(fixture: &Scene, admin: &str, credentials: &str, ttl: &str) -> Self {
+        let start = |line: &str| fixture.start(&format!("coracle {credentials} {line}"));
+        run(fixture, &format!("{admin} kv put a before"));
+        let blocker = fixture.start(&format!("{admin} elect a --ttl 5m 2>blocker"));
+        fixture.has("blocker", "held").await;
         let holder = start(&format!("lock a --ttl {ttl} 2>holder"));
         let processes = vec![
             start("kv watch a >watch 2>watcher"),
@@ -28,7 +28,7 @@ impl Commands {
             start("queue work a -- cat >worker 2>&1"),
             start("elect a --ttl 1m 2>candidate"),
         ];
-        run(scene, &format!("{admin} queue send a before"));
+        run(fixture, &format!("{admin} queue send a before"));
         for (file, text) in [
             ("holder", "held"),
             ("watch", "before"),
@@ -36,34 +36,36 @@ impl Commands {
             ("group", "joined the group"),
             ("worker", "before"),
         ] {
-            scene.has(file, text).await;
+            fixture.has(file, text).await;
         }
         let line = format!("{admin} election show a -o json");
-        eventually("the candidate waits", || run(scene, &line).matches("\"session\"").count() > 1).await;
+        eventually("the candidate waits", || run(fixture, &line).matches("\"session\"").count() > 1).await;
         Self { processes, holder, blocker }
     }
 
     /// Checks that all but the lock holder work.
-    async fn check(&mut self, scene: &Scene, admin: &str) {
-        run(scene, &format!("{admin} kv put a after; {admin} queue send a after"));
+    async fn check(&mut self, fixture: &Scene, admin: &str) {
+        run(fixture, &format!("{admin} kv put a after; {admin} queue send a after"));
         self.blocker.signal(rustix::process::Signal::TERM);
         for (file, text) in [("watch", "after"), ("worker", "after"), ("candidate", "held")] {
-            scene.has(file, text).await;
+            fixture.has(file, text).await;
         }
-        eventually("it is registered again", || scene.read("service").ends_with("coracle: registered\n"))
+        eventually("it is registered again", || fixture.read("service").ends_with("coracle: registered\n"))
             .await;
         let line = format!("{admin} group show a -o raw || true");
-        eventually("it is a member", || run(scene, &line) == "1\n").await;
+        eventually("it is a member", || run(fixture, &line) == "1\n").await;
         for process in &mut self.processes {
             assert_eq!(process.0.try_wait().unwrap(), None);
         }
     }
 }
 
-async fn all_were_rejected(scene: &Scene) {
+async fn all_were_rejected(fixture: &Scene) {
     for file in ["watcher", "service", "group", "worker", "candidate", "holder"] {
         let output = || {
-            std::future::ready(Some(scene.read(file)).filter(|it| !it.contains(REJECTED)).map_or(Ok(()), Err))
+            std::future::ready(
+                Some(fixture.read(file)).filter(|it| !it.contains(REJECTED)).map_or(Ok(()), Err),
+            )
         };
         wait::until(&format!("{file} is rejected"), wait::TIMEOUT, output).await;
     }
@@ -72,74 +74,74 @@ async fn all_were_rejected(scene: &Scene) {
 #[tokio::test]
 async fn commands_switch_to_the_token_of_another_principal_but_ownership_ends() {
     const ADMIN: &str = "coracle --token-file admin.token";
-    let scene = closed().await;
-    allow(&scene, "t", &["admin */a"]);
-    let mut commands = Commands::start(&scene, ADMIN, "--token-file t", "15s").await;
-    run(&scene, "admin token new other --role t --save other; : >t; admin token revoke t");
-    all_were_rejected(&scene).await;
-    run(&scene, "head -c 20 other >t; sleep 0.3; cat other >t");
-    commands.check(&scene, ADMIN).await;
+    let fixture = closed().await;
+    allow(&fixture, "t", &["admin */a"]);
+    let mut commands = Commands::start(&fixture, ADMIN, "--token-file t", "15s").await;
+    run(&fixture, "admin token new other --role t --save other; : >t; admin token revoke t");
+    all_were_rejected(&fixture).await;
+    run(&fixture, "head -c 20 other >t; sleep 0.3; cat other >t");
+    commands.check(&fixture, ADMIN).await;
     assert_eq!(commands.holder.code().await, Some(125));
-    assert!(scene.read("holder").contains("claim lost: the token or password is no longer accepted"));
+    assert!(fixture.read("holder").contains("claim lost: the token or password is no longer accepted"));
 }
 
 #[tokio::test]
 async fn commands_reread_their_password_file() {
-    let scene = closed().await;
+    let fixture = closed().await;
     run(
-        &scene,
+        &fixture,
         "admin role set r --allow 'admin */a'; echo old >pw; admin user add ann --role r --new-password-file pw",
     );
-    let mut holder = scene.start("coracle --user ann --password-file pw lock a --ttl 1m 2>holder");
-    let _watch = scene.start("coracle --user ann --password-file pw kv watch a >watch 2>watcher");
-    run(&scene, "admin kv put a before");
-    scene.has("holder", "held").await;
-    scene.has("watch", "before").await;
-    run(&scene, "echo new >pw2; admin user password ann --new-password-file pw2");
-    scene.has("holder", REJECTED).await;
-    scene.has("watcher", REJECTED).await;
-    run(&scene, "mv pw2 pw; admin kv put a after");
-    scene.has("watch", "after").await;
+    let mut holder = fixture.start("coracle --user ann --password-file pw lock a --ttl 1m 2>holder");
+    let _watch = fixture.start("coracle --user ann --password-file pw kv watch a >watch 2>watcher");
+    run(&fixture, "admin kv put a before");
+    fixture.has("holder", "held").await;
+    fixture.has("watch", "before").await;
+    run(&fixture, "echo new >pw2; admin user password ann --new-password-file pw2");
+    fixture.has("holder", REJECTED).await;
+    fixture.has("watcher", REJECTED).await;
+    run(&fixture, "mv pw2 pw; admin kv put a after");
+    fixture.has("watch", "after").await;
     holder.signal(rustix::process::Signal::TERM);
-    assert_eq!(holder.code().await, Some(0), "the lock was held to the end: {}", scene.read("holder"));
+    assert_eq!(holder.code().await, Some(0), "the lock was held to the end: {}", fixture.read("holder"));
 }
 
 #[tokio::test]
 async fn commands_reload_their_certificate_and_key() {
-    let scene = Scene::new().await;
-    run(&scene, "c cert authority --dir .; c cert node n1 127.0.0.1 --dir .; c cert client ann --dir .; c cert client root --dir .
+    let fixture = Scene::new().await;
+    run(&fixture, "c cert authority --dir .; c cert node n1 127.0.0.1 --dir .; c cert client ann --dir .; c cert client root --dir .
         cp ann.pem my.pem; cp ann.key my.key; c cert client ann --force --dir .");
     let [port, peer_port] = [(); 2].map(|()| coracle_tests::ports::reserve());
-    let _node = scene.start(&format!(
+    let _node = fixture.start(&format!(
         "coracle serve --data tls --listen {port} --peer-listen {peer_port} --tls-cert n1.pem --tls-key n1.key \
          --tls-client-auth required --tls-client-ca clients-ca.pem --tls-client-crl clients-ca.crl 2>node"
     ));
     let to = format!("-u https://127.0.0.1:{port} --cacert nodes-ca.pem");
     let admin = format!("coracle {to} --timeout 1m --cert root.pem --key root.key");
     let mut commands =
-        Commands::start(&scene, &admin, &format!("{to} --cert my.pem --key my.key"), "5m").await;
-    run(&scene, "c cert revoke my.pem --dir .");
-    all_were_rejected(&scene).await;
-    assert!(scene.read("holder").contains("which is revoked"));
-    run(&scene, "cp ann.pem my.pem; sleep 0.3; cp ann.key my.key");
-    commands.check(&scene, &admin).await;
+        Commands::start(&fixture, &admin, &format!("{to} --cert my.pem --key my.key"), "5m").await;
+    run(&fixture, "c cert revoke my.pem --dir .");
+    all_were_rejected(&fixture).await;
+    assert!(fixture.read("holder").contains("which is revoked"));
+    run(&fixture, "cp ann.pem my.pem; sleep 0.3; cp ann.key my.key");
+    commands.check(&fixture, &admin).await;
     commands.holder.signal(rustix::process::Signal::TERM);
     assert_eq!(commands.holder.code().await, Some(0));
 }
 
 #[tokio::test]
 async fn a_registered_command_outlives_a_rejection_only_if_its_token_can_be_replaced() {
-    let scene = closed().await;
-    allow(&scene, "t", &["write services/*"]);
+    let fixture = closed().await;
+    allow(&fixture, "t", &["write services/*"]);
     let register = "service register a --port 80 --ttl 3s --timeout 1s -- ./job";
-    let (_reloading, kept) = scene.start_job(&format!("coracle --token-file t {register} 2>service")).await;
+    let (_reloading, kept) = fixture.start_job(&format!("coracle --token-file t {register} 2>service")).await;
     let fixed = format!("env CORACLE_TOKEN=$(cat t) coracle {}", register.replace(" a ", " b "));
-    let (mut fixed, stopped) = scene.start_job(&fixed).await;
-    run(&scene, "admin token revoke t");
+    let (mut fixed, stopped) = fixture.start_job(&fixed).await;
+    run(&fixture, "admin token revoke t");
     assert_eq!(fixed.code().await, Some(6));
     gone(stopped).await;
-    eventually("the instance expires", || !run(&scene, "fails admin service pick a").is_empty()).await;
-    run(&scene, "admin token new later --role t >t");
-    eventually("it is registered again", || run(&scene, "fails admin service pick a").is_empty()).await;
+    eventually("the instance expires", || !run(&fixture, "fails admin service pick a").is_empty()).await;
+    run(&fixture, "admin token new later --role t >t");
+    eventually("it is registered again", || run(&fixture, "fails admin service pick a").is_empty()).await;
     assert!(!is_gone(kept));
 }

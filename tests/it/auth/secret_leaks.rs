@@ -23,21 +23,21 @@ fn assert_clean(text: &str, place: impl std::fmt::Debug) {
 
 #[tokio::test]
 async fn secrets_stay_out_of_logs_output_storage_and_arguments() {
-    let mut scene = Scene::new().await;
-    std::fs::write(scene.path("admin.token"), TOKEN).unwrap();
-    std::fs::write(scene.path("pw"), PASSWORD).unwrap();
-    let file = format!("--admin-token-file={}", scene.path("admin.token").display());
-    let node = &mut scene.cluster.nodes[0];
+    let mut fixture = Scene::new().await;
+    std::fs::write(fixture.path("admin.token"), TOKEN).unwrap();
+    std::fs::write(fixture.path("pw"), PASSWORD).unwrap();
+    let file = format!("--admin-token-file={}", fixture.path("admin.token").display());
+    let node = &mut fixture.cluster.nodes[0];
     node.kill9();
     std::fs::remove_dir_all(node.data()).unwrap();
     node.add_args(&[&file, "--log-level=debug"]);
     node.restart().await;
     run(
-        &scene,
+        &fixture,
         "admin user add ann --role admin --new-password-file pw; c token rescue --data n1 - >rescued --timeout 1m",
     );
     run(
-        &scene,
+        &fixture,
         "c --token-file rescued token new t --role admin; mv admin.token old; mv rescued admin.token",
     );
     for line in [
@@ -68,20 +68,20 @@ async fn secrets_stay_out_of_logs_output_storage_and_arguments() {
         "admin snapshot save backup",
         "admin cluster status --curl | sed s,/v1/cluster,/metrics, | sh",
     ] {
-        assert_clean(&run(&scene, &format!("{line} 2>&1 || true")), line);
+        assert_clean(&run(&fixture, &format!("{line} 2>&1 || true")), line);
     }
     let line = "env CORACLE_TOKEN=$(cat old) coracle --user ann --password-file pw lock a -- sh -c 'env >env; coracle whoami -o raw >me; exec ./job'";
-    let (mut holder, _) = scene.start_job(line).await;
-    assert_eq!(scene.read("me"), "user:ann\n");
-    assert_clean(&scene.read("env"), "the command's environment");
-    let node = &scene.cluster.nodes[0];
+    let (mut holder, _) = fixture.start_job(line).await;
+    assert_eq!(fixture.read("me"), "user:ann\n");
+    assert_clean(&fixture.read("env"), "the command's environment");
+    let node = &fixture.cluster.nodes[0];
     for pid in children(holder.pid()).into_iter().chain([holder.pid(), node.pid().cast_signed()]) {
         search(format!("/proc/{pid}/cmdline").as_ref());
     }
-    run(&scene, "touch go");
+    run(&fixture, "touch go");
     assert_eq!(holder.code().await, Some(0));
     search(node.data());
-    search(&scene.path("backup"));
+    search(&fixture.path("backup"));
     assert!(node.log().contains("/v1/auth/login"));
     assert_clean(&node.log(), "the log");
 }
@@ -104,8 +104,8 @@ async fn command_inherits_the_supervisors_identity() {
 
 #[tokio::test]
 async fn a_typed_password_is_not_shown() {
-    let scene = closed().await;
-    let Some(mut shell) = Shell::open(&scene).await else { return };
+    let fixture = closed().await;
+    let Some(mut shell) = Shell::open(&fixture).await else { return };
     shell.keys("coracle --token-file admin.token user add ann -o raw; coracle --user ann whoami -o raw\n");
     for question in ["New password for ann: ", "\r\nRepeat the password: ", "\r\nann\r\nPassword for ann: "] {
         shell.shows(question).await;

@@ -37,15 +37,15 @@ fn wipe(cluster: &mut Cluster) {
 
 /// Writes and saves with rotation, `count` times. Returns what the last command printed to standard error.
 async fn write_and_save(cluster: &Cluster, value: &str, count: usize) -> String {
-    let mut said = String::new();
+    let mut stderr = String::new();
     for _ in 0..count {
         write(cluster, value).await;
         let line = "snapshot save backups --keep 2 --timeout 1m";
         let output = run(cluster.folder(), &cluster.nodes[0].url(), line).await;
-        said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(output.status.success(), "{said}");
+        stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(output.status.success(), "{stderr}");
     }
-    said
+    stderr
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -133,9 +133,9 @@ async fn health_and_the_client_notice_a_second_cluster() {
     let urls = [first.nodes[0].url(), second.nodes[0].url()];
     printed(first.folder(), &urls[0], "cluster health").await;
     let output = run(first.folder(), &urls.join(","), "cluster health -o json").await;
-    let (rows, said) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
-    assert_eq!(output.status.code(), Some(5), "{rows} {said}");
-    assert!(said.contains(&format!("different clusters: {}", urls[1])), "{said}");
+    let (rows, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
+    assert_eq!(output.status.code(), Some(5), "{rows} {stderr}");
+    assert!(stderr.contains(&format!("different clusters: {}", urls[1])), "{stderr}");
     assert_eq!(rows.matches("belongs to another cluster").count(), 1, "{rows}");
 
     let client = Coracle::connect(urls.clone()).await.unwrap();

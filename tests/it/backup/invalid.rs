@@ -54,18 +54,18 @@ async fn interrupted_download_keeps_the_old_file_and_retries_on_another_node() {
     let (folder, half) = (&cluster.folder().join("here"), &good[..good.len() / 2]);
     fs::create_dir(folder).unwrap();
     let chunked = format!("HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n{:x}\r\n", good.len());
-    for (url, says) in [
+    for (url, expected_text) in [
         (serving(&chunked, half, true).await, "the download was interrupted"),
         (serving(UNTIL_CLOSED, half, true).await, "truncated"),
         (serving(UNTIL_CLOSED, &flipped(&good, 5000), true).await, "damaged"),
     ] {
         fs::write(folder.join("a.snap"), "older").unwrap();
-        fails(folder, &url, "snapshot save a.snap", 5, says).await;
-        fails(folder, &url, "snapshot save -", 5, says).await;
+        fails(folder, &url, "snapshot save a.snap", 5, expected_text).await;
+        fails(folder, &url, "snapshot save -", 5, expected_text).await;
         assert_eq!(fs::read(folder.join("a.snap")).unwrap(), b"older");
         assert_eq!(names(folder), ["a.snap"]);
         let saved = json(folder, &format!("{url},{}", cluster.nodes[0].url()), "snapshot save a.snap").await;
-        assert_eq!(saved["families"]["kv"]["records"], 200, "{says}");
+        assert_eq!(saved["families"]["kv"]["records"], 200, "{expected_text}");
     }
     let older = serving("HTTP/1.0 404 Not Found\r\n\r\n", br#"{"code":"route_not_found","status":404,"title":"t","detail":"d","type":"t","retry":"never","effect":"none"}"#, true).await;
     printed(folder, &format!("{older},{}", cluster.nodes[0].url()), "snapshot save a.snap").await;
@@ -102,7 +102,7 @@ async fn partial_file_is_removed_on_exit_or_by_the_next_save() {
 async fn verify_names_what_is_wrong_with_a_file() {
     let (cluster, good) = node_and_backup().await;
     let (folder, end) = (cluster.folder(), good.len());
-    for (bytes, says) in [
+    for (bytes, expected_text) in [
         (Vec::new(), "it is empty"),
         (good[..5].to_vec(), "truncated"),
         (good[..end / 2].to_vec(), "truncated"),
@@ -117,7 +117,7 @@ async fn verify_names_what_is_wrong_with_a_file() {
         (b"a letter".to_vec(), "not a Coracle snapshot"),
     ] {
         fs::write(folder.join("bad"), bytes).unwrap();
-        fails(folder, "", "snapshot verify bad", 1, says).await;
+        fails(folder, "", "snapshot verify bad", 1, expected_text).await;
     }
     fails(folder, "", "snapshot verify absent", 1, "No such file").await;
     fails(folder, "", "snapshot verify n1", 1, "directory").await;
@@ -133,7 +133,7 @@ async fn wrong_file_type_error_suggests_the_right_command() {
         folder.join("etcd.db"),
     )
     .unwrap();
-    for (line, says) in [
+    for (line, expected_text) in [
         ("snapshot verify etcd.db", "`coracle import-etcd"),
         ("snapshot restore etcd.db --data new", "`coracle import-etcd"),
         ("snapshot restore n1 --data new", "`coracle recover"),
@@ -141,7 +141,7 @@ async fn wrong_file_type_error_suggests_the_right_command() {
         ("import-etcd n1", "`coracle recover"),
         ("recover --from ours.snap --data new", "`coracle snapshot restore"),
     ] {
-        fails(folder, url, line, 1, says).await;
+        fails(folder, url, line, 1, expected_text).await;
     }
 }
 
@@ -151,7 +151,7 @@ async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
     let folder = tempfile::tempdir().unwrap();
     let folder = folder.path();
     fs::write(folder.join("large.snap"), include_bytes!("large.snap")).unwrap();
-    for (line, code, says) in
+    for (line, code, expected_text) in
         [("verify large.snap", 0, ""), ("restore large.snap --data new", 1, "not enough memory")]
     {
         let mut limited = tokio::process::Command::new("sh");
@@ -159,10 +159,10 @@ async fn a_backup_larger_than_the_memory_is_verified_and_not_restored() {
             .args(["-c", &format!("ulimit -d 32000; exec \"$0\" snapshot {line}")])
             .arg(coracle_tests::program::path());
         let output = limited.current_dir(folder).output().await.unwrap();
-        let said = String::from_utf8_lossy(&output.stderr);
+        let stderr = String::from_utf8_lossy(&output.stderr);
         assert!(
-            output.status.code() == Some(code) && said.contains(says),
-            "{line}: {}: {said}",
+            output.status.code() == Some(code) && stderr.contains(expected_text),
+            "{line}: {}: {stderr}",
             output.status
         );
     }

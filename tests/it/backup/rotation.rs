@@ -46,11 +46,11 @@ async fn rotation_deletes_only_its_own_files_after_a_successful_backup() {
     let mut saved = Vec::new();
     for n in 0..4_usize {
         cluster.nodes[0].http().put(&format!("/v1/kv/{n}"), "x").expect(201).await;
-        let told = json(folder, url, "snapshot save deep/shelf --keep 2").await;
+        let report = json(folder, url, "snapshot save deep/shelf --keep 2").await;
         let gone: Vec<Value> =
             n.checked_sub(2).map(|old| saved.get(old).cloned().unwrap()).into_iter().collect();
-        assert_eq!(told["deleted"], Value::from(gone));
-        saved.push(told["file"].clone());
+        assert_eq!(report["deleted"], Value::from(gone));
+        saved.push(report["file"].clone());
     }
     for file in [&saved[2], &saved[3], &foreign["file"]] {
         verified(folder, file.as_str().unwrap()).await;

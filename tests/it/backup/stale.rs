@@ -71,12 +71,12 @@ async fn last_node_serves_stale_reads_exports_and_backups() {
     tokio::join!(fails(folder, url, save, 5, "add --stale"), fails(folder, url, get, 5, "add --stale"));
     assert!(!folder.join("a.snap").exists());
 
-    for (look, shows) in LOOKS {
-        let shown = printed(folder, url, &format!("{look} --stale")).await;
+    for (read_command, shows) in LOOKS {
+        let stdout = printed(folder, url, &format!("{read_command} --stale")).await;
         assert!(
-            String::from_utf8_lossy(&shown).contains(shows),
-            "{look}: {}",
-            String::from_utf8_lossy(&shown)
+            String::from_utf8_lossy(&stdout).contains(shows),
+            "{read_command}: {}",
+            String::from_utf8_lossy(&stdout)
         );
     }
     let session = json(folder, url, "session ls --stale").await[0]["id"].clone();

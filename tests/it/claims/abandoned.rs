@@ -101,11 +101,11 @@ async fn removed_claim_cannot_return_under_the_same_name() {
     let session = open(http).await;
     for path in ["/v1/groups/g/members/a", "/v1/services/s/instances/a"] {
         let named = |claim| format!("{path}?session={session}&claim={claim}");
-        let say = |claim| http.put(&named(claim), r#"{"address":"10.0.0.7","port":80}"#);
-        say("old").expect(201).await;
+        let register = |claim| http.put(&named(claim), r#"{"address":"10.0.0.7","port":80}"#);
+        register("old").expect(201).await;
         http.delete(path).expect(200).await;
-        say("old").expect_error(410, "claim_ended").await;
-        say("new").expect(201).await;
+        register("old").expect_error(410, "claim_ended").await;
+        register("new").expect(201).await;
         http.delete(&named("old")).expect_error(410, "claim_ended").await;
         http.get(path).expect(200).await;
         http.delete(&named("new")).expect(200).await;

@@ -186,9 +186,9 @@ fn families() -> Vec<Family> {
     ]
 }
 
-async fn until_there(http: &HttpClient, family: &Family, wanted: bool, patience: Duration) {
+async fn until_there(http: &HttpClient, family: &Family, wanted: bool, time_limit: Duration) {
     let what = format!("{}: the claim is {}", family.name, if wanted { "there" } else { "gone" });
-    wait::until(&what, patience, || async {
+    wait::until(&what, time_limit, || async {
         let seen = http.get(family.look).send().await?;
         anyhow::ensure!((family.there)(seen.status, &seen.json()) == wanted, "{seen:?}");
         anyhow::Ok(())
@@ -213,7 +213,7 @@ async fn lifetime_parameters_work_alike_for_every_resource_type() {
 async fn check_in_turn(families: &[Family]) {
     let cluster = Cluster::start(3).await;
     let (one, two) = (cluster.nodes[0].http(), cluster.nodes[1].http());
-    let patience = TIMEOUT;
+    let time_limit = TIMEOUT;
     for family in families {
         make(one, family, family.before).await;
         let claim = |query: &str| {
@@ -227,9 +227,9 @@ async fn check_in_turn(families: &[Family]) {
         make(one, family, family.each).await;
         let claimed = claim(&format!("session={session}")).send().await.expect("an answer");
         assert!(claimed.status < 300, "{}: {claimed:?}", family.name);
-        until_there(two, family, true, patience).await;
+        until_there(two, family, true, time_limit).await;
         two.delete(&format!("/v1/sessions/{session}")).expect(200).await;
-        until_there(one, family, false, patience).await;
+        until_there(one, family, false, time_limit).await;
         claim(&format!("session={session}")).expect_error(410, "session_expired").await;
 
         // With `ttl`, the response names a private session, which can be renewed and eventually expires.
@@ -240,9 +240,9 @@ async fn check_in_turn(families: &[Family]) {
         assert!(own["valid_for"].is_string(), "{}: {own}", family.name);
         // An election reports the winning session as `leader`.
         let own = own["session"].as_str().or(own["leader"].as_str()).expect("a session").to_owned();
-        until_there(two, family, true, patience).await;
+        until_there(two, family, true, time_limit).await;
         two.post(&format!("/v1/sessions/{own}/renew"), "").expect(200).await;
-        until_there(two, family, false, patience).await;
+        until_there(two, family, false, time_limit).await;
         two.get(&format!("/v1/sessions/{own}")).expect_error(410, "session_expired").await;
 
         // With `hold`, the claim lasts as long as the connection, plus the ttl unless `on_disconnect=expire` is set.
@@ -264,16 +264,16 @@ async fn check_in_turn(families: &[Family]) {
             } else {
                 assert_eq!(first["position"], 1, "{}: {first}", family.name);
             }
-            until_there(two, family, true, patience).await;
+            until_there(two, family, true, time_limit).await;
             if at_once.is_empty() {
                 // The node renews the claim repeatedly.
                 let again = if family.first == "acquired" { "held" } else { family.first };
                 for _ in 0..4 {
-                    held.until(again, patience).await;
+                    held.until(again, time_limit).await;
                 }
             }
             drop(held);
-            until_there(two, family, false, patience).await;
+            until_there(two, family, false, time_limit).await;
         }
 
         // If the session is ended by another request, the stream reports that and closes.
@@ -282,16 +282,16 @@ async fn check_in_turn(families: &[Family]) {
         let path = format!("{}?hold=true&ttl=1m", family.path);
         let mut held =
             one.stream_with_body(family.method.clone(), &path, family.body).await.expect("a stream");
-        held.until(family.first, patience).await;
-        until_there(two, family, true, patience).await;
+        held.until(family.first, time_limit).await;
+        until_there(two, family, true, time_limit).await;
         let now = sessions(two).await;
         let own = now.difference(&before).next().expect("a session of the stream");
         two.delete(&format!("/v1/sessions/{own}")).expect(200).await;
-        let lost = held.until("lost", patience).await;
+        let lost = held.until("lost", time_limit).await;
         let reason = if family.first == "acquired" { "session_closed" } else { "broken" };
         assert_eq!(lost["reason"], reason, "{}: {lost}", family.name);
         assert_eq!(held.next().await, None, "{}", family.name);
-        until_there(two, family, false, patience).await;
+        until_there(two, family, false, time_limit).await;
 
         // `session` excludes `ttl` and `hold`. Claims that need a lifetime require one of the three.
         let dead = "7000000000000001";
@@ -304,7 +304,7 @@ async fn check_in_turn(families: &[Family]) {
         if family.required {
             claim("").expect_error(400, "invalid_argument").await;
         }
-        until_there(two, family, false, patience).await;
+        until_there(two, family, false, time_limit).await;
     }
 }
 

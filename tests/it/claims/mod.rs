@@ -61,8 +61,8 @@ async fn taken_back(node: &Node) {
     let lock = format!("/v1/locks/{session}");
     let in_line = async |count: usize| {
         wait::until("the wait queue has the expected length", TIMEOUT, || async {
-            let shown = http.get(&lock).send().await?;
-            ensure!(shown.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{shown:?}");
+            let response = http.get(&lock).send().await?;
+            ensure!(response.json()["waiters"].as_array().map_or(0, Vec::len) == count, "{response:?}");
             Ok(())
         })
         .await;

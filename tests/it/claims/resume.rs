@@ -281,12 +281,12 @@ impl Case {
     fn line(&self, line: &str) -> (Method, String, String) {
         let (method, rest) = line.split_once(' ').expect("a method and a path");
         let (path, body) = rest.split_once(' ').unwrap_or((rest, ""));
-        let say = |text: &str| {
+        let send_text = |text: &str| {
             self.words
                 .iter()
                 .fold(text.to_owned(), |text, (word, is)| text.replace(&format!("{{{word}}}"), is))
         };
-        (Method::from_bytes(method.as_bytes()).expect("a method"), say(path), say(body))
+        (Method::from_bytes(method.as_bytes()).expect("a method"), send_text(path), send_text(body))
     }
 
     async fn run(&self, http: &HttpClient, line: &str) {

@@ -71,8 +71,8 @@ async fn retried_stream_renews_before_reporting_validity() {
     let http = cluster.nodes[0].http();
     http.put("/v1/topics/t/subscriptions/s", "{}").expect(201).await;
     let left = async |session: &str| {
-        let shown = http.get(&format!("/v1/sessions/{session}")).expect(200).await;
-        shown.string("valid_for").parse::<Span>().expect("a time").as_duration()
+        let response = http.get(&format!("/v1/sessions/{session}")).expect(200).await;
+        response.string("valid_for").parse::<Span>().expect("a time").as_duration()
     };
     let paths = ["sessions", "locks/x/acquire", "queues/q/receive", "topics/t/subscriptions/s/receive"];
     futures::future::join_all(paths.map(async |path| {

@@ -31,8 +31,8 @@ async fn created_objects_are_listed() {
         "semaphore limit gpu 4",
         "service register db --address db.example --permanent",
     ] {
-        let (code, told) = coracle(&url, line);
-        assert_eq!(code, Some(0), "{line}: {told}");
+        let (code, printed) = coracle(&url, line);
+        assert_eq!(code, Some(0), "{line}: {printed}");
     }
     for (line, expected) in [
         ("barrier ls -o raw", "start\nstep\n"),
@@ -53,12 +53,12 @@ async fn created_objects_are_listed() {
         ("cluster members -o json", "[\n"),
         ("compact --keep 2 -o raw", ""),
     ] {
-        let (code, told) = coracle(&url, line);
-        assert_eq!(code, Some(0), "{line}: {told}");
-        assert!(told.starts_with(expected), "{line}: {told:?}");
+        let (code, printed) = coracle(&url, line);
+        assert_eq!(code, Some(0), "{line}: {printed}");
+        assert!(printed.starts_with(expected), "{line}: {printed:?}");
     }
-    let (code, told) = coracle(&url, "hash -o raw");
-    assert_eq!((code, told.trim().len()), (Some(0), 32), "{told}");
+    let (code, printed) = coracle(&url, "hash -o raw");
+    assert_eq!((code, printed.trim().len()), (Some(0), 32), "{printed}");
     assert_eq!(coracle(&url, "latch show absent").0, Some(3));
     assert_eq!(coracle(&url, "latch await absent --wait 100ms").0, Some(124));
 }

@@ -32,8 +32,8 @@ fn claims(client: &Coracle) -> [Acquire; 3] {
 /// Waits until the session has the given numbers of holds and of wait queue positions.
 async fn has(client: &Coracle, session: &Session, counts: (usize, usize)) {
     wait::until("the session has the expected holds and waits", PATIENCE, || async {
-        let shown = client.sessions().show(session.id()).await.unwrap();
-        if (shown.holds.len(), shown.waits.len()) == counts { Ok(()) } else { Err(format!("{shown:?}")) }
+        let info = client.sessions().show(session.id()).await.unwrap();
+        if (info.holds.len(), info.waits.len()) == counts { Ok(()) } else { Err(format!("{info:?}")) }
     })
     .await;
 }
@@ -110,12 +110,12 @@ async fn abandoned_barrier_entry_can_be_repeated_immediately() {
     cluster.nodes[0].http().put("/v1/barriers/b", r#"{"kind":"cyclic","parties":2}"#).send().await.unwrap();
     let barrier = client.barrier("b");
     let waits_after = async |generation| {
-        let look = || async {
-            let shown = cluster.nodes[0].http().get("/v1/barriers/b").expect(200).await;
-            let now = shown.number("generation");
-            if shown.number("waiting") == 1 && now > generation { Ok(now) } else { Err(shown.text()) }
+        let fetch_state = || async {
+            let info = cluster.nodes[0].http().get("/v1/barriers/b").expect(200).await;
+            let now = info.number("generation");
+            if info.number("waiting") == 1 && now > generation { Ok(now) } else { Err(info.text()) }
         };
-        wait::until("a client is waiting", PATIENCE, look).await
+        wait::until("a client is waiting", PATIENCE, fetch_state).await
     };
     let enter = barrier.enter("a").wait(LONG);
     for enter in [enter.clone(), enter.clone().session(&session), enter.ttl(LONG)] {

@@ -16,12 +16,12 @@ const DIFFERS: &str = "this node's flag differs from the cluster setting";
 
 /// Stops a node and starts it with these flags.
 async fn restart(cluster: &mut Cluster, index: usize, flags: &[&str]) {
-    let founder = |node: &Node| format!("{}={}", node.name, node.peer_address());
-    let founders = cluster.nodes.iter().map(founder).collect::<Vec<_>>().join(",");
+    let initial_member = |node: &Node| format!("{}={}", node.name, node.peer_address());
+    let initial_members = cluster.nodes.iter().map(initial_member).collect::<Vec<_>>().join(",");
     let node = &mut cluster.nodes[index];
     node.terminate().await;
     node.clear_arguments();
-    node.add_args(&["--initial-cluster", &founders]);
+    node.add_args(&["--initial-cluster", &initial_members]);
     node.add_args(flags);
     node.restart().await;
 }
@@ -63,8 +63,8 @@ async fn flags_of_one_member_are_ignored_with_a_warning() {
     lead(&mut cluster, one).await;
     until("the node logs the differing setting", TIMEOUT, || async {
         let log = cluster.nodes[one].log();
-        let told = log.lines().filter(|line| line.contains(DIFFERS)).count();
-        ensure!(told == 2 && log.contains("--quota") && log.contains("--history-count"), "{log}");
+        let logged = log.lines().filter(|line| line.contains(DIFFERS)).count();
+        ensure!(logged == 2 && log.contains("--quota") && log.contains("--history-count"), "{log}");
         Ok(())
     })
     .await;
@@ -94,8 +94,8 @@ async fn flags_of_all_voters_take_effect_and_defaults_can_be_restored() {
     let mut command = Command::new(program::path());
     command.args(["-u", &cluster.nodes[2].url(), "cluster", "set", "--quota", "3GiB", "--history-age", "1h"]);
     let output = command.args(["-o", "table"]).output().expect("the program starts");
-    let shown = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && shown.contains("3GiB") && shown.contains("1h"), "{output:?}");
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success() && stdout.contains("3GiB") && stdout.contains("1h"), "{output:?}");
     for node in &cluster.nodes {
         has(node, "quota_bytes", 3 * GIB).await;
         assert_eq!(settings(node).await["history_age"], "1h");
@@ -148,8 +148,12 @@ async fn a_new_cluster_takes_what_its_members_agree_on() {
         node.start();
     }
     cluster.ready().await;
-    let founded = settings(&cluster.nodes[0]).await;
-    assert_eq!((&founded["history_age"], &founded["history_count"]), (&"1h".into(), &7.into()), "{founded}");
+    let initial_settings = settings(&cluster.nodes[0]).await;
+    assert_eq!(
+        (&initial_settings["history_age"], &initial_settings["history_count"]),
+        (&"1h".into(), &7.into()),
+        "{initial_settings}"
+    );
     cluster.nodes[2].restart().await;
     until("the third node logs the differing setting", TIMEOUT, || async {
         let log = cluster.nodes[2].log();
@@ -157,7 +161,7 @@ async fn a_new_cluster_takes_what_its_members_agree_on() {
         Ok(())
     })
     .await;
-    assert_eq!(settings(&cluster.nodes[2]).await, founded);
+    assert_eq!(settings(&cluster.nodes[2]).await, initial_settings);
 }
 
 #[tokio::test(flavor = "multi_thread")]

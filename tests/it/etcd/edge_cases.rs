@@ -46,14 +46,14 @@ async fn a_lease_with_a_negative_id_is_a_session_like_any_other() {
         v3(http, "lease/grant", json!({"ID": id, "TTL": 600})).await;
         put(http, &format!("k{id}"), "v", id).await;
     }
-    let shown = ids.map(|id| format!("{id:016x}"));
-    assert_eq!(paged(http, "/v1/sessions?").await, shown);
-    assert_eq!(paged(http, "/v1/sessions?prefix=8&").await, shown[2..4]);
+    let hex_ids = ids.map(|id| format!("{id:016x}"));
+    assert_eq!(paged(http, "/v1/sessions?").await, hex_ids);
+    assert_eq!(paged(http, "/v1/sessions?prefix=8&").await, hex_ids[2..4]);
     for words in [["session", "ls"], ["kv", "ls"]] {
         let output = printed(http, &words).await;
-        assert!(shown.iter().all(|id| output.contains(id)), "{output}");
+        assert!(hex_ids.iter().all(|id| output.contains(id)), "{output}");
     }
-    printed(http, &["session", "rm", &shown[3]]).await;
+    printed(http, &["session", "rm", &hex_ids[3]]).await;
     assert_eq!(v3(http, "lease/timetolive", json!({"ID": ids[3]})).await["TTL"], "-1");
     has_keys(http, "k", "l", 4).await;
     http.get("/v1/kv/k5").expect(200).await;

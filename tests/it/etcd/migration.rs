@@ -41,13 +41,13 @@ async fn imports(url: &str, source: &str, options: &[&str], numbers: Value) -> S
     output
 }
 
-async fn refuses(url: &str, source: &str, options: &[&str], expected: i32, says: &str) {
+async fn refuses(url: &str, source: &str, options: &[&str], expected: i32, expected_text: &str) {
     let (code, _, output) = import(url, source, options).await;
-    assert!(code == expected && output.contains(says), "{code}: {output}");
+    assert!(code == expected && output.contains(expected_text), "{code}: {output}");
 }
 
-async fn ask(http: &HttpClient, path: &str, asked: Value) -> Value {
-    http.post(path, asked.to_string()).timeout(wait::TIMEOUT).expect(200).await.json()
+async fn ask(http: &HttpClient, path: &str, request: Value) -> Value {
+    http.post(path, request.to_string()).timeout(wait::TIMEOUT).expect(200).await.json()
 }
 
 fn number(value: &Value) -> i64 {

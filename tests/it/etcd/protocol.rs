@@ -49,7 +49,7 @@ async fn invalid_requests_are_explained_and_change_nothing() {
     let (http, key) = (cluster.nodes[0].http(), b64("k"));
     let put = json!({"request_put": {"key": key}});
     let long = |bytes| json!({"key": key, "value": b64(&"x".repeat(bytes))});
-    for (path, body, status, says) in [
+    for (path, body, status, expected_text) in [
         ("kv/put", json!({}), 400, "key is not provided"),
         ("kv/put", json!({"key": "not base64"}), 400, "key: not base64"),
         ("kv/put", json!({"key": key, "lease": "x"}), 400, "lease: not a whole number"),
@@ -76,7 +76,7 @@ async fn invalid_requests_are_explained_and_change_nothing() {
         ("kv/sort", json!({}), 404, "Not Found"),
     ] {
         let output = refused(http, path, body, status).await;
-        assert!(output.contains(says), "{path}: {output}");
+        assert!(output.contains(expected_text), "{path}: {output}");
     }
     assert_eq!(v3(http, "maintenance/status", json!({})).await["header"]["revision"], "1");
 }

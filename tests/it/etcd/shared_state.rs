@@ -84,8 +84,8 @@ async fn a_watch_begins_at_the_compacted_revision_and_not_before() {
         (&json!(true), &json!("3"))
     );
     let mut frames = watch(http, &[from(3), json!({"progress_request": {}})]).await;
-    let told = frames.next().await.unwrap();
-    let events = told["result"]["events"].as_array().unwrap();
+    let received = frames.next().await.unwrap();
+    let events = received["result"]["events"].as_array().unwrap();
     // Revision 2 is compacted, so the first event has no `prev_kv`. Kubernetes' storage tests expect that.
     assert_eq!(events.iter().map(|event| event["prev_kv"].is_object()).collect::<Vec<_>>(), [false, true]);
     let progress = &frames.next().await.unwrap()["result"];

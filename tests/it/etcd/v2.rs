@@ -51,9 +51,9 @@ async fn swaps_events_and_expiry_survive_a_leader_crash() {
     cluster.nodes[leader].restart().await;
     let mut late = nodes[leader].watch(&all).await;
     for count in 0..=2 * ROUNDS {
-        let told = live.next_within(wait::TIMEOUT).await.unwrap();
-        assert_eq!(told["node"]["value"], count.to_string());
-        assert_eq!(late.next_within(wait::TIMEOUT).await, Some(told));
+        let received = live.next_within(wait::TIMEOUT).await.unwrap();
+        assert_eq!(received["node"]["value"], count.to_string());
+        assert_eq!(late.next_within(wait::TIMEOUT).await, Some(received));
     }
     cluster.converged().await;
 

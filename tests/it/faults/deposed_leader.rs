@@ -17,20 +17,22 @@ const SESSIONS: usize = 8;
 /// The highest revision that any client has seen.
 type Told = Arc<AtomicU64>;
 
-async fn write(nodes: Vec<HttpClient>, writer: usize, told: Told, stop: Arc<AtomicBool>) {
+async fn write(nodes: Vec<HttpClient>, writer: usize, acknowledged: Told, stop: Arc<AtomicBool>) {
     let (path, mut node) = (format!("/v1/kv/w{writer}"), writer);
     while !stop.load(Ordering::Relaxed) {
         let call = nodes[node % nodes.len()].put(&path, "x").timeout(Duration::from_millis(700));
         match call.send().await {
-            Ok(reply) if reply.status < 300 => drop(told.fetch_max(reply.revision(), Ordering::SeqCst)),
+            Ok(reply) if reply.status < 300 => {
+                drop(acknowledged.fetch_max(reply.revision(), Ordering::SeqCst))
+            }
             _ => node += 1,
         }
     }
 }
 
 /// Reads from a node, which must reflect every revision that a client has already seen.
-async fn read(node: HttpClient, told: Told) -> Result<(), String> {
-    let before = told.load(Ordering::SeqCst);
+async fn read(node: HttpClient, acknowledged: Told) -> Result<(), String> {
+    let before = acknowledged.load(Ordering::SeqCst);
     match node.get("/v1/kv/w0").timeout(Duration::from_secs(10)).send().await {
         Ok(reply) if reply.status == 200 && reply.revision() < before => {
             Err(format!("read at revision {}, after {before} was acknowledged", reply.revision()))
@@ -74,24 +76,24 @@ async fn break_and_renew(other: HttpClient, old: HttpClient, session: String) ->
 #[tokio::test(flavor = "multi_thread")]
 async fn replaced_leader_returns_no_outdated_data() {
     let mut cluster = Cluster::start(3).await;
-    let (told, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
+    let (acknowledged, stop) = (Told::default(), Arc::new(AtomicBool::new(false)));
     let writers: Vec<_> = (0..WRITERS)
-        .map(|writer| tokio::spawn(write(cluster.clients(), writer, told.clone(), stop.clone())))
+        .map(|writer| tokio::spawn(write(cluster.clients(), writer, acknowledged.clone(), stop.clone())))
         .collect();
     let mut rounds = Rounds::of(3);
     while rounds.another() {
         let leader = cluster.leader().await;
         let (old, other) = (cluster.nodes[leader].http(), cluster.nodes[(leader + 1) % 3].http());
-        let mut asked = Vec::new();
+        let mut requests = Vec::new();
         for _ in 0..SESSIONS {
             let session = other.post("/v1/sessions?ttl=1m", "").expect(201).await.string("id");
             other.post(&format!("/v1/locks/{session}/acquire?session={session}"), "").expect(200).await;
-            asked.push((other.clone(), old.clone(), session));
+            requests.push((other.clone(), old.clone(), session));
         }
         let old = old.clone();
         cluster.nodes[leader].pause();
         let mut answers = Vec::new();
-        for (n, (other, old, session)) in asked.into_iter().enumerate() {
+        for (n, (other, old, session)) in requests.into_iter().enumerate() {
             answers.push(if n % 2 == 0 {
                 tokio::spawn(end_and_renew(other, old, session))
             } else {
@@ -100,12 +102,12 @@ async fn replaced_leader_returns_no_outdated_data() {
         }
         // Pause for slightly longer than an election takes. The delay itself is the injected fault.
         for _ in 0..seed::next_in(75..125) {
-            answers.push(tokio::spawn(read(old.clone(), told.clone())));
+            answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         cluster.nodes[leader].resume();
         for _ in 0..50 {
-            answers.push(tokio::spawn(read(old.clone(), told.clone())));
+            answers.push(tokio::spawn(read(old.clone(), acknowledged.clone())));
             tokio::task::yield_now().await;
         }
         for answer in answers {

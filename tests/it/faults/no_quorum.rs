@@ -41,7 +41,7 @@ async fn cut_off(leader: bool) {
         ("POST", format!("/v1/locks/l/acquire?session={session}")),
         ("GET", "/v1/kv?prefix=a&watch=true".to_owned()),
     ];
-    let ask = |method: &str, path: &str| {
+    let send_request = |method: &str, path: &str| {
         let call = http.call(method.parse().expect("a method"), path).timeout(DEADLINE);
         let call = if path == "/v1/txn" {
             call.body(r#"{"then":[{"op":"put","key":"a","value":"2"}]}"#)
@@ -61,14 +61,16 @@ async fn cut_off(leader: bool) {
         }
     };
     // Send concurrently, so that the deadlines do not add up. In the first round, the node may still act as leader.
-    futures::future::join_all(calls.iter().map(|(method, path)| ask(method, path))).await;
+    futures::future::join_all(calls.iter().map(|(method, path)| send_request(method, path))).await;
     let path = &calls[0].1;
     wait::until("the node detects that it has no quorum", Duration::from_secs(20), || async {
-        let reply = ask("GET", path).await;
+        let reply = send_request("GET", path).await;
         if reply.code() == "no_leader" { Ok(()) } else { Err(format!("{reply:?}")) }
     })
     .await;
-    for reply in futures::future::join_all(calls.iter().map(|(method, path)| ask(method, path))).await {
+    for reply in
+        futures::future::join_all(calls.iter().map(|(method, path)| send_request(method, path))).await
+    {
         assert_eq!(reply.code(), "no_leader", "{reply:?}");
     }
     // Requests that need no majority still work.

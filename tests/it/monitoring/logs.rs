@@ -96,14 +96,14 @@ fn startup_errors_use_the_json_log_format() {
         let mut command = Command::new(program::path());
         command.current_dir(folder).env_clear().envs(variables.iter().copied());
         let output = command.args(node.command_line()).args(flags.split(' ')).output().expect("it runs");
-        let said = String::from_utf8(output.stderr).expect("text");
+        let stderr = String::from_utf8(output.stderr).expect("text");
         assert!(
-            output.status.code() == Some(code) && said.ends_with('\n'),
-            "{flags}: {}\n{said}",
+            output.status.code() == Some(code) && stderr.ends_with('\n'),
+            "{flags}: {}\n{stderr}",
             output.status
         );
-        let lines = objects(&said);
-        assert!(words.iter().all(|word| lines.iter().any(|line| has(line, &[word]))), "{flags}: {said}");
+        let lines = objects(&stderr);
+        assert!(words.iter().all(|word| lines.iter().any(|line| has(line, &[word]))), "{flags}: {stderr}");
         assert_eq!(lines[lines.len() - 1]["level"], if code == 0 { "WARN" } else { "ERROR" }, "{flags}");
     }
 }

@@ -46,15 +46,15 @@ async fn metrics_show_an_unreachable_member_as_down_and_lagging() {
 /// Waits until only the leader reports a lag, and the lag satisfies `is_so`.
 async fn lags(nodes: &[HttpClient], lag: &str, is_so: impl Fn(f64) -> bool) {
     wait::until(lag, TIMEOUT, || async {
-        let mut told = Vec::new();
+        let mut reported = Vec::new();
         for http in nodes {
             let samples = Samples::of(http).await;
-            told.extend(samples.0.get(lag).map(|entries| (samples.is("is_leader", 1), *entries)));
+            reported.extend(samples.0.get(lag).map(|entries| (samples.is("is_leader", 1), *entries)));
         }
-        if matches!(told[..], [(true, entries)] if is_so(entries)) {
+        if matches!(reported[..], [(true, entries)] if is_so(entries)) {
             Ok(())
         } else {
-            Err(format!("{told:?}"))
+            Err(format!("{reported:?}"))
         }
     })
     .await;

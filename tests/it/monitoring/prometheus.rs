@@ -40,8 +40,8 @@ fn is_installed(program: &str) -> bool {
 fn promtool(arguments: &[&str], input: Stdio) {
     let output = Command::new("promtool").current_dir(folder()).args(arguments).stdin(input).output();
     let output = output.expect("promtool");
-    let said = [output.stdout, output.stderr].concat();
-    assert!(output.status.success(), "promtool {arguments:?}: {}", String::from_utf8_lossy(&said));
+    let printed = [output.stdout, output.stderr].concat();
+    assert!(output.status.success(), "promtool {arguments:?}: {}", String::from_utf8_lossy(&printed));
 }
 
 /// Returns the metric names in a text, without histogram suffixes such as `_bucket`.

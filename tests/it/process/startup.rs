@@ -19,9 +19,9 @@ async fn a_second_process_on_the_same_directory_is_refused() {
         .arg(cluster.nodes[0].data())
         .output()
         .expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{said}");
-    assert!(said.contains("lock") || said.contains("in use"), "{said}");
+    let output_text = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{output_text}");
+    assert!(output_text.contains("lock") || output_text.contains("in use"), "{output_text}");
     // The first node is unaffected.
     cluster.nodes[0].http().put("/v1/kv/a", "2").expect(200).await;
     cluster.nodes[0].kill9();
@@ -87,12 +87,12 @@ fn bad_settings_are_named_with_their_origin() {
         (&["--config", "/nowhere.toml"], None, &["/nowhere.toml"]),
         (&[], Some(("CORACLE_QUOTA", "many")), &["quota", "many", "CORACLE_QUOTA"]),
     ] {
-        let (code, said) = run(arguments, variable);
-        assert_eq!(code, Some(2), "{arguments:?}: {said}");
+        let (code, output_text) = run(arguments, variable);
+        assert_eq!(code, Some(2), "{arguments:?}: {output_text}");
         for name in names {
-            assert!(said.contains(name), "{arguments:?} does not name {name}: {said}");
+            assert!(output_text.contains(name), "{arguments:?} does not name {name}: {output_text}");
         }
-        assert!(!said.contains("panicked"), "{said}");
+        assert!(!output_text.contains("panicked"), "{output_text}");
     }
     assert!(!data.exists(), "a failed start leaves no files");
 }
@@ -130,14 +130,14 @@ fn the_settings_are_printed_with_their_origin() {
         .env("CORACLE_QUOTA", "1GiB")
         .output()
         .expect("it runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success(), "{said}");
+    let output_text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{output_text}");
     for line in [
         "name = \"n7\"  # flag",
         "quota = \"1GiB\"  # environment CORACLE_QUOTA",
         "listen = \"127.0.0.1:7070\"  # default",
     ] {
-        assert!(said.lines().any(|printed| printed == line), "no line {line:?} in {said}");
+        assert!(output_text.lines().any(|printed| printed == line), "no line {line:?} in {output_text}");
     }
 }
 
@@ -148,8 +148,11 @@ fn dev_reports_an_occupied_port_before_creating_anything() {
     let _taken = TcpListener::bind(format!("127.0.0.1:{port}")).expect("ours");
     let mut command = Command::new(program::path());
     let output = command.args(["dev", "--base-port", &port]).current_dir(&folder).output().expect("it runs");
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(said.contains(&format!("port {port} is in use")) && said.contains("--base-port"), "{said}");
+    let output_text = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output_text.contains(&format!("port {port} is in use")) && output_text.contains("--base-port"),
+        "{output_text}"
+    );
     assert!(output.stdout.is_empty() && !folder.path().join("coracle-dev").exists());
 }
 

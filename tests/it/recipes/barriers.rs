@@ -177,8 +177,8 @@ impl Barrier {
             if workers.iter().all(JoinHandle::is_finished) {
                 break;
             }
-            let shown = self.nodes[0].get(&self.path).expect(200).await.json();
-            if shown["waiting"].as_u64().is_some_and(|waiting| waiting > 0) {
+            let state = self.nodes[0].get(&self.path).expect(200).await.json();
+            if state["waiting"].as_u64().is_some_and(|waiting| waiting > 0) {
                 let barrier = Arc::clone(self);
                 others.push(tokio::spawn(async move { barrier.pass(&format!("other{n}"), None).await }));
             }
@@ -188,12 +188,12 @@ impl Barrier {
             worker.await.expect("every worker finishes");
         }
         // Release the extra participants that arrived after their generation had already completed.
-        let shown = async || self.nodes[0].get(&self.path).expect(200).await.json()["waiting"].as_u64();
+        let state = async || self.nodes[0].get(&self.path).expect(200).await.json()["waiting"].as_u64();
         for n in 0.. {
             if others.iter().all(JoinHandle::is_finished) {
                 break;
             }
-            if shown().await.is_some_and(|waiting| waiting > 0) {
+            if state().await.is_some_and(|waiting| waiting > 0) {
                 let barrier = Arc::clone(self);
                 others.push(tokio::spawn(async move { barrier.pass(&format!("last{n}"), None).await }));
             }
@@ -318,11 +318,11 @@ fn checker_detects_barrier_violations() {
         History { generations: [(7, first), (8, second)].into(), unknown: vec![at(63, 63).called], broken: 0 }
     };
     assert_eq!(sound().violations(), Vec::<String>::new());
-    let broken = |by: &dyn Fn(&mut History), told: &str| {
+    let broken = |by: &dyn Fn(&mut History), expected_text: &str| {
         let mut history = sound();
         by(&mut history);
         let wrong = history.violations().join("; ");
-        assert!(wrong.contains(told), "{told}: {wrong}");
+        assert!(wrong.contains(expected_text), "{expected_text}: {wrong}");
     };
     let first = |history: &mut History, n: usize, by: &dyn Fn(&mut Passed)| {
         by(&mut history.generations.get_mut(&7).expect("the first")[n]);

@@ -56,9 +56,9 @@ async fn locks_are_granted_in_arrival_order_across_nodes() {
         line.push((session.clone(), wait_for(node, "l", &session), n % 3));
         waiters(&http, "l", n + 1).await;
     }
-    let shown = lock(&http, "l").await;
+    let state = lock(&http, "l").await;
     let order: Vec<&str> =
-        shown["waiters"].as_array().expect("waiters").iter().filter_map(|w| w["session"].as_str()).collect();
+        state["waiters"].as_array().expect("waiters").iter().filter_map(|w| w["session"].as_str()).collect();
     assert_eq!(order, line.iter().map(|(session, ..)| session.as_str()).collect::<Vec<_>>());
     let mut holder = (first, 0);
     for (session, waiting, node) in line {

@@ -138,7 +138,7 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
             }
         })
     };
-    let mut told = Vec::new();
+    let mut received = Vec::new();
     let mut finals = Vec::new();
     let mut kills = 0;
     while finals.len() < usize::try_from(GENERATIONS).expect("few") {
@@ -146,7 +146,7 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
         for job in jobs {
             let message = job.message().clone();
             match message.role {
-                None => told.push((
+                None => received.push((
                     message.generation.expect("one"),
                     message.ordinal.expect("one"),
                     message.deliveries,
@@ -156,7 +156,7 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
             // If the acknowledgement is lost or late, the message is redelivered.
             let _ = job.ack().await;
         }
-        if told.len() > 5 + kills * 12 && kills < 3 {
+        if received.len() > 5 + kills * 12 && kills < 3 {
             kills += 1;
             let leader = cluster.leader().await;
             cluster.nodes[leader].kill9();
@@ -167,9 +167,9 @@ async fn a_generation_is_released_once_and_in_order_while_leaders_are_killed() {
     sending.await.expect("all is sent");
     assert_eq!(kills, 3, "the faults came too late");
     let first: Vec<_> =
-        told.iter().filter(|(_, _, deliveries)| *deliveries == 1).map(|(g, o, _)| (*g, *o)).collect();
+        received.iter().filter(|(_, _, deliveries)| *deliveries == 1).map(|(g, o, _)| (*g, *o)).collect();
     let expected: Vec<_> = (1..=GENERATIONS).flat_map(|g| (0..SIZE).map(move |o| (g, o))).collect();
-    assert_eq!(first, expected, "{told:?}");
+    assert_eq!(first, expected, "{received:?}");
     for (generation, text) in (1..).zip(&finals) {
         let counts: serde_json::Value = serde_json::from_str(text).expect("JSON");
         assert_eq!(counts["generation"], generation, "{finals:?}");

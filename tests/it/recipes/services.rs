@@ -33,10 +33,10 @@ async fn keep(
     stop: Arc<AtomicBool>,
 ) -> Instant {
     while !stop.load(Ordering::Relaxed) {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let call = nodes[node].post(&(path(&id) + "/renew"), "").timeout(Duration::from_secs(1));
         match call.send().await {
-            Ok(reply) if reply.status == 200 => sent = asked,
+            Ok(reply) if reply.status == 200 => sent = requested_at,
             Ok(reply) if matches!(reply.status, 404 | 409 | 410) => {
                 let since = sent.elapsed();
                 assert!(since > TTL, "{id}: {} only {since:?} after the last renewal", reply.text());
@@ -51,7 +51,7 @@ async fn keep(
 
 /// Watches the service with failover between nodes. Returns each instance's states and when they were reported.
 async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> Vec<(Instant, String, String)> {
-    let (mut told, mut after, mut node) = (Vec::new(), None::<u64>, 0);
+    let (mut seen_events, mut after, mut node) = (Vec::new(), None::<u64>, 0);
     while !stop.load(Ordering::Relaxed) {
         node = (node + 1) % nodes.len();
         let from = after.map_or("initial=false".to_owned(), |after| format!("after={after}"));
@@ -63,11 +63,11 @@ async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> Vec<(Instant,
             for event in frame["events"].as_array().into_iter().flatten() {
                 let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
                 let status = event.get("value").map_or("gone".to_owned(), |value| text(&value["status"]));
-                told.push((Instant::now(), text(&event["item"]), status));
+                seen_events.push((Instant::now(), text(&event["item"]), status));
             }
         }
     }
-    told
+    seen_events
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -115,10 +115,10 @@ async fn instances_stay_listed_only_while_renewed() {
     .await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     unwatched.store(true, Ordering::Relaxed);
-    let told = observer.await.expect("an observer");
+    let seen_events = observer.await.expect("an observer");
     for (id, sent) in last {
         let when = |status: &str| {
-            let mut of = told.iter().filter(|(_, who, what)| *who == id && what == status);
+            let mut of = seen_events.iter().filter(|(_, who, what)| *who == id && what == status);
             let (at, ..) = of.next().unwrap_or_else(|| panic!("{id} was never {status}"));
             assert_eq!(of.count(), 0, "{id} was {status} more than once");
             at.duration_since(sent)

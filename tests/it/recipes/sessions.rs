@@ -15,8 +15,8 @@ async fn open(http: &HttpClient, ttl: &str) -> String {
 }
 
 /// Waits until the key is gone, and returns the time.
-async fn gone(http: &HttpClient, key: &str, patience: Duration) -> Instant {
-    wait::until("the key is gone", patience, || async {
+async fn gone(http: &HttpClient, key: &str, time_limit: Duration) -> Instant {
+    wait::until("the key is gone", time_limit, || async {
         let reply = http.get(&format!("/v1/kv/{key}")).send().await?;
         anyhow::ensure!(reply.status == 404, "{reply:?}");
         anyhow::Ok(Instant::now())
@@ -59,15 +59,15 @@ async fn session_expires_on_time_and_atomically() {
         }
     };
     let events = change["events"].as_array().expect("events");
-    let told: Vec<String> =
+    let received: Vec<String> =
         events.iter().map(|event| format!("{} {}", event["family"], event["op"])).collect();
     assert_eq!(
-        told.iter().filter(|told| *told == "\"kv\" \"delete\"").count(),
+        received.iter().filter(|received| *received == "\"kv\" \"delete\"").count(),
         3,
         "not in one revision: {change}"
     );
-    assert!(told.contains(&"\"locks\" \"expired\"".to_owned()), "{change}");
-    assert!(told.contains(&"\"sessions\" \"expired\"".to_owned()), "{change}");
+    assert!(received.contains(&"\"locks\" \"expired\"".to_owned()), "{change}");
+    assert!(received.contains(&"\"sessions\" \"expired\"".to_owned()), "{change}");
     for node in &cluster.nodes {
         node.http()
             .post(&format!("/v1/sessions/{session}/renew"), "")
@@ -151,9 +151,9 @@ async fn closing_releases_everything_in_one_revision() {
     let waiting =
         http.post(&format!("/v1/locks/l/acquire?session={next}&wait=0&keep=true"), "").expect(202).await;
     assert_eq!(waiting.number("position"), 1);
-    let shown = http.get(&format!("/v1/sessions/{session}")).expect(200).await.json();
-    assert_eq!(shown["keys"], json!(["a", "b"]), "{shown}");
-    assert_eq!(shown["holds"][0]["name"], "l", "{shown}");
+    let info = http.get(&format!("/v1/sessions/{session}")).expect(200).await.json();
+    assert_eq!(info["keys"], json!(["a", "b"]), "{info}");
+    assert_eq!(info["holds"][0]["name"], "l", "{info}");
     // A key that a later put detaches from the session survives.
     http.put("/v1/kv/b", "mine").expect(200).await;
     let closed = http.delete(&format!("/v1/sessions/{session}")).expect(200).await;

@@ -31,11 +31,11 @@ async fn keep(
     stop: Arc<AtomicBool>,
 ) -> Kept {
     while !stop.load(Ordering::Relaxed) {
-        let asked = Instant::now();
+        let requested_at = Instant::now();
         let call =
             nodes[node].post(&format!("/v1/sessions/{session}/renew"), "").timeout(Duration::from_secs(1));
         match call.send().await {
-            Ok(reply) if reply.status == 200 => sent = asked,
+            Ok(reply) if reply.status == 200 => sent = requested_at,
             Ok(reply) if reply.status == 410 => return Kept { session, sent, told: Some(Instant::now()) },
             _ => node = (node + 1) % nodes.len(),
         }

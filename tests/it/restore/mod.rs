@@ -24,9 +24,9 @@ fn coracle<S: AsRef<OsStr>>(arguments: impl IntoIterator<Item = S>) -> Output {
 
 /// What a command that went well has printed: its result, and what it says beside that.
 fn result(output: &Output) -> (Value, String) {
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(output.status.success(), "{said}");
-    (serde_json::from_slice(&output.stdout).unwrap(), said)
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(output.status.success(), "{stderr}");
+    (serde_json::from_slice(&output.stdout).unwrap(), stderr)
 }
 
 fn refusal(output: &Output) -> String {

@@ -97,24 +97,24 @@ pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
 
 async fn opens_whole(release: Release, life: &str) {
     let folder = tempfile::tempdir().expect("a folder");
-    let told = recorded(release, life);
-    let mut node = node_for(&told, folder.path());
+    let expected = recorded(release, life);
+    let mut node = node_for(&expected, folder.path());
     unpack(&fs::read(fixture(release, &format!("{life}.lz4"))).expect("a fixture"), node.data());
     for start in ["first", "second"] {
         node.restart().await;
-        for (path, was) in told["answers"].as_object().expect("answers by path") {
+        for (path, was) in expected["answers"].as_object().expect("answers by path") {
             let is = query(&node, path).await;
             assert_eq!(missing(was, &is, path), None, "{life}, {start} start");
         }
         // Compare hashes only if no timer has changed the state since the recording.
         let hash = node.http().get("/v1/maintenance/hash").expect(200).await.json();
-        if hash["revision"] == told["hash"]["revision"] {
-            assert_eq!(hash["hash"], told["hash"]["hash"], "{life}, {start} start");
+        if hash["revision"] == expected["hash"]["revision"] {
+            assert_eq!(hash["hash"], expected["hash"]["hash"], "{life}, {start} start");
         }
         // The data is still usable: the holder releases the lock, and the waiter gets it.
         if start == "first" {
             let deploy = |wanted: &str| {
-                let locks = told["answers"].as_object().expect("answers");
+                let locks = expected["answers"].as_object().expect("answers");
                 let all = locks.iter().find(|(path, _)| path.starts_with("/v1/locks?")).expect("locks").1;
                 let lock =
                     all["items"].as_array().expect("items").iter().find(|lock| lock["name"] == "deploy");
@@ -125,7 +125,7 @@ async fn opens_whole(release: Release, life: &str) {
             let lock = node.http().get("/v1/locks/deploy").expect(200).await.json();
             assert_eq!(lock["holders"][0]["session"], *bob, "{lock}");
         }
-        if start == "second" && told["admin_token"].is_string() {
+        if start == "second" && expected["admin_token"].is_string() {
             credentials_work(&node).await;
         }
         node.terminate().await;
@@ -175,17 +175,17 @@ async fn a_backup_of_0_1_1_is_verified_and_restored() {
         "/v1/topics/orders.paid/messages?",
         "/v1/topics/settings/messages?",
     ];
-    let (told, backup) = (recorded(Release::V0_1_1, "stopped"), fixture(Release::V0_1_1, "backup.snap"));
+    let (expected, backup) = (recorded(Release::V0_1_1, "stopped"), fixture(Release::V0_1_1, "backup.snap"));
     // This loads every row, and reports the state hash and the records of each resource type.
     let verified = snapshot("verify", &backup, &[]);
-    assert_eq!(missing(&told["backup"], &verified, "verify"), None);
-    assert_eq!(verified["state_hash"], told["hash"]["hash"]);
+    assert_eq!(missing(&expected["backup"], &verified, "verify"), None);
+    assert_eq!(verified["state_hash"], expected["hash"]["hash"]);
 
     let folder = tempfile::tempdir().expect("a folder");
-    let mut node = node_for(&told, folder.path());
+    let mut node = node_for(&expected, folder.path());
     snapshot("restore", &backup, &["--name", &node.name, "--data", node.data().to_str().expect("UTF-8")]);
     node.restart().await;
-    let answers = told["answers"].as_object().expect("answers by request");
+    let answers = expected["answers"].as_object().expect("answers by request");
     let answer = |start: &str| answers.iter().find(|(path, _)| path.starts_with(start)).expect(start);
     for (path, was) in UNCHANGED.map(answer) {
         let items = was["items"].as_array().expect("items").iter();

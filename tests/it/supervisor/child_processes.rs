@@ -9,24 +9,24 @@ const LEAVE: &str = "(trap '' TERM; exec ./step) & until [ -s step.pid ]; do sle
 
 #[tokio::test]
 async fn a_command_that_exits_by_itself_may_leave_processes() {
-    let scene = Scene::new().await;
-    scene.script("leave", LEAVE);
-    scene.run("coracle queue send q x").await;
+    let fixture = Scene::new().await;
+    fixture.script("leave", LEAVE);
+    fixture.run("coracle queue send q x").await;
     let mut steps = Vec::new();
     for verb in ["lock x", "queue work q --once", "service register web --port 80"] {
-        let (mut supervisor, step) = scene.start_job(&format!("coracle {verb} -- ./leave 'exit 7'")).await;
+        let (mut supervisor, step) = fixture.start_job(&format!("coracle {verb} -- ./leave 'exit 7'")).await;
         assert_eq!(supervisor.code().await, Some(7), "{verb}");
         steps.push(step);
     }
-    let (_watch, step) = scene.start_job("coracle service watch web -- ./leave false").await;
-    scene.has("said", "the command failed").await;
+    let (_watch, step) = fixture.start_job("coracle service watch web -- ./leave false").await;
+    fixture.has("said", "the command failed").await;
     assert!(!steps.into_iter().chain([step]).any(is_gone));
 }
 
 #[tokio::test]
 async fn a_command_that_is_killed_or_stopped_or_has_lost_leaves_nothing() {
-    let scene = Scene::new().await;
-    scene.script("leave", LEAVE);
+    let fixture = Scene::new().await;
+    fixture.script("leave", LEAVE);
     for (end, code) in [
         ("kill $$", 143),
         ("exit 137", 137),
@@ -35,29 +35,29 @@ async fn a_command_that_is_killed_or_stopped_or_has_lost_leaves_nothing() {
         ("coracle lock break x --reason test", 125),
     ] {
         let line = format!("coracle lock x --ttl 10m --grace 100ms -- ./leave '{end}'");
-        let (mut lock, step) = scene.start_job(&line).await;
+        let (mut lock, step) = fixture.start_job(&line).await;
         assert_eq!(lock.code().await, Some(code), "{end}");
         gone(step).await;
     }
-    scene.run("coracle queue send q x").await;
-    let (_worker, step) = scene.start_job("coracle queue work q --once -- ./leave 'coracle queue nack q $CORACLE_RECEIPT && coracle queue receive q --wait 1m'").await;
+    fixture.run("coracle queue send q x").await;
+    let (_worker, step) = fixture.start_job("coracle queue work q --once -- ./leave 'coracle queue nack q $CORACLE_RECEIPT && coracle queue receive q --wait 1m'").await;
     gone(step).await;
 }
 
 /// `timeout` creates its own process group.
 #[tokio::test]
 async fn child_outside_the_process_group_is_killed_but_a_daemon_survives() {
-    let scene = Scene::new().await;
-    scene.script("daemon", "echo $$ >daemon.pid; while [ -e step ]; do sleep 0.05; done");
-    scene.script("job", "echo $$ >job.pid; rm -f daemon.pid; setsid ./daemon & timeout 600 ./step; exit");
+    let fixture = Scene::new().await;
+    fixture.script("daemon", "echo $$ >daemon.pid; while [ -e step ]; do sleep 0.05; done");
+    fixture.script("job", "echo $$ >job.pid; rm -f daemon.pid; setsid ./daemon & timeout 600 ./step; exit");
     for end in ["broken", "stopped", "supervisor", "command"] {
-        let (lock, step) = scene.start_job(&format!("coracle lock {end} --ttl 5s -- ./job")).await;
-        let daemon = scene.pid("daemon.pid").await;
+        let (lock, step) = fixture.start_job(&format!("coracle lock {end} --ttl 5s -- ./job")).await;
+        let daemon = fixture.pid("daemon.pid").await;
         match end {
-            "broken" => scene.run("coracle lock break broken --reason test").await,
+            "broken" => fixture.run("coracle lock break broken --reason test").await,
             "stopped" => lock.signal(Signal::TERM),
             "supervisor" => lock.signal(Signal::KILL),
-            _ => send(scene.pid("job.pid").await, Signal::KILL),
+            _ => send(fixture.pid("job.pid").await, Signal::KILL),
         }
         gone(step).await;
         assert!(!is_gone(daemon), "{end}");

@@ -9,12 +9,12 @@ use super::fixture::{Process, Scene, children, eventually, parent, send, status}
 const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mount-proc";
 
 async fn scene() -> Option<Scene> {
-    let scene = Scene::new().await;
-    if scene.start(&format!("{CONTAINER} true")).code().await != Some(0) {
-        skip::missing(&format!("user and PID namespaces ({})", scene.read("said").trim()));
+    let fixture = Scene::new().await;
+    if fixture.start(&format!("{CONTAINER} true")).code().await != Some(0) {
+        skip::missing(&format!("user and PID namespaces ({})", fixture.read("said").trim()));
         return None;
     }
-    Some(scene)
+    Some(fixture)
 }
 
 /// Returns the container's first process once it blocks or catches SIGTERM. The kernel drops earlier signals.
@@ -30,21 +30,21 @@ async fn first(container: &Process) -> i32 {
 
 #[tokio::test]
 async fn the_first_process_can_be_stopped() {
-    let Some(scene) = scene().await else { return };
+    let Some(fixture) = fixture().await else { return };
     for (verb, signal, code) in [
         ("kv watch a", Signal::INT, 130),
         ("events", Signal::TERM, 143),
         ("queue receive q --wait 5m", Signal::TERM, 143),
         ("service watch web", Signal::TERM, 143),
     ] {
-        let mut container = scene.start(&format!("{CONTAINER} coracle {verb}"));
+        let mut container = fixture.start(&format!("{CONTAINER} coracle {verb}"));
         send(first(&container).await, signal);
         assert_eq!(container.code().await, Some(code), "{verb}");
     }
 
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let node = Node::new("n2", scene.cluster.folder());
-    let mut container = scene.start(&format!(
+    let node = Node::new("n2", fixture.cluster.folder());
+    let mut container = fixture.start(&format!(
         "{CONTAINER} coracle serve --data n2 --listen {} --peer-listen {} --join http://{}",
         node.address(),
         node.peer_address(),
@@ -57,14 +57,15 @@ async fn the_first_process_can_be_stopped() {
 
 #[tokio::test]
 async fn the_first_process_collects_orphans() {
-    let Some(scene) = scene().await else { return };
-    scene.run("coracle queue send q x").await;
-    scene.script("daemon", "setsid ./step & until [ -s step.pid ]; do sleep 0.05; done");
-    let (mut container, _) = scene.start_job(&format!("{CONTAINER} coracle queue work q -- ./daemon")).await;
+    let Some(fixture) = fixture().await else { return };
+    fixture.run("coracle queue send q x").await;
+    fixture.script("daemon", "setsid ./step & until [ -s step.pid ]; do sleep 0.05; done");
+    let (mut container, _) =
+        fixture.start_job(&format!("{CONTAINER} coracle queue work q -- ./daemon")).await;
     let worker = first(&container).await;
-    scene.queue_has("length", 0).await;
+    fixture.queue_has("length", 0).await;
     let orphan = *children(worker).first().expect("a process that left the group survives");
-    scene.run("touch go").await;
+    fixture.run("touch go").await;
     eventually("no zombie is left", || parent(orphan).is_none()).await;
     send(worker, Signal::TERM);
     assert_eq!(container.code().await, Some(0));
@@ -72,9 +73,9 @@ async fn the_first_process_collects_orphans() {
 
 #[tokio::test]
 async fn a_command_runs_without_proc_and_without_a_shell() {
-    let Some(scene) = scene().await else { return };
-    scene.script("bare", "mount -t tmpfs none /proc && exec coracle lock x --ttl 5m -- sh -c 'exit 7'");
-    assert_eq!(scene.start(&format!("{CONTAINER} ./bare")).code().await, Some(7));
-    scene.script("bare", "mount --bind /dev/null /bin/sh && exec coracle lock x --wait 0 -- sleep 0.2");
-    scene.run(&format!("{CONTAINER} ./bare")).await;
+    let Some(fixture) = fixture().await else { return };
+    fixture.script("bare", "mount -t tmpfs none /proc && exec coracle lock x --ttl 5m -- sh -c 'exit 7'");
+    assert_eq!(fixture.start(&format!("{CONTAINER} ./bare")).code().await, Some(7));
+    fixture.script("bare", "mount --bind /dev/null /bin/sh && exec coracle lock x --wait 0 -- sleep 0.2");
+    fixture.run(&format!("{CONTAINER} ./bare")).await;
 }

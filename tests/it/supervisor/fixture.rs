@@ -21,12 +21,12 @@ pub struct Scene {
 
 impl Scene {
     pub async fn new() -> Self {
-        let scene = Self { cluster: Cluster::start(1).await };
+        let fixture = Self { cluster: Cluster::start(1).await };
         let program = program::path().canonicalize().expect("the program");
-        std::os::unix::fs::symlink(program, scene.path("coracle")).expect("a link");
-        scene.script("job", JOB);
-        scene.script("step", STEP);
-        scene
+        std::os::unix::fs::symlink(program, fixture.path("coracle")).expect("a link");
+        fixture.script("job", JOB);
+        fixture.script("step", STEP);
+        fixture
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

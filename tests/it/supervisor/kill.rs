@@ -6,15 +6,15 @@ use super::fixture::{Scene, children, gone, namesakes, send};
 
 #[tokio::test]
 async fn kill_9_of_any_process_ends_the_whole_group() {
-    let scene = Scene::new().await;
+    let fixture = Scene::new().await;
     for victim in ["supervisor", "command", "watchdog", "witness", "namesakes"] {
-        scene.run(&format!("coracle queue send {victim} x")).await;
-        scene.run(&format!("coracle semaphore limit {victim} 1")).await;
+        fixture.run(&format!("coracle queue send {victim} x")).await;
+        fixture.run(&format!("coracle semaphore limit {victim} 1")).await;
         for verb in
             ["lock", "elect", "semaphore", "queue work --once", "service register --port 80", "service watch"]
         {
-            let (supervisor, step) = scene.start_job(&format!("coracle {verb} {victim} -- ./job")).await;
-            let command = scene.pid("job.pid").await;
+            let (supervisor, step) = fixture.start_job(&format!("coracle {verb} {victim} -- ./job")).await;
+            let command = fixture.pid("job.pid").await;
             let children = children(supervisor.pid());
             assert!(children.contains(&command), "{verb}: the command is a direct child");
             let namesakes = namesakes(supervisor.pid());

@@ -9,11 +9,11 @@ use super::fixture::{Process, Scene, children, eventually, gone, is_gone, is_sto
 
 #[tokio::test]
 async fn the_command_of_a_stopped_supervisor_is_killed() {
-    let scene = Scene::new().await;
-    scene.run("coracle queue send q x").await;
-    let (mut lock, first) = scene.start_job("coracle lock x --ttl 3s -- ./job").await;
+    let fixture = Scene::new().await;
+    fixture.run("coracle queue send q x").await;
+    let (mut lock, first) = fixture.start_job("coracle lock x --ttl 3s -- ./job").await;
     lock.signal(Signal::STOP);
-    let (worker, second) = scene.start_job("coracle queue work q --visibility 3s -- ./job").await;
+    let (worker, second) = fixture.start_job("coracle queue work q --visibility 3s -- ./job").await;
     worker.signal(Signal::STOP);
     gone(first).await;
     gone(second).await;
@@ -23,11 +23,12 @@ async fn the_command_of_a_stopped_supervisor_is_killed() {
 
 #[tokio::test]
 async fn a_closed_standard_error_does_not_save_the_command() {
-    let scene = Scene::new().await;
-    let mut lock = Process::of(scene.command("exec coracle lock x --ttl 3s -- ./job").stderr(Stdio::piped()));
+    let fixture = Scene::new().await;
+    let mut lock =
+        Process::of(fixture.command("exec coracle lock x --ttl 3s -- ./job").stderr(Stdio::piped()));
     lock.0.stderr = None;
-    let step = scene.pid("step.pid").await;
-    scene.run("coracle lock break x --reason test").await;
+    let step = fixture.pid("step.pid").await;
+    fixture.run("coracle lock break x --reason test").await;
     assert_eq!(lock.code().await, Some(125));
     assert!(is_gone(step));
 }
@@ -35,19 +36,19 @@ async fn a_closed_standard_error_does_not_save_the_command() {
 /// The command exits long before the next renewal could reveal the loss.
 #[tokio::test]
 async fn a_broken_lock_never_ends_with_0() {
-    let scene = Scene::new().await;
-    let mut lock = scene.start("coracle lock x --ttl 10m -- coracle lock break x --reason test");
+    let fixture = Scene::new().await;
+    let mut lock = fixture.start("coracle lock x --ttl 10m -- coracle lock break x --reason test");
     assert_eq!(lock.code().await, Some(125));
 }
 
 #[tokio::test]
 async fn a_command_that_ends_in_time_keeps_its_code_while_no_node_answers() {
-    let mut scene = Scene::new().await;
-    let (mut long, _) = scene.start_job("coracle lock x --ttl 10m --timeout 2s -- ./job").await;
-    let (mut short, _) = scene.start_job("coracle lock y --ttl 3s -- ./job").await;
-    scene.cluster.nodes[0].kill9();
+    let mut fixture = Scene::new().await;
+    let (mut long, _) = fixture.start_job("coracle lock x --ttl 10m --timeout 2s -- ./job").await;
+    let (mut short, _) = fixture.start_job("coracle lock y --ttl 3s -- ./job").await;
+    fixture.cluster.nodes[0].kill9();
     assert_eq!(short.code().await, Some(125));
-    scene.run("touch go").await;
+    fixture.run("touch go").await;
     assert_eq!(long.code().await, Some(0));
 }
 
@@ -55,21 +56,21 @@ async fn a_command_that_ends_in_time_keeps_its_code_while_no_node_answers() {
 /// running, and later get SIGTERM as if the claim were still valid.
 #[tokio::test]
 async fn a_machine_that_slept_kills_the_command_when_it_wakes() {
-    let mut scene = Scene::new().await;
-    std::fs::write(scene.path("clock.c"), include_str!("held_clock.c")).expect("written");
-    scene.run("cc -shared -fPIC -o clock.so clock.c").await;
+    let mut fixture = Scene::new().await;
+    std::fs::write(fixture.path("clock.c"), include_str!("held_clock.c")).expect("written");
+    fixture.run("cc -shared -fPIC -o clock.so clock.c").await;
     let (mut lock, step) =
-        scene.start_job("env LD_PRELOAD=./clock.so coracle lock x --ttl 4s -- ./job").await;
+        fixture.start_job("env LD_PRELOAD=./clock.so coracle lock x --ttl 4s -- ./job").await;
     for pid in [vec![lock.pid()], children(lock.pid())].concat() {
         send(pid, Signal::STOP);
         eventually("it sleeps", || is_stopped(pid)).await;
     }
     let asleep = Instant::now();
-    scene.run("coracle lock x -- true").await;
-    scene.cluster.nodes[0].kill9();
-    scene.run(&format!("truncate -s {} slept", asleep.elapsed().as_millis())).await;
+    fixture.run("coracle lock x -- true").await;
+    fixture.cluster.nodes[0].kill9();
+    fixture.run(&format!("truncate -s {} slept", asleep.elapsed().as_millis())).await;
     lock.signal(Signal::CONT);
     assert_eq!(lock.code().await, Some(125));
     assert!(is_gone(step));
-    assert!(!scene.read("said").contains("the claim is about to expire"));
+    assert!(!fixture.read("said").contains("the claim is about to expire"));
 }

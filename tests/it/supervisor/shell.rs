@@ -22,8 +22,8 @@ pub struct Shell {
 
 impl Shell {
     /// Reports a skipped test and returns `None` if a tool is missing.
-    pub async fn open(scene: &Scene) -> Option<Self> {
-        if scene.start("setsid --wait bash -c true").code().await != Some(0) {
+    pub async fn open(fixture: &Scene) -> Option<Self> {
+        if fixture.start("setsid --wait bash -c true").code().await != Some(0) {
             skip::missing("bash and setsid");
             return None;
         }
@@ -32,7 +32,7 @@ impl Shell {
         unlockpt(&terminal).expect("unlocked");
         fcntl_setfl(&terminal, OFlags::NONBLOCK).expect("not blocking");
         let mut bash =
-            scene.command("exec setsid --ctty env PS1=prompt: bash --norc --noediting -i -b >&0 2>&0");
+            fixture.command("exec setsid --ctty env PS1=prompt: bash --norc --noediting -i -b >&0 2>&0");
         bash.env("HISTFILE", "").env("LC_ALL", "C");
         bash.stdin(ioctl_tiocgptpeer(&terminal, flags).expect("its other end"));
         let mut shell = Self {

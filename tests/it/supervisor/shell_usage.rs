@@ -4,10 +4,10 @@ use super::fixture::Scene;
 use super::shell::Shell;
 
 /// Runs shell lines in order. Each must succeed and print the expected text.
-fn prints(scene: &Scene, lines: &[(&str, &str)]) {
+fn prints(fixture: &Scene, lines: &[(&str, &str)]) {
     for (line, expected) in lines {
         let script = format!("set -e; c() {{ coracle \"$@\"; }}; quiet() {{ c \"$@\" >/dev/null; }}; {line}");
-        let output = scene.command(&script).output().expect("a shell");
+        let output = fixture.command(&script).output().expect("a shell");
         assert!(output.status.success(), "{line}: {output:?}");
         assert_eq!(String::from_utf8_lossy(&output.stdout), *expected, "{line}: {output:?}");
     }
@@ -41,12 +41,12 @@ async fn omitted_settings_are_kept() {
 
 #[tokio::test]
 async fn values_round_trip_unchanged() {
-    let scene = Scene::new().await;
+    let fixture = Scene::new().await;
     let txn = "\u{feff}{\"then\":[{\"op\":\"get\",\"key\":\"k\"}]}\r\n";
     let utf16: Vec<u8> = txn.encode_utf16().flat_map(u16::to_le_bytes).collect();
-    std::fs::write(scene.path("txn"), utf16).unwrap();
+    std::fs::write(fixture.path("txn"), utf16).unwrap();
     prints(
-        &scene,
+        &fixture,
         &[
             ("quiet kv put k '-h db1'; c kv get k", "-h db1"),
             ("c kv ls --prefix k --values -o raw", "k\t-h db1\n"),
@@ -62,26 +62,26 @@ async fn values_round_trip_unchanged() {
             ("u=$CORACLE_URL; unset CORACLE_URL; [ $(c -u $u lock l -- printenv CORACLE_URL) = $u ]", ""),
         ],
     );
-    let Some(mut shell) = Shell::open(&scene).await else { return };
+    let Some(mut shell) = Shell::open(&fixture).await else { return };
     shell.keys("coracle kv get k; echo next\n");
     shell.shows("db1\r\nnext").await;
 }
 
 #[tokio::test]
 async fn a_watch_begins_with_the_state() {
-    let scene = Scene::new().await;
-    scene.script("tell", r#"echo "$CORACLE_KV_KEY $CORACLE_KV_EXISTS $(cat)""#);
-    let _key = scene.start("coracle kv watch a/k -- ./tell >key");
-    scene.has("key", "a/k false \n").await;
-    scene.run("coracle kv put a/k blue").await;
-    let _prefix = scene.start("coracle kv watch --prefix a/ -- cat >prefix");
-    let _plain = scene.start("coracle kv watch -- a/k >plain");
+    let fixture = Scene::new().await;
+    fixture.script("tell", r#"echo "$CORACLE_KV_KEY $CORACLE_KV_EXISTS $(cat)""#);
+    let _key = fixture.start("coracle kv watch a/k -- ./tell >key");
+    fixture.has("key", "a/k false \n").await;
+    fixture.run("coracle kv put a/k blue").await;
+    let _prefix = fixture.start("coracle kv watch --prefix a/ -- cat >prefix");
+    let _plain = fixture.start("coracle kv watch -- a/k >plain");
     for file in ["key", "prefix", "plain"] {
-        scene.has(file, "blue").await;
+        fixture.has(file, "blue").await;
     }
-    scene.run("coracle kv del a/k").await;
-    scene.has("key", "a/k false \na/k true blue\na/k false \n").await;
-    scene.has("prefix", "]\n[]\n").await;
+    fixture.run("coracle kv del a/k").await;
+    fixture.has("key", "a/k false \na/k true blue\na/k false \n").await;
+    fixture.has("prefix", "]\n[]\n").await;
 }
 
 #[tokio::test]
@@ -121,12 +121,12 @@ async fn a_pasted_curl_of_several_calls_does_the_same() {
 
 #[tokio::test]
 async fn a_pasted_curl_does_the_same() {
-    let scene = Scene::new().await;
+    let fixture = Scene::new().await;
     let all: Vec<u8> = (0..=255).collect();
     for value in [&b"@text"[..], b"", b"-it's 100%\\n\r\n", &all, &vec![b'x'; 200_000]] {
-        std::fs::write(scene.path("value"), value).unwrap();
+        std::fs::write(fixture.path("value"), value).unwrap();
         prints(
-            &scene,
+            &fixture,
             &[
                 ("c kv put a --curl <value | sh >out; c kv get a | cmp - value", ""),
                 ("c kv put b --curl -f value | sh >out; c kv get b | cmp - value", ""),
@@ -134,15 +134,15 @@ async fn a_pasted_curl_does_the_same() {
         );
     }
     prints(
-        &scene,
+        &fixture,
         &[
             ("quiet queue send q m; c queue receive q --ack --wait 5m --curl >line; sh line >out", ""),
             ("grep -c wait=5m line; grep -c '\"m\"' out", "1\n1\n"),
         ],
     );
-    assert_eq!(scene.queue("in_flight").await, 0);
+    assert_eq!(fixture.queue("in_flight").await, 0);
     let mut held = Vec::new();
-    for (line, look) in [
+    for (line, read_command) in [
         ("lock l --owner ann -- touch ran", "lock show l"),
         ("semaphore s --limit 2 --owner ann --wait 1m", "semaphore show s"),
         ("elect e --value ann", "election show e"),
@@ -150,12 +150,12 @@ async fn a_pasted_curl_does_the_same() {
         ("service register w --address ann.example", "service show w"),
         ("session new --hold --name ann", "session ls"),
     ] {
-        prints(&scene, &[(&format!("printf 'exec ' >line; c --curl {line} >>line"), "")]);
+        prints(&fixture, &[(&format!("printf 'exec ' >line; c --curl {line} >>line"), "")]);
         let frames = format!("frames{}", held.len());
-        held.push(scene.start(&format!("sh line >{frames}")));
-        scene.has(&frames, "valid_for").await;
-        prints(&scene, &[(&format!("c {look} | grep -q '\"ann'"), "")]);
+        held.push(fixture.start(&format!("sh line >{frames}")));
+        fixture.has(&frames, "valid_for").await;
+        prints(&fixture, &[(&format!("c {read_command} | grep -q '\"ann'"), "")]);
     }
-    prints(&scene, &[("c lock l --wait 50ms --curl | sh | grep -c lost", "1\n")]);
-    assert!(!scene.path("ran").exists());
+    prints(&fixture, &[("c lock l --wait 50ms --curl | sh | grep -c lost", "1\n")]);
+    assert!(!fixture.path("ran").exists());
 }

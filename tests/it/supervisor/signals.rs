@@ -15,19 +15,19 @@ const SERVER: &str = "trap 'echo term >>got' TERM; trap 'echo usr1 >>got' USR1; 
 #[tokio::test]
 async fn sigterm_is_delivered_once_whichever_process_gets_it() {
     let once = async |verb: &str, to_all: bool| {
-        let scene = Scene::new().await;
-        scene.script("server", SERVER);
-        let (mut supervisor, _) = scene.start_job(&format!("coracle {verb} -- ./server")).await;
+        let fixture = Scene::new().await;
+        fixture.script("server", SERVER);
+        let (mut supervisor, _) = fixture.start_job(&format!("coracle {verb} -- ./server")).await;
         if to_all {
             for child in children(supervisor.pid()) {
                 send(child, Signal::TERM);
             }
             // Wait for the first signal, or the kernel might merge the two.
-            scene.has("got", "term").await;
+            fixture.has("got", "term").await;
         }
         supervisor.signal(Signal::TERM);
         assert_eq!(supervisor.code().await, Some(0));
-        assert_eq!(scene.read("got"), "term\n", "{verb} {to_all}");
+        assert_eq!(fixture.read("got"), "term\n", "{verb} {to_all}");
     };
     for verb in ["lock x", "service register web --port 80"] {
         tokio::join!(once(verb, true), once(verb, false));
@@ -36,8 +36,8 @@ async fn sigterm_is_delivered_once_whichever_process_gets_it() {
 
 #[tokio::test]
 async fn sigterm_to_all_coracle_processes_reaches_the_command() {
-    let scene = Scene::new().await;
-    let (mut lock, _) = scene.start_job("coracle lock x -- ./job").await;
+    let fixture = Scene::new().await;
+    let (mut lock, _) = fixture.start_job("coracle lock x -- ./job").await;
     for pid in namesakes(lock.pid()) {
         send(pid, Signal::TERM);
     }
@@ -46,51 +46,51 @@ async fn sigterm_to_all_coracle_processes_reaches_the_command() {
 
 #[tokio::test]
 async fn the_end_of_a_command_is_seen_however_sigchld_was_inherited() {
-    let scene = Scene::new().await;
+    let fixture = Scene::new().await;
     for how in ["block", "ignore"] {
-        scene.run(&format!("env --{how}-signal=CHLD coracle lock x -- true")).await;
+        fixture.run(&format!("env --{how}-signal=CHLD coracle lock x -- true")).await;
     }
 }
 
 #[tokio::test]
 async fn nohup_keeps_the_hangup_away() {
-    let scene = Scene::new().await;
-    scene.script("server", SERVER);
-    let (lock, _) = scene.start_job("nohup coracle lock x -- ./server").await;
+    let fixture = Scene::new().await;
+    fixture.script("server", SERVER);
+    let (lock, _) = fixture.start_job("nohup coracle lock x -- ./server").await;
     for pid in [vec![lock.pid()], children(lock.pid())].concat() {
         send(pid, Signal::HUP);
     }
     lock.signal(Signal::USR1);
-    scene.has("got", "usr1").await;
+    fixture.has("got", "usr1").await;
 
-    scene.run("coracle queue send q x").await;
-    let (worker, _) = scene.start_job("nohup coracle queue work q -- ./job").await;
+    fixture.run("coracle queue send q x").await;
+    let (worker, _) = fixture.start_job("nohup coracle queue work q -- ./job").await;
     worker.signal(Signal::HUP);
-    scene.run("coracle queue send q y").await;
-    scene.run("touch go").await;
-    scene.queue_has("length", 0).await;
+    fixture.run("coracle queue send q y").await;
+    fixture.run("touch go").await;
+    fixture.queue_has("length", 0).await;
 }
 
 /// A script starts `coracle … &` with SIGINT ignored.
 #[tokio::test]
 async fn an_ignored_sigint_stays_ignored() {
-    let scene = Scene::new().await;
-    scene.script("server", SERVER);
+    let fixture = Scene::new().await;
+    fixture.script("server", SERVER);
     let (mut leader, server) =
-        scene.start_job("env --ignore-signal=INT,QUIT coracle elect x -- ./server").await;
+        fixture.start_job("env --ignore-signal=INT,QUIT coracle elect x -- ./server").await;
     for signal in [Signal::INT, Signal::QUIT] {
         leader.signal(signal);
         send(server, signal);
     }
     leader.signal(Signal::TERM);
     assert_eq!(leader.code().await, Some(0));
-    assert_eq!(scene.read("got"), "term\n");
+    assert_eq!(fixture.read("got"), "term\n");
 }
 
 #[tokio::test]
 async fn a_watch_ends_its_command_and_then_itself() {
-    let scene = Scene::new().await;
-    let (mut watch, step) = scene.start_job("coracle service watch web -- ./job").await;
+    let fixture = Scene::new().await;
+    let (mut watch, step) = fixture.start_job("coracle service watch web -- ./job").await;
     watch.signal(Signal::TERM);
     assert_eq!(watch.status().await.signal(), Some(15));
     assert!(is_gone(step));

@@ -8,20 +8,20 @@ use super::fixture::{Scene, children, gone, is_gone, send};
 
 /// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
 async fn scene() -> Scene {
-    let scene = Scene::new().await;
-    scene.cluster.nodes[0].http().put("/v1/queues/q", r#"{"max_deliveries":1}"#).expect(201).await;
-    scene.run("coracle queue send q x").await;
-    scene
+    let fixture = Scene::new().await;
+    fixture.cluster.nodes[0].http().put("/v1/queues/q", r#"{"max_deliveries":1}"#).expect(201).await;
+    fixture.run("coracle queue send q x").await;
+    fixture
 }
 
 #[tokio::test]
 async fn a_restart_is_no_failure_of_the_message() {
-    let scene = scene().await;
-    scene.script("trapping", "trap 'exit 1' TERM; ./job & wait");
-    scene.script("deaf", "trap '' TERM; ./job");
+    let fixture = fixture().await;
+    fixture.script("trapping", "trap 'exit 1' TERM; ./job & wait");
+    fixture.script("deaf", "trap '' TERM; ./job");
     for (job, to) in [("job", "worker"), ("job", "unit"), ("trapping", "job first"), ("deaf", "worker")] {
         let (mut worker, step) =
-            scene.start_job(&format!("coracle queue work q --grace 300ms -- ./{job}")).await;
+            fixture.start_job(&format!("coracle queue work q --grace 300ms -- ./{job}")).await;
         if to == "job first" {
             for pid in children(worker.pid()).into_iter().rev().chain([step]) {
                 send(pid, Signal::TERM);
@@ -35,135 +35,135 @@ async fn a_restart_is_no_failure_of_the_message() {
         }
         assert_eq!(worker.code().await, Some(0), "{job} {to}");
         assert!(is_gone(step));
-        assert_eq!((scene.queue("ready").await, scene.queue("dead").await), (1, 0), "{job} {to}");
+        assert_eq!((fixture.queue("ready").await, fixture.queue("dead").await), (1, 0), "{job} {to}");
     }
-    assert_eq!(scene.start("coracle queue work q --once -- sh -c 'exit 7'").code().await, Some(7));
-    assert_eq!(scene.queue("dead").await, 1, "a failure of the command itself is counted");
+    assert_eq!(fixture.start("coracle queue work q --once -- sh -c 'exit 7'").code().await, Some(7));
+    assert_eq!(fixture.queue("dead").await, 1, "a failure of the command itself is counted");
 }
 
 #[tokio::test]
 async fn a_job_that_finishes_after_sigterm_is_acknowledged() {
-    let scene = scene().await;
-    scene.script("finishing", "trap 'exit 0' TERM; ./job & wait");
-    let (mut worker, _) = scene.start_job("coracle queue work q -- ./finishing").await;
+    let fixture = fixture().await;
+    fixture.script("finishing", "trap 'exit 0' TERM; ./job & wait");
+    let (mut worker, _) = fixture.start_job("coracle queue work q -- ./finishing").await;
     worker.signal(Signal::TERM);
     assert_eq!(worker.code().await, Some(0));
-    assert_eq!((scene.queue("length").await, scene.queue("dead").await), (0, 0));
+    assert_eq!((fixture.queue("length").await, fixture.queue("dead").await), (0, 0));
 }
 
 #[tokio::test]
 async fn ctrl_c_waits_and_a_second_signal_kills() {
-    let scene = scene().await;
-    let (mut worker, step) = scene.start_job("coracle queue work q -- ./job").await;
+    let fixture = fixture().await;
+    let (mut worker, step) = fixture.start_job("coracle queue work q -- ./job").await;
     worker.signal(Signal::INT);
     worker.signal(Signal::TERM);
     assert_eq!(worker.code().await, Some(130));
     assert!(is_gone(step));
 
-    let (mut worker, _) = scene.start_job("coracle queue work q -- ./job").await;
+    let (mut worker, _) = fixture.start_job("coracle queue work q -- ./job").await;
     worker.signal(Signal::INT);
-    scene.run("touch go").await;
+    fixture.run("touch go").await;
     assert_eq!(worker.code().await, Some(0));
-    assert_eq!((scene.queue("length").await, scene.queue("dead").await), (0, 0));
+    assert_eq!((fixture.queue("length").await, fixture.queue("dead").await), (0, 0));
 }
 
 #[tokio::test]
 async fn a_program_that_cannot_start_ends_the_worker_and_spares_the_messages() {
-    let scene = scene().await;
-    scene.run("touch text").await;
+    let fixture = fixture().await;
+    fixture.run("touch text").await;
     for (program, code) in [("./absent", 127), ("./text", 126), ("sh -c ./absent", 127)] {
-        let mut worker = scene.start(&format!("coracle queue work q -- {program}"));
+        let mut worker = fixture.start(&format!("coracle queue work q -- {program}"));
         assert_eq!(worker.code().await, Some(code), "{program}");
-        assert_eq!((scene.queue("ready").await, scene.queue("dead").await), (1, 0), "{program}");
+        assert_eq!((fixture.queue("ready").await, fixture.queue("dead").await), (1, 0), "{program}");
     }
 }
 
 #[tokio::test]
 async fn a_failure_backs_off_unless_the_queue_says_otherwise() {
-    let scene = scene().await;
-    let http = scene.cluster.nodes[0].http();
+    let fixture = fixture().await;
+    let http = fixture.cluster.nodes[0].http();
     let fail =
-        || async { assert_eq!(scene.start("coracle queue work q --once -- false").code().await, Some(1)) };
+        || async { assert_eq!(fixture.start("coracle queue work q --once -- false").code().await, Some(1)) };
     http.put("/v1/queues/q", r#"{"max_deliveries":0,"retry":{"min":"0s","max":"0s"}}"#).expect(200).await;
     // Fail often enough that the next retry delay is a minute.
     for _ in 0..6 {
         fail().await;
     }
-    assert_eq!(scene.queue("ready").await, 1);
+    assert_eq!(fixture.queue("ready").await, 1);
     http.put("/v1/queues/q", r#"{"max_deliveries":0}"#).expect(200).await;
     fail().await;
-    assert_eq!(scene.queue("delayed").await, 1);
+    assert_eq!(fixture.queue("delayed").await, 1);
 }
 
 #[tokio::test]
 async fn a_worker_outlasts_a_node_that_is_away() {
-    let mut scene = scene().await;
+    let mut fixture = fixture().await;
     let line = "coracle queue work q --visibility 10m --timeout 2s -- ./job";
-    let (_worker, _) = scene.start_job(line).await;
-    scene.cluster.nodes[0].kill9();
-    scene.run("touch go").await;
-    scene.has("said", "retrying").await;
-    scene.cluster.nodes[0].restart().await;
-    scene.run("coracle queue send q y").await;
-    scene.queue_has("length", 0).await;
-    assert_eq!(scene.queue("dead").await, 0);
+    let (_worker, _) = fixture.start_job(line).await;
+    fixture.cluster.nodes[0].kill9();
+    fixture.run("touch go").await;
+    fixture.has("said", "retrying").await;
+    fixture.cluster.nodes[0].restart().await;
+    fixture.run("coracle queue send q y").await;
+    fixture.queue_has("length", 0).await;
+    assert_eq!(fixture.queue("dead").await, 0);
 }
 
 #[tokio::test]
 async fn a_worker_outlasts_an_upgrade_on_disk() {
-    let scene = scene().await;
-    scene.run("cp coracle installed").await;
-    let (_worker, _) = scene.start_job("./installed queue work q -- ./job").await;
-    scene.script("new", "exit 1");
+    let fixture = fixture().await;
+    fixture.run("cp coracle installed").await;
+    let (_worker, _) = fixture.start_job("./installed queue work q -- ./job").await;
+    fixture.script("new", "exit 1");
     for line in ["mv new installed", "coracle queue send q y", "touch go"] {
-        scene.run(line).await;
+        fixture.run(line).await;
     }
-    scene.queue_has("length", 0).await;
-    assert_eq!(scene.queue("dead").await, 0);
+    fixture.queue_has("length", 0).await;
+    assert_eq!(fixture.queue("dead").await, 0);
 }
 
 /// If a receive were dropped when a job ends, its message would stay invisible for ten minutes.
 #[tokio::test]
 async fn parallel_jobs_lose_no_message() {
-    let scene = scene().await;
-    let _worker = scene.start("coracle queue work q --parallel 4 --visibility 10m -- sleep 0.05");
+    let fixture = fixture().await;
+    let _worker = fixture.start("coracle queue work q --parallel 4 --visibility 10m -- sleep 0.05");
     for _ in 0..20 {
-        scene.run("coracle queue send q y").await;
+        fixture.run("coracle queue send q y").await;
     }
-    scene.queue_has("length", 0).await;
-    assert_eq!(scene.queue("dead").await, 0);
+    fixture.queue_has("length", 0).await;
+    assert_eq!(fixture.queue("dead").await, 0);
 }
 
 #[tokio::test]
 async fn the_wait_for_a_message_is_not_taken_from_its_time() {
-    let scene = scene().await;
-    scene.run("coracle queue work q --once -- true").await;
-    let mut worker = scene.start("coracle queue work q --once --visibility 3s -- sleep 1.5");
-    scene.queue_has("waiting", 1).await;
+    let fixture = fixture().await;
+    fixture.run("coracle queue work q --once -- true").await;
+    let mut worker = fixture.start("coracle queue work q --once --visibility 3s -- sleep 1.5");
+    fixture.queue_has("waiting", 1).await;
     // The wait itself is what is tested.
     tokio::time::sleep(Duration::from_secs(3)).await;
-    scene.run("coracle queue send q y").await;
+    fixture.run("coracle queue send q y").await;
     assert_eq!(worker.code().await, Some(0));
-    assert_eq!((scene.queue("length").await, scene.queue("dead").await), (0, 0));
+    assert_eq!((fixture.queue("length").await, fixture.queue("dead").await), (0, 0));
 }
 
 #[tokio::test]
 async fn deleting_a_message_stops_its_command_before_the_next_renewal() {
-    let scene = scene().await;
-    let (mut worker, step) = scene.start_job("coracle queue work q --once --visibility 1h -- ./job").await;
-    let http = scene.cluster.nodes[0].http();
+    let fixture = fixture().await;
+    let (mut worker, step) = fixture.start_job("coracle queue work q --once --visibility 1h -- ./job").await;
+    let http = fixture.cluster.nodes[0].http();
     let messages = http.get("/v1/queues/q/messages").expect(200).await.json();
     let id = messages["items"][0]["id"].as_str().unwrap();
     http.delete(&format!("/v1/queues/q/messages/{id}")).expect(200).await;
     assert_eq!(worker.code().await, Some(125));
     assert!(is_gone(step));
-    assert!(scene.read("said").contains("the message was deleted"));
+    assert!(fixture.read("said").contains("the message was deleted"));
 }
 
 #[tokio::test]
 async fn a_command_that_acknowledges_its_message_runs_until_the_next_renewal() {
-    let scene = scene().await;
-    scene.script("acking", "coracle queue ack q $CORACLE_RECEIPT && sleep 3.5 && echo finished >result");
-    scene.run("coracle queue work q --once --visibility 1h -- ./acking").await;
-    assert_eq!(scene.read("result"), "finished\n");
+    let fixture = fixture().await;
+    fixture.script("acking", "coracle queue ack q $CORACLE_RECEIPT && sleep 3.5 && echo finished >result");
+    fixture.run("coracle queue work q --once --visibility 1h -- ./acking").await;
+    assert_eq!(fixture.read("result"), "finished\n");
 }

@@ -13,8 +13,8 @@ echo subjectAltName=IP:127.0.0.1 >names
 
 #[tokio::test]
 async fn every_nist_curve_works_with_every_sha2_hash_and_other_algorithms_are_named() {
-    let scene = Scene::new().await;
-    let run = |line: &str| scene.command(&format!("{TOOLS}{line}")).output().expect("a shell");
+    let fixture = Scene::new().await;
+    let run = |line: &str| fixture.command(&format!("{TOOLS}{line}")).output().expect("a shell");
     let made = run("for c in P-256 P-384 P-521 secp256k1; do
             ca $c $(on $c); for h in sha256 sha384 sha512; do leaf $c-$h $c $h $(on $c); done
         done
@@ -22,7 +22,7 @@ async fn every_nist_curve_works_with_every_sha2_hash_and_other_algorithms_are_na
         mkdir other; cd other; cp ../names .; ca P-384 $(on P-384); leaf impostor P-384 sha512 $(on P-256)");
     assert!(made.status.success(), "{made:?}");
     let [port, peer_port] = [(); 2].map(|()| coracle_tests::ports::reserve());
-    let _node = scene.start(&format!(
+    let _node = fixture.start(&format!(
         "coracle serve --data tls --listen {port} --peer-listen {peer_port} --tls-cert P-521-sha512.pem \
          --tls-key P-521-sha512.key --tls-client-auth required --tls-client-ca cas.pem 2>node"
     ));
@@ -50,8 +50,8 @@ async fn every_nist_curve_works_with_every_sha2_hash_and_other_algorithms_are_na
         "is signed by ECDSA with SHA-224",
         "is signed by ECDSA with SHA-512, using a key of ECDSA on secp256k1",
     ] {
-        scene.has("node", words).await;
+        fixture.has("node", words).await;
     }
-    let said = String::from_utf8(coracle("secp256k1-sha256").stderr).unwrap();
-    assert!(said.contains("its certificate is for ECDSA on secp256k1"), "{said}");
+    let stderr = String::from_utf8(coracle("secp256k1-sha256").stderr).unwrap();
+    assert!(stderr.contains("its certificate is for ECDSA on secp256k1"), "{stderr}");
 }

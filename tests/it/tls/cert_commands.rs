@@ -112,8 +112,8 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
             .current_dir(folder)
             .output()
             .unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if output.status.success() { Ok(said) } else { Err(said) }
+        let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+        if output.status.success() { Ok(printed) } else { Err(printed) }
     };
     assert!(lines("export C=").contains("https://"), "{hints}");
     assert!(shell(&lines("/v1/kv/app/color")).unwrap().contains("blue"));
@@ -128,6 +128,6 @@ async fn commands_printed_by_dev_work_until_the_certificate_is_revoked() {
     // The second revocation must keep the first on the list.
     shell(&format!("coracle cert revoke dev --dir {certs}; coracle cert revoke ann --dir {certs}")).unwrap();
     until("ann is rejected", TIMEOUT, || async { shell(&as_ann).err().ok_or("ann is still accepted") }).await;
-    let said = shell("CORACLE_URL=$C coracle kv get app/color").unwrap_err();
-    assert!(said.contains("which is revoked"), "{said}");
+    let printed = shell("CORACLE_URL=$C coracle kv get app/color").unwrap_err();
+    assert!(printed.contains("which is revoked"), "{printed}");
 }

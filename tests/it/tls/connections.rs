@@ -50,9 +50,9 @@ async fn start(auth: &str) -> (Cluster, TestCa) {
 fn curl(arguments: &[&str]) -> (bool, String) {
     let output =
         Command::new("curl").args(["-sS", "--max-time", "10"]).args(arguments).output().expect("curl");
-    let said =
+    let printed =
         String::from_utf8_lossy(&output.stdout).into_owned() + &String::from_utf8_lossy(&output.stderr);
-    (output.status.success(), said)
+    (output.status.success(), printed)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -136,9 +136,9 @@ async fn peers_trust_only_their_own_ca() {
     cluster.converged().await;
     // A node is rejected as a peer if its certificate is from another CA, missing, or expired.
     let node = cluster.follower().await;
-    let founders: Vec<String> =
+    let initial_members: Vec<String> =
         cluster.nodes.iter().map(|node| format!("{}={}", node.name, node.peer_address())).collect();
-    let founders = ["--initial-cluster".to_owned(), founders.join(",")];
+    let initial_members = ["--initial-cluster".to_owned(), initial_members.join(",")];
     for (name, flags, reason) in [
         ("another authority", peers(&theirs.issue("eve"), &theirs), "not trusted here"),
         (
@@ -151,7 +151,7 @@ async fn peers_trust_only_their_own_ca() {
     ] {
         cluster.nodes[node].kill9();
         cluster.nodes[node].clear_arguments();
-        cluster.nodes[node].add_args(&founders);
+        cluster.nodes[node].add_args(&initial_members);
         cluster.nodes[node].add_args(&flags);
         let before = cluster.nodes[(node + 1) % 3].http().put("/v1/kv/a", name).expect(200).await.revision();
         cluster.nodes[node].start();
@@ -171,7 +171,7 @@ async fn peers_trust_only_their_own_ca() {
     }
     cluster.nodes[node].kill9();
     cluster.nodes[node].clear_arguments();
-    cluster.nodes[node].add_args(&founders);
+    cluster.nodes[node].add_args(&initial_members);
     let flags = peers(&ours.issue("n-again"), &ours);
     cluster.nodes[node].add_args(&flags);
     cluster.nodes[node].restart().await;
@@ -212,10 +212,10 @@ async fn cli_explains_tls_errors() {
                 .args(call)
                 .output()
                 .expect("it runs");
-            let said = String::from_utf8_lossy(&output.stderr);
+            let printed = String::from_utf8_lossy(&output.stderr);
             assert!(
-                said.contains(expected) && matches!(output.status.code(), Some(1 | 2)),
-                "{url} {call:?}: {said}"
+                printed.contains(expected) && matches!(output.status.code(), Some(1 | 2)),
+                "{url} {call:?}: {printed}"
             );
         }
     }
@@ -232,11 +232,11 @@ async fn node_joins_with_separate_server_and_client_cas() {
         let (own, user) = (servers.issue("node"), clients.issue("ann"));
         let mut second = Node::new("n2", cluster.folder());
         second.add_args(&["--join", &format!("https://{}", cluster.nodes[0].address())]);
-        for (node, shown) in [(&mut cluster.nodes[0], &own), (&mut second, &servers.issue("second"))] {
-            node.add_args(&server(shown, &clients, auth));
+        for (node, presented) in [(&mut cluster.nodes[0], &own), (&mut second, &servers.issue("second"))] {
+            node.add_args(&server(presented, &clients, auth));
             node.set_http(client(node.listen, &servers, Some(&user)));
             if auth != "required" {
-                node.add_args(&peers(shown, &servers));
+                node.add_args(&peers(presented, &servers));
             }
         }
         cluster.nodes[0].restart().await;

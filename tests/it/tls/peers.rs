@@ -184,8 +184,8 @@ async fn peer_secret_is_rotated_and_never_printed() {
 
     let node = &cluster.nodes[0];
     let cut = &fs::read_to_string(&new).unwrap()[..20];
-    let refusal = ["the old ones stay in use", "shorter than 32", "coracle cert secret"];
-    causes(node, &refusal, || fs::write(own(node, "secret"), cut).unwrap()).await;
+    let expected_lines = ["the old ones stay in use", "shorter than 32", "coracle cert secret"];
+    causes(node, &expected_lines, || fs::write(own(node, "secret"), cut).unwrap()).await;
     cluster.nodes[1].terminate().await;
     cluster.nodes[1].restart().await;
     all_meet(&cluster).await;
@@ -241,8 +241,8 @@ async fn peer_ca_is_rotated() {
 
     // Performing the last step too early would cut this node off.
     let node = &cluster.nodes[0];
-    let refusal = ["the old ones stay in use", "will reject this node"];
-    causes(node, &refusal, || install(&own(node, "ca"), &[&new.file()])).await;
+    let expected_lines = ["the old ones stay in use", "will reject this node"];
+    causes(node, &expected_lines, || install(&own(node, "ca"), &[&new.file()])).await;
     causes(node, &[RELOADED], || install(&own(node, "ca"), &[&old.file(), &new.file()])).await;
 
     step(&mut cluster, &load, |node| install_identity(node, &new.issue(&node.name))).await;

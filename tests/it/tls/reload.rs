@@ -54,10 +54,10 @@ impl Scene {
     }
 
     /// Returns whether a new connection is accepted. Both ports must agree.
-    async fn admits(&self, believing: &TestCa, shown: &TestCertificate) -> bool {
+    async fn admits(&self, believing: &TestCa, presented: &TestCertificate) -> bool {
         let mut admitted = Vec::new();
         for port in self.ports {
-            let reply = client(port, believing, shown).get("/livez").timeout(TIMEOUT).send().await;
+            let reply = client(port, believing, presented).get("/livez").timeout(TIMEOUT).send().await;
             admitted.push(reply.is_ok_and(|reply| reply.status == 200));
         }
         assert_eq!(admitted[0], admitted[1]);
@@ -89,20 +89,20 @@ fn mount(folder: &Path, version: &str, own: &TestCertificate, ca: &TestCa) {
     fs::rename(folder.join("..new"), folder.join("..data")).unwrap();
 }
 
-fn client(port: u16, believing: &TestCa, shown: &TestCertificate) -> HttpClient {
-    client_with(port, believing, shown, |builder| builder)
+fn client(port: u16, believing: &TestCa, presented: &TestCertificate) -> HttpClient {
+    client_with(port, believing, presented, |builder| builder)
 }
 
 fn client_with(
     port: u16,
     believing: &TestCa,
-    shown: &TestCertificate,
+    presented: &TestCertificate,
     more: fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder,
 ) -> HttpClient {
     let root = reqwest::Certificate::from_pem(&fs::read(believing.file()).unwrap()).unwrap();
-    let shown = reqwest::Identity::from_pem(&shown.pem()).unwrap();
+    let presented = reqwest::Identity::from_pem(&presented.pem()).unwrap();
     HttpClient::with(&format!("https://127.0.0.1:{port}"), |builder| {
-        more(builder).identity(shown).tls_certs_only([root])
+        more(builder).identity(presented).tls_certs_only([root])
     })
 }
 
@@ -114,32 +114,32 @@ async fn watch(http: &HttpClient) -> FrameReader {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn symlink_swap_reloads_all_files_without_closing_connections() {
-    let scene = Scene::start().await;
-    let (folder, old) = (scene.cluster.folder(), &scene.ca);
+    let fixture = Scene::start().await;
+    let (folder, old) = (fixture.cluster.folder(), &fixture.ca);
     let [new, foreign] = ["new", "foreign"].map(|name| TestCa::new(&folder.join(name), "ours"));
     let (ann, bob) = (old.issue("ann"), new.issue("bob"));
-    let mut frames = watch(&client(scene.ports[0], old, &ann)).await;
-    assert!(scene.admits(old, &ann).await && !scene.admits(old, &bob).await);
+    let mut frames = watch(&client(fixture.ports[0], old, &ann)).await;
+    assert!(fixture.admits(old, &ann).await && !fixture.admits(old, &bob).await);
 
-    causes(scene.node(), &["for clients", RELOADED], || mount(folder, "second", &new.issue("node"), &new))
+    causes(fixture.node(), &["for clients", RELOADED], || mount(folder, "second", &new.issue("node"), &new))
         .await;
-    assert!(scene.admits(&new, &bob).await && !scene.admits(old, &bob).await);
+    assert!(fixture.admits(&new, &bob).await && !fixture.admits(old, &bob).await);
     for refused in [ann, new.issue_expired("late"), foreign.issue("eve")] {
-        assert!(!scene.admits(&new, &refused).await, "{refused:?}");
+        assert!(!fixture.admits(&new, &refused).await, "{refused:?}");
     }
-    client(scene.ports[0], &new, &bob).put("/v1/kv/a", "x").expect(201).await;
+    client(fixture.ports[0], &new, &bob).put("/v1/kv/a", "x").expect(201).await;
     frames.until("change", TIMEOUT).await;
 
-    causes(scene.node(), &[RELOADED], || scene.node().signal(Signal::HUP)).await;
-    client(scene.ports[0], &new, &bob).put("/v1/kv/a", "y").expect(200).await;
+    causes(fixture.node(), &[RELOADED], || fixture.node().signal(Signal::HUP)).await;
+    client(fixture.ports[0], &new, &bob).put("/v1/kv/a", "y").expect(200).await;
     frames.until("change", TIMEOUT).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
-    let scene = Scene::start().await;
-    let (node, ca) = (scene.node(), &scene.ca);
-    let other = TestCa::new(&scene.cluster.folder().join("other"), "ours");
+    let fixture = Scene::start().await;
+    let (node, ca) = (fixture.node(), &fixture.ca);
+    let other = TestCa::new(&fixture.cluster.folder().join("other"), "ours");
     let (ann, expired, next) =
         (ca.issue("ann"), ca.issue_expired("expired"), other.issue_until("next", 2090));
     let read = |file: &Path| fs::read(file).unwrap();
@@ -150,45 +150,45 @@ async fn invalid_files_raise_an_alarm_and_keep_the_old_credentials() {
         ("tls-client-crl", Some(read(&other.revoke(&[]))), "not signed by a trusted CA"),
         ("tls-key", None, "No such file"),
     ] {
-        let (file, before) = (scene.file(name), read(&scene.file(name)));
+        let (file, before) = (fixture.file(name), read(&fixture.file(name)));
         let damage =
             || bytes.map_or_else(|| fs::remove_file(&file), |bytes| fs::write(&file, bytes)).unwrap();
         causes(node, &[KEPT, why, name], damage).await;
-        scene.shows("credentials_refused{port=\"clients\"} 1").await;
-        assert!(scene.admits(ca, &ann).await);
+        fixture.shows("credentials_refused{port=\"clients\"} 1").await;
+        assert!(fixture.admits(ca, &ann).await);
         causes(node, &[RELOADED], || fs::write(&file, before).unwrap()).await;
-        scene.shows("credentials_refused{port=\"clients\"} 0").await;
+        fixture.shows("credentials_refused{port=\"clients\"} 0").await;
     }
 
     // Overwrite the files in place, with a long delay between them.
-    let write = |name, source: &Path| fs::write(scene.file(name), read(source)).unwrap();
+    let write = |name, source: &Path| fs::write(fixture.file(name), read(source)).unwrap();
     causes(node, &[KEPT, "does not match the private key"], || write("tls-key", &expired.key)).await;
     causes(node, &[KEPT, "has expired"], || write("tls-cert", &expired.certificate)).await;
     causes(node, &[KEPT, "has expired"], || node.signal(Signal::HUP)).await;
-    assert!(scene.admits(ca, &ann).await);
+    assert!(fixture.admits(ca, &ann).await);
     causes(node, &[RELOADED], || {
         write("tls-cert", &next.certificate);
         write("tls-key", &next.key);
     })
     .await;
-    assert!(scene.admits(&other, &ann).await);
-    scene.shows(&format!("{end} 3786912000")).await;
+    assert!(fixture.admits(&other, &ann).await);
+    fixture.shows(&format!("{end} 3786912000")).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn only_connections_of_a_revoked_certificate_end() {
-    let scene = Scene::start().await;
-    let (node, ca) = (scene.node(), &scene.ca);
+    let fixture = Scene::start().await;
+    let (node, ca) = (fixture.node(), &fixture.ca);
     let (ann, bob) = (ca.issue("ann"), ca.issue("bob"));
     let versions: [fn(reqwest::ClientBuilder) -> reqwest::ClientBuilder; 2] =
         [|it| it.http1_only().tls_version_max(reqwest::tls::Version::TLS_1_2), |it| it];
-    let anns = [0, 1].map(|index| client_with(scene.ports[index], ca, &ann, versions[index]));
+    let anns = [0, 1].map(|index| client_with(fixture.ports[index], ca, &ann, versions[index]));
     let mut ended = [watch(&anns[0]).await, watch(&anns[1]).await];
-    let mut staying = watch(&client(scene.ports[0], ca, &bob)).await;
+    let mut staying = watch(&client(fixture.ports[0], ca, &bob)).await;
 
     // A revocation list applies even if its next update is overdue.
     let list = ca.revoke_until(2001, &[&ann]);
-    causes(node, &[RELOADED], || install(&scene.file("tls-client-crl"), &[&list])).await;
+    causes(node, &[RELOADED], || install(&fixture.file("tls-client-crl"), &[&list])).await;
     for frames in &mut ended {
         let end = async { while frames.line_within(TIMEOUT).await.is_some() {} };
         tokio::time::timeout(TIMEOUT, end).await.expect("the stream ends");
@@ -197,12 +197,12 @@ async fn only_connections_of_a_revoked_certificate_end() {
     for http in &anns {
         assert!(http.get("/livez").send().await.is_err());
     }
-    assert!(!scene.admits(ca, &ann).await && scene.admits(ca, &bob).await);
-    client(scene.ports[0], ca, &bob).put("/v1/kv/a", "x").expect(201).await;
+    assert!(!fixture.admits(ca, &ann).await && fixture.admits(ca, &bob).await);
+    client(fixture.ports[0], ca, &bob).put("/v1/kv/a", "x").expect(201).await;
     staying.until("change", TIMEOUT).await;
     wait_for_log(node, 0, &["rejected a connection to the client port", "is revoked"]).await;
     wait_for_log(node, 0, &["a revocation list was due for replacement at 2001"]).await;
-    scene.shows("crl_next_update_timestamp_seconds{setting=\"tls_client_crl\"} 978307200").await;
+    fixture.shows("crl_next_update_timestamp_seconds{setting=\"tls_client_crl\"} 978307200").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -146,7 +146,7 @@ impl Collector {
 
     fn take(&self, headers: BTreeMap<String, String>, body: &[u8]) -> Option<Mishap> {
         let mut seen = self.seen();
-        let mishap = seen.mishaps.pop_front();
+        let injected_fault = seen.mishaps.pop_front();
         (seen.requests, seen.headers) = (seen.requests + 1, headers);
         match ExportTraceServiceRequest::decode(body) {
             Err(error) => seen.wrong = Some(error.to_string()),
@@ -154,7 +154,7 @@ impl Collector {
             Ok(request) if request.encoded_len() != body.len() => {
                 seen.wrong = Some(format!("more than {request:?}"));
             }
-            Ok(request) if matches!(mishap, None | Some(Mishap::RejectOne)) => {
+            Ok(request) if matches!(injected_fault, None | Some(Mishap::RejectOne)) => {
                 for of in request.resource_spans {
                     seen.resource = attributes(&of.resource.unwrap_or_default().attributes);
                     seen.spans.extend(of.scope_spans.into_iter().flat_map(|of| of.spans));
@@ -162,7 +162,7 @@ impl Collector {
             }
             Ok(_) => {}
         }
-        mishap
+        injected_fault
     }
 }
 

@@ -85,10 +85,11 @@ async fn a_call_is_a_span_of_its_callers_trace() {
         own
     );
 
-    let ask = |number, path| http.get(path).header("traceparent", &traceparent(number)).timeout(TIMEOUT);
-    ask(2, "/v1/kv/secret").header("tracestate", "NOT one").expect_error(404, "key_not_found").await;
-    ask(3, "/v1/kv/secret?min_revision=1000").expect_error(503, "not_ready").await;
-    ask(4, "/secret").expect_error(404, "route_not_found").await;
+    let send_request =
+        |number, path| http.get(path).header("traceparent", &traceparent(number)).timeout(TIMEOUT);
+    send_request(2, "/v1/kv/secret").header("tracestate", "NOT one").expect_error(404, "key_not_found").await;
+    send_request(3, "/v1/kv/secret?min_revision=1000").expect_error(503, "not_ready").await;
+    send_request(4, "/secret").expect_error(404, "route_not_found").await;
     let missing = collector.call(&trace_id(2)).await;
     assert_eq!(
         (&*missing.span.name, &missing.span.status, &*missing.span.trace_state),
@@ -198,8 +199,9 @@ async fn sampling_follows_the_caller_or_else_the_ratio() {
         cluster.nodes[0].terminate().await;
         let spans = collector.seen().spans.clone();
         assert!(spans.iter().all(|span| span.parent_span_id.is_empty()), "{spans:?}");
-        let told = spans.iter().map(|span| format!("00-{}-{}-01", hex(&span.trace_id), hex(&span.span_id)));
-        assert_eq!(told.collect::<BTreeSet<_>>(), drawn, "/readyz must produce no span");
+        let traceparents =
+            spans.iter().map(|span| format!("00-{}-{}-01", hex(&span.trace_id), hex(&span.span_id)));
+        assert_eq!(traceparents.collect::<BTreeSet<_>>(), drawn, "/readyz must produce no span");
     }
 }
 

@@ -253,7 +253,8 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
     let mut cluster = found(&[Version::Holding; 2], &[]).await;
     cluster.nodes[0].http().put("/v1/kv/a", "1").expect(201).await;
     Version::New.replace(&mut cluster.nodes[0]).await;
-    for (node, shown) in cluster.nodes.iter().zip(["waits for another member", "held by this member"]) {
+    for (node, expected_text) in cluster.nodes.iter().zip(["waits for another member", "held by this member"])
+    {
         let_lead(node).await;
         wait_for_log(node, WAITS).await;
         node.http().delete("/v1/counters?prefix=a").expect_error(501, "not_implemented").await;
@@ -263,7 +264,7 @@ async fn a_member_holds_the_level_until_it_is_started_without_the_flag() {
             .env("CORACLE_URL", node.url())
             .output()
             .unwrap();
-        assert!(String::from_utf8_lossy(&status.stdout).contains(shown), "{status:?}");
+        assert!(String::from_utf8_lossy(&status.stdout).contains(expected_text), "{status:?}");
         assert_eq!(level(node).await, 1);
     }
     Version::New.replace(&mut cluster.nodes[1]).await;

@@ -29,10 +29,10 @@ impl Answers {
             let output = Command::new("bash").arg(fixtures().join(script)).arg(node.url()).output().unwrap();
             assert!(output.status.success(), "{output:?}");
         }
-        let told = recorded(release, "stopped");
-        let (then, now) = (&told["hash"]["revision"], node.state().await.unwrap().0);
+        let expected = recorded(release, "stopped");
+        let (then, now) = (&expected["hash"]["revision"], node.state().await.unwrap().0);
         let mut answers = BTreeMap::new();
-        for path in told["answers"].as_object().unwrap().keys() {
+        for path in expected["answers"].as_object().unwrap().keys() {
             let path = path.replace(&format!("revision={then}"), &format!("revision={now}"));
             let mut answer = query(node, &path).await;
             answer.as_object_mut().map(|members| (members.remove("revision"), members.remove("header")));

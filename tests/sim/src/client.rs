@@ -99,11 +99,11 @@ impl Client {
         time_limit: Duration,
         request: impl AsyncFnOnce(App, Caller) -> Result<T, ApiError> + 'static,
     ) -> Call<T> {
-        let asked = trace::now();
+        let request_time = trace::now();
         let once = async move |app, caller, out: ResponseSender<T>| {
             request(app, caller).await.map(|answer| out.respond(answer))
         };
-        let told = match timeout(time_limit, self.stream(subject, what, once).next()).await {
+        let received = match timeout(time_limit, self.stream(subject, what, once).next()).await {
             Ok(Some(Ok(answer))) => CallResult::Success(answer),
             Ok(Some(Err(fault))) if fault.effect == Effect::None => CallResult::Failure(fault),
             Ok(_) => CallResult::Unknown,
@@ -113,7 +113,7 @@ impl Client {
                 CallResult::Unknown
             }
         };
-        Call { sent_at: asked, answered_at: trace::now(), result: told }
+        Call { sent_at: request_time, answered_at: trace::now(), result: received }
     }
 
     /// Retries a request with one idempotency key on one node after another until its outcome is known.
@@ -124,7 +124,7 @@ impl Client {
         time_limit: Duration,
         request: impl AsyncFn(App, Caller) -> Result<T, ApiError> + 'static,
     ) -> Call<T> {
-        let (asked, key, request) = (trace::now(), self.key(), Rc::new(request));
+        let (request_time, key, request) = (trace::now(), self.key(), Rc::new(request));
         let (mut time_limit, mut is_in_doubt) = (time_limit, false);
         loop {
             let (idempotency, request) = (Some(key.clone()), request.clone());
@@ -134,7 +134,7 @@ impl Client {
             if !call.is_retryable() {
                 self.stray_requests
                     .update(|strays| strays + u32::from(is_in_doubt && call.failure().is_some()));
-                return Call { sent_at: asked, ..call };
+                return Call { sent_at: request_time, ..call };
             }
             time_limit += Duration::from_millis(100);
             self.rng.sleep_millis(10..=200).await;
@@ -228,8 +228,8 @@ impl<T: Debug> Stream<'_, T> {
 }
 
 /// Waits for a response that may be deferred.
-pub async fn awaited<T>(soon: Deferred<T>) -> Result<T, ApiError> {
-    match soon {
+pub async fn awaited<T>(deferred: Deferred<T>) -> Result<T, ApiError> {
+    match deferred {
         Deferred::Ready(answer) => Ok(answer),
         Deferred::Pending(answer) => answer.await,
     }

@@ -51,10 +51,10 @@ impl LoadContext {
         count: RangeInclusive<u32>,
         work: impl AsyncFn(Client) -> Result<T, Violation>,
     ) -> Result<Vec<T>, Violation> {
-        let judge = async |client| {
+        let checked_caller = async |client| {
             work(client).await.inspect_err(|violation| trace::report_violation(violation.clone()))
         };
-        self.callers(role, count, judge).await.into_iter().collect()
+        self.callers(role, count, checked_caller).await.into_iter().collect()
     }
 
     /// Whether clients should start new work. This is true during the faults and briefly afterwards.

@@ -82,14 +82,14 @@ fn run(options: &Run) -> bool {
     let seeds = from..from.saturating_add(options.runs.unwrap_or(u64::MAX));
     let threads = options.threads.get();
     println!("seeds from {from}, threads: {threads}");
-    let (began, mut said) = (Instant::now(), Instant::now());
+    let (began, mut last_printed) = (Instant::now(), Instant::now());
     let search = Search { seeds, overrides: options.wishes.clone(), threads, is_twice: options.twice };
     let totals = search.run(|seed, totals| {
         if let Some(violation) = totals.violations.get(&seed) {
             println!("seed {seed}: {violation}");
         }
-        if said.elapsed() >= PROGRESS {
-            said = Instant::now();
+        if last_printed.elapsed() >= PROGRESS {
+            last_printed = Instant::now();
             print_rate(totals, began);
         }
         let is_late = options.time.is_some_and(|time| began.elapsed() >= time.as_duration());

@@ -146,10 +146,10 @@ fn some<T: Clone>(rng: &SeededRng, all: impl Iterator<Item = T>, count: usize, w
 
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, initial_members: founders, build, setup, .. } = self;
+        let Self { seed, initial_members: member_count, build, setup, .. } = self;
         let loads: Vec<_> = self.loads.iter().map(|load| load.name).collect();
         let faults: Vec<_> = self.faults.iter().map(|fault| fault.kind.name).collect();
-        writeln!(f, "seed {seed}: {founders} initial members at feature level {}, {setup:?}", build.0)?;
+        writeln!(f, "seed {seed}: {member_count} initial members at feature level {}, {setup:?}", build.0)?;
         write!(f, "loads: [{}], faults: [{}]", loads.join(" "), faults.join(" "))
     }
 }

@@ -24,9 +24,9 @@ use crate::verdict::{Verdict, ensure};
 use crate::world::Impairment;
 
 /// Runs a script on a new cluster once it is healthy.
-pub fn script(founders: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
+pub fn script(member_count: usize, steps: impl AsyncFnOnce(Rc<Cluster>) -> Verdict + 'static) {
     let plan = Plan {
-        initial_members: founders,
+        initial_members: member_count,
         build: FeatureLevel::NEWEST,
         ..Plan::generate(0, &PlanOverrides::default())
     };

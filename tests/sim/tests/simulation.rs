@@ -38,8 +38,8 @@ fn failing_run_is_minimized() {
 
 #[test]
 fn unknown_fault_name_lists_valid_names() {
-    let (code, said) = sim("run --faults kil");
-    assert!(code == Some(2) && said.contains("kill, restart"), "{said}");
+    let (code, output) = sim("run --faults kil");
+    assert!(code == Some(2) && output.contains("kill, restart"), "{output}");
 }
 
 #[test]

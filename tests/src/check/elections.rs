@@ -115,30 +115,30 @@ impl ElectionReplay {
             }
         }
         for event in &events {
-            let told = match event.op.as_str() {
+            let described = match event.op.as_str() {
                 "elected" | "proclaimed" => event.token,
                 "vacant" => None,
                 _ => continue,
             };
-            if told != self.leader {
+            if described != self.leader {
                 self.violations.push(format!(
-                    "E2: {} event for {told:?} at revision {at}, but the leader is {:?}",
+                    "E2: {} event for {described:?} at revision {at}, but the leader is {:?}",
                     event.op, self.leader
                 ));
             }
-            self.news.push((at, event.op.clone(), told));
+            self.news.push((at, event.op.clone(), described));
         }
         self.consistent(at, &events, was_vacant);
     }
 
     fn consistent(&mut self, at: u64, events: &[&Event], was_vacant: bool) {
-        let told = |op: &str| events.iter().any(|event| event.op == op);
+        let described = |op: &str| events.iter().any(|event| event.op == op);
         let ended =
             events.iter().any(|event| event.token.is_some() && matches!(&*event.op, "resigned" | "expired"));
-        if ended && self.leader.is_none() && !told("vacant") {
+        if ended && self.leader.is_none() && !described("vacant") {
             self.violations.push(format!("E2: no vacant event at revision {at}"));
         }
-        if was_vacant && self.leader.is_some() && !told("elected") && told("leading") {
+        if was_vacant && self.leader.is_some() && !described("elected") && described("leading") {
             self.violations.push(format!("E2: no elected event for {:?} at revision {at}", self.leader));
         }
         if self.leader.is_none() && !self.candidates.is_empty() {

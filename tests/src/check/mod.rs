@@ -39,8 +39,8 @@ pub fn violations(history: &History, log: &EventLog) -> Vec<String> {
 /// If it has any. The message lists the first 20.
 pub fn assert_valid(history: &History, log: &EventLog) {
     let wrong = violations(history, log);
-    let shown = wrong.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
-    assert!(wrong.is_empty(), "{} violations:\n{shown}", wrong.len());
+    let excerpt = wrong.iter().take(20).cloned().collect::<Vec<_>>().join("\n");
+    assert!(wrong.is_empty(), "{} violations:\n{excerpt}", wrong.len());
 }
 
 /// Asserts that the run did enough work for its result to be meaningful.

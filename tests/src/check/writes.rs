@@ -17,11 +17,11 @@ pub fn check(history: &History, log: &EventLog, replay: &Replay, wrong: &mut Vec
             places.entry(value).or_default().push((revision, event));
         }
     }
-    let mut asked = BTreeMap::new();
+    let mut requests = BTreeMap::new();
     for op in &history.ops {
         match &op.action {
             Action::Put { key, value, if_match, session } => {
-                asked.insert(value.as_str(), op);
+                requests.insert(value.as_str(), op);
                 put(op, &places, key, value, session.as_deref(), wrong);
                 matched(op, replay, key, *if_match, wrong);
             }
@@ -31,7 +31,7 @@ pub fn check(history: &History, log: &EventLog, replay: &Replay, wrong: &mut Vec
             }
             Action::Txn { guard, puts, delete, otherwise } => {
                 let all = puts.iter().chain([otherwise]);
-                asked.extend(all.map(|(_, value)| (value.as_str(), op)));
+                requests.extend(all.map(|(_, value)| (value.as_str(), op)));
                 txn(op, &places, replay, guard, (puts, delete.as_ref(), otherwise), wrong);
             }
             _ => {}
@@ -41,7 +41,7 @@ pub fn check(history: &History, log: &EventLog, replay: &Replay, wrong: &mut Vec
         if at.len() > 1 {
             wrong.push(format!("C10: {value} was written {} times: {at:?}", at.len()));
         }
-        if !asked.contains_key(value) {
+        if !requests.contains_key(value) {
             wrong.push(format!("phantom: no client wrote {value}: {at:?}"));
         }
     }

@@ -131,11 +131,11 @@ impl Actor {
         let mut attempts = 0;
         let outcome = loop {
             attempts += 1;
-            let told = send(&self.shared.nodes[self.node], &action, key.as_deref()).await;
+            let response = send(&self.shared.nodes[self.node], &action, key.as_deref()).await;
             let insists =
                 self.shared.shape.persistent && self.shared.start.elapsed() < call + PERSISTENT_RETRY_TIME;
             let again = insists || (repeat && attempts < ATTEMPTS);
-            match told {
+            match response {
                 AttemptResult::Known(outcome) => {
                     // Rejections are not stored, so an earlier attempt may still be in flight and succeed later.
                     break match (&outcome, &in_doubt) {

@@ -72,7 +72,8 @@ pub async fn measure(count: u32) -> Result<String> {
 
     // Measure the writes without streams as a baseline.
     let (writes, events) = (count / FEWER, count / FEWER * STREAMS);
-    let untold = cpu_per_operation(both, events, write_and_watch(leader, leader, 0, writes)).await?;
+    let without_watchers =
+        cpu_per_operation(both, events, write_and_watch(leader, leader, 0, writes)).await?;
     for (place, node) in [("leader", leader), ("learner", &learner)] {
         for consistency in ["stale", "linearizable"] {
             let get = |n| format!("GET /v1/kv/key-{:06}?consistency={consistency}", n % count.min(1000));
@@ -83,8 +84,9 @@ pub async fn measure(count: u32) -> Result<String> {
                 "{consistency} read at the {place}: leader {at_leader:.1?}, learner {at_learner:.1?}"
             )?;
         }
-        let told = cpu_per_operation(both, events, write_and_watch(leader, node, STREAMS, writes)).await?;
-        let [at_leader, at_learner] = [0, 1].map(|n| told[n].saturating_sub(untold[n]));
+        let with_watchers =
+            cpu_per_operation(both, events, write_and_watch(leader, node, STREAMS, writes)).await?;
+        let [at_leader, at_learner] = [0, 1].map(|n| with_watchers[n].saturating_sub(without_watchers[n]));
         writeln!(
             lines,
             "event of a stream at the {place}: leader {at_leader:.1?}, learner {at_learner:.1?}"

@@ -231,9 +231,12 @@ fn rust_on_a_page_is_part_of_a_program() {
     let mut wrong = String::new();
     for path in tracked(|path| path.starts_with("docs/recipes/") || path == "clients/rust/README.md") {
         for block in read(&path).split("```rust\n").skip(1) {
-            let shown = lines(block.split("```").next().unwrap_or_default());
-            if !programs.iter().any(|program| program.windows(shown.len()).any(|part| part == shown)) {
-                writeln!(wrong, "{path}: in no program of clients/rust/examples:\n{}", shown.join("\n"))
+            let documented = lines(block.split("```").next().unwrap_or_default());
+            if !programs
+                .iter()
+                .any(|program| program.windows(documented.len()).any(|part| part == documented))
+            {
+                writeln!(wrong, "{path}: in no program of clients/rust/examples:\n{}", documented.join("\n"))
                     .unwrap();
             }
         }
@@ -256,12 +259,12 @@ fn every_rule_is_shown_by_something() {
         };
         sources.iter().any(|(path, text)| of_module(path) && text.contains(&format!("fn {name}(")))
     };
-    let (mut wrong, mut shown) = (String::new(), 0);
+    let (mut wrong, mut documented) = (String::new(), 0);
     let text = read(page);
     let (_, rules) = text.split_once("\n## Rules\n").expect("the page has rules");
     for row in rules.lines().filter(|line| line.starts_with("| ")) {
         let Some(named) = row.split('|').nth(2) else { continue };
-        let before = shown;
+        let before = documented;
         for span in named.split('`').skip(1).step_by(2) {
             let there = match span.split_once("::") {
                 Some((module, name)) => is_test(module, name),
@@ -270,16 +273,16 @@ fn every_rule_is_shown_by_something() {
                 }
                 None => continue,
             };
-            shown += 1;
+            documented += 1;
             if !there {
                 writeln!(wrong, "{page} names {span}, which is not there").unwrap();
             }
         }
-        if shown == before && !named.contains("---") && !named.ends_with(" by ") {
+        if documented == before && !named.contains("---") && !named.ends_with(" by ") {
             writeln!(wrong, "nothing shows {row}").unwrap();
         }
     }
-    assert!(shown > 150, "rows are no longer found in {page}");
+    assert!(documented > 150, "rows are no longer found in {page}");
     // Every rule ID that a checker prints, such as `C1: …`, must be defined on that page.
     for (path, text) in sources.iter().filter(|(path, _)| path.starts_with("tests/")) {
         for id in text.split('"').filter_map(rule).filter(|id| !rules.contains(&format!("**{id}**"))) {

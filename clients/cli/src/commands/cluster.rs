@@ -87,14 +87,14 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
             let member = MemberAdd { name, peer, client_url };
             let added = connection.client()?.cluster().add(&member).await?;
             let line = members::join_command_for(connection, &added.members, &member);
-            let shown = [
+            let displayed = [
                 ("id", added.id.clone()),
                 ("cluster", added.cluster_id.clone()),
                 ("start it there", line.clone()),
             ];
             let mut item = serde_json::to_value(&added)?;
             item["command"] = line.into();
-            connection.output().item(&item, &shown)
+            connection.output().item(&item, &displayed)
         }
         ClusterCommand::Replace { member } => replace::run(connection, &member).await,
         ClusterCommand::Delete { member } => {

@@ -221,7 +221,7 @@ async fn open(connection: &Connection, new: SessionNewArgs) -> Result<(), Failur
     report!("coracle: renewing the session until interrupted session={}", session.id());
     let mut losses = Box::pin(session.losses());
     let renewed = session.clone();
-    let mut refusal = Box::pin(report_rejected_renewal(&renewed));
+    let mut rejection = Box::pin(report_rejected_renewal(&renewed));
     loop {
         tokio::select! {
             biased;
@@ -229,7 +229,7 @@ async fn open(connection: &Connection, new: SessionNewArgs) -> Result<(), Failur
                 let what = resource_name(&lost.family, &lost.name);
                 report!("coracle: the session lost {what} reason={}", lost.reason);
             }
-            never = &mut refusal => match never {},
+            never = &mut rejection => match never {},
             reason = session.lost() => {
                 report!("coracle: session lost: {reason}");
                 return Err(Failure::Exit(CLAIM_LOST));

@@ -224,8 +224,8 @@ impl SupervisedGroup<'_> {
     /// Whether the command exited without being stopped. If so, its background processes are meant to keep running.
     fn has_exited_by_itself(&self, status: ExitStatus) -> bool {
         // A shell script exits with 128 plus the signal number when one of its steps is killed.
-        let tells_of_signal = |code| Signal::try_from(code - 128).is_ok();
-        status.code().is_some_and(|code| !tells_of_signal(code))
+        let is_signal_code = |code| Signal::try_from(code - 128).is_ok();
+        status.code().is_some_and(|code| !is_signal_code(code))
             && self.verdict == LeaseAction::Continue
             && self.kill_at.is_none()
             && !self.is_stop_requested

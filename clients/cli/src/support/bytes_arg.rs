@@ -15,20 +15,20 @@ pub fn into_bytes(argument: OsString) -> Vec<u8> {
 /// Formats bytes for display. Control characters and invalid UTF-8 are escaped, so that a key written by another
 /// client cannot inject escape sequences into the terminal.
 pub fn readable(bytes: &[u8]) -> String {
-    let mut shown = String::with_capacity(bytes.len());
+    let mut escaped = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {
             if character.is_control() || is_bidi(character) {
-                shown.extend(character.escape_default());
+                escaped.extend(character.escape_default());
             } else {
-                shown.push(character);
+                escaped.push(character);
             }
         }
         for byte in chunk.invalid() {
-            let _ = write!(shown, "\\x{byte:02x}");
+            let _ = write!(escaped, "\\x{byte:02x}");
         }
     }
-    shown
+    escaped
 }
 
 /// Whether this is a Unicode control character that changes the direction of text.

@@ -306,7 +306,7 @@ async fn renew_loop(shared: Arc<RegistrationShared>, mut due: BootInstant, mut r
             }
             renewal => renewal,
         };
-        let (refusal, pause) = match renewal {
+        let (rejection, pause) = match renewal {
             Ok(renewed) => {
                 backoff.reset();
                 rejections.reset();
@@ -340,8 +340,8 @@ async fn renew_loop(shared: Arc<RegistrationShared>, mut due: BootInstant, mut r
             }
             Err(InstanceRenewalError::Failed { pause }) => (None, backoff.next().min(third / 2).max(pause)),
         };
-        *lock(&shared.refusal) = refusal;
-        if let Err(reason) = rejections.check(refusal, started) {
+        *lock(&shared.refusal) = rejection;
+        if let Err(reason) = rejections.check(rejection, started) {
             return shared.end(RegistrationEnd::Refused(reason));
         }
         if !is_draining {

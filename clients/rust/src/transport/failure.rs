@@ -119,8 +119,8 @@ pub(super) fn is_unsent(error: &reqwest::Error) -> bool {
 }
 
 /// Returns the failure for a permanent TLS error with the endpoint `url`.
-pub(super) fn tls_failure(refusal: &Refusal, url: &str) -> AttemptError {
-    let advice = match refusal {
+pub(super) fn tls_failure(tls_rejection: &Refusal, url: &str) -> AttemptError {
+    let advice = match tls_rejection {
         Refusal::NoTls => ": use http://",
         Refusal::Foreign => ": pass its CA or the certificate itself with --cacert (`ca_file` in Rust)",
         Refusal::Ours(_) => {
@@ -128,14 +128,14 @@ pub(super) fn tls_failure(refusal: &Refusal, url: &str) -> AttemptError {
         }
         Refusal::PeerPort | Refusal::Theirs(_) => "",
     };
-    AttemptError::Misconfigured { detail: format!("{url}: {refusal}{advice}"), is_tls: true }
+    AttemptError::Misconfigured { detail: format!("{url}: {tls_rejection}{advice}"), is_tls: true }
 }
 
 /// Classifies an error that occurred before any response head arrived from the endpoint `url`.
 pub(super) fn classify_send_error(error: &reqwest::Error, url: &str, was_reached: bool) -> AttemptError {
     let cause = causes(error).last().unwrap_or(error);
-    if let Some(refusal) = Refusal::of(error) {
-        tls_failure(&refusal, url)
+    if let Some(tls_rejection) = Refusal::of(error) {
+        tls_failure(&tls_rejection, url)
     } else if error.is_builder() {
         AttemptError::Misconfigured {
             detail: format!("the request cannot be sent, and may be too long: {cause}"),

@@ -68,7 +68,7 @@ fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
     if https && options.ca_file.is_none() {
         trust = trust.and_the_system();
     }
-    let shown = match (&options.cert_file, &options.key_file) {
+    let client_identity = match (&options.cert_file, &options.key_file) {
         (Some(file), key) => Some(Identity::read(file, key.as_ref().unwrap_or(file), Role::Client)?),
         (None, Some(_)) if https => {
             return Err(TlsError(
@@ -77,7 +77,7 @@ fn config(options: &TlsOptions, https: bool) -> Result<ClientConfig, TlsError> {
         }
         (None, _) => None,
     };
-    let mut config = trust.client(shown.as_ref(), rustls::DEFAULT_VERSIONS)?;
+    let mut config = trust.client(client_identity.as_ref(), rustls::DEFAULT_VERSIONS)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)
 }

@@ -51,8 +51,8 @@ async fn calls_share_a_login_and_make_one_more_when_it_has_ended() {
     let auth = client.auth();
     futures::future::try_join_all((0..8).map(|_| auth.status())).await.unwrap();
     assert_eq!(server.lines().iter().filter(|line| *line == LOGIN).count(), 2);
-    let shown = format!("{builder:?} {client:?} {:?}", builder.clone().bearer("planted").build());
-    assert!(!shown.contains("planted"), "{shown}");
+    let debug_output = format!("{builder:?} {client:?} {:?}", builder.clone().bearer("planted").build());
+    assert!(!debug_output.contains("planted"), "{debug_output}");
 }
 
 #[tokio::test]
@@ -165,11 +165,11 @@ async fn each_operation_of_the_document_has_its_method() {
     let _ = auth.new_own_token("a", &OwnTokenConfig::default()).await;
     let _ = auth.rotate_token(&Rotation::default()).await;
     let _ = (auth.check("role:a", "read *").await, auth.dry_run().await);
-    let mut asked: Vec<_> =
+    let mut requests: Vec<_> =
         server.lines().iter().map(|it| it.split('?').next().unwrap().to_owned()).collect();
-    asked.sort();
+    requests.sort();
     let documented = operations("/v1/auth/");
-    assert_eq!(asked, documented.iter().map(|it| it.replace("{name}", "a")).collect::<Vec<_>>());
+    assert_eq!(requests, documented.iter().map(|it| it.replace("{name}", "a")).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -76,9 +76,9 @@ async fn permits_are_waited_for_across_nodes() {
         .await
         .unwrap();
     assert_eq!((permits.token(), permits.fence().to_string().as_str()), (811, "semaphores/gpu; token=811"));
-    let asked = of(&server, "/acquire");
+    let requests = of(&server, "/acquire");
     let expected = format!("/v1/semaphores/gpu/acquire?session={ID}&wait=10s&keep=true&permits=2&limit=5");
-    assert!(asked.len() >= 4 && asked.iter().all(|request| request.target == expected), "{asked:?}");
+    assert!(requests.len() >= 4 && requests.iter().all(|request| request.target == expected), "{requests:?}");
     permits.release().await.unwrap();
     assert_eq!(server.lines().last().unwrap(), &format!("DELETE /v1/sessions/{ID}"));
 }
@@ -103,18 +103,18 @@ async fn a_candidate_says_the_same_at_every_node_and_gives_its_session_back_the_
     let session = client.session().open().await.unwrap();
     let campaign = client.election("cron").campaign("10.0.0.7:80").priority(9);
     let term = campaign.session(&session).wait(Duration::MAX).acquire().await.unwrap();
-    let asked = of(&server, "/campaign");
+    let requests = of(&server, "/campaign");
     let expected = format!("/v1/elections/cron/campaign?session={ID}&wait=10s&keep=true&priority=9");
-    assert!(asked.len() >= 3);
+    assert!(requests.len() >= 3);
     assert!(
-        asked.iter().all(|request| request.target == expected && request.body == b"10.0.0.7:80"),
-        "{asked:?}"
+        requests.iter().all(|request| request.target == expected && request.body == b"10.0.0.7:80"),
+        "{requests:?}"
     );
 
     client.election("cron").proclaim(&term, "10.0.0.7:81").await.unwrap();
-    let said = of(&server, "/proclaim").pop().unwrap();
-    assert_eq!(said.target, format!("/v1/elections/cron/proclaim?session={ID}&token=811"));
-    assert_eq!(said.body, b"10.0.0.7:81");
+    let original_request = of(&server, "/proclaim").pop().unwrap();
+    assert_eq!(original_request.target, format!("/v1/elections/cron/proclaim?session={ID}&token=811"));
+    assert_eq!(original_request.body, b"10.0.0.7:81");
     term.release().await.unwrap();
     assert_eq!(
         of(&server, "/resign").pop().unwrap().target,
@@ -173,8 +173,8 @@ async fn losses_cancel_what_runs_under_the_claim() {
 #[tokio::test]
 async fn another_claim_of_that_name_and_token_is_another() {
     // An ending session passes on a lock and a semaphore of the same name in one log entry, so they share a token.
-    let told = Arc::new(AtomicUsize::new(0));
-    let count = Arc::clone(&told);
+    let notifications = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&notifications);
     let renew = move || {
         count.fetch_add(1, Ordering::Relaxed);
         let lost = r#"[{"family":"locks","name":"x","token":811,"reason":"broken","revision":820}]"#;
@@ -184,7 +184,7 @@ async fn another_claim_of_that_name_and_token_is_another() {
     };
     let (_server, permits) = held(false, renew).await;
     let end = std::time::Instant::now() + PATIENCE;
-    while told.load(Ordering::Relaxed) < 2 {
+    while notifications.load(Ordering::Relaxed) < 2 {
         assert!(std::time::Instant::now() < end, "renewed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }

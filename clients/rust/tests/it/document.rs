@@ -27,14 +27,14 @@ pub fn fault(method: &str, target: &str) -> Option<String> {
         .map(resolved)
         .filter(|p| p["in"] == "query")
         .collect();
-    let asked: Vec<&str> =
+    let requested: Vec<&str> =
         query.split('&').filter_map(|pair| pair.split('=').next()).filter(|n| !n.is_empty()).collect();
     let known = |name: &&str| parameters.iter().any(|parameter| parameter["name"] == **name);
-    if let Some(stray) = asked.iter().find(|name| !known(name)) {
+    if let Some(stray) = requested.iter().find(|name| !known(name)) {
         return Some(format!("{method} {template} does not take {stray}"));
     }
     let missing = |parameter: &&&Value| {
-        parameter["required"] == true && !asked.contains(&parameter["name"].as_str().unwrap_or_default())
+        parameter["required"] == true && !requested.contains(&parameter["name"].as_str().unwrap_or_default())
     };
     parameters.iter().find(missing).map(|it| format!("{method} {template} needs {}", it["name"]))
 }

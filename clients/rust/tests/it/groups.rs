@@ -37,27 +37,27 @@ fn id(number: u64) -> String {
 }
 
 async fn start() -> (Fake, Arc<Mutex<Says>>) {
-    let says = Arc::new(Mutex::new(Says::default()));
-    let script = Arc::clone(&says);
+    let behavior = Arc::new(Mutex::new(Says::default()));
+    let script = Arc::clone(&behavior);
     let server = Fake::start(move |request: &Request| {
-        let mut says = script.lock().unwrap();
+        let mut behavior = script.lock().unwrap();
         let path = request.target.split('?').next().unwrap_or_default();
         let of_expired =
-            says.expired.as_ref().is_some_and(|expired| request.target.contains(expired.as_str()));
+            behavior.expired.as_ref().is_some_and(|expired| request.target.contains(expired.as_str()));
         match (request.method.as_str(), path) {
-            ("POST", "/v1/sessions") if says.refusals > 0 => {
-                says.refusals -= 1;
+            ("POST", "/v1/sessions") if behavior.refusals > 0 => {
+                behavior.refusals -= 1;
                 Reply::problem(Code::QuotaExceeded)
             }
             ("POST", "/v1/sessions") => {
-                says.opened += 1;
-                let id = id(says.opened);
+                behavior.opened += 1;
+                let id = id(behavior.opened);
                 Reply::json(201, format!(r#"{{"id":"{id}","ttl":"900ms","valid_for":"900ms","revision":1}}"#))
             }
             _ if of_expired => Reply::problem(Code::SessionExpired),
-            ("POST", _) => Reply::json(200, format!(r#"{{"valid_for":"900ms"{}}}"#, says.lost)),
+            ("POST", _) => Reply::json(200, format!(r#"{{"valid_for":"900ms"{}}}"#, behavior.lost)),
             ("PUT", _) => {
-                let (view, session) = (says.opened, id(says.opened));
+                let (view, session) = (behavior.opened, id(behavior.opened));
                 let member = format!(r#""id":"w/1","session":"{session}","valid_for":"900ms""#);
                 Reply::json(201, format!(r#"{{{member},"size":1,"view":{view},"revision":9}}"#))
             }
@@ -65,7 +65,7 @@ async fn start() -> (Fake, Arc<Mutex<Says>>) {
         }
     })
     .await;
-    (server, says)
+    (server, behavior)
 }
 
 async fn joined(server: &Fake) -> Membership {
@@ -106,16 +106,16 @@ async fn a_member_says_what_is_new_and_leaves_with_its_session() {
 
 #[tokio::test]
 async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
-    let (server, says) = start().await;
+    let (server, behavior) = start().await;
     let member = joined(&server).await;
     member.report(70);
     until("the progress is told", || puts(&server).len() == 2).await;
     let mut changes = member.changes();
     {
-        let mut says = says.lock().unwrap();
-        says.expired = Some(id(1));
+        let mut behavior = behavior.lock().unwrap();
+        behavior.expired = Some(id(1));
         // Rejoining takes several attempts.
-        says.refusals = 2;
+        behavior.refusals = 2;
     }
     let out = tokio::time::timeout(PATIENCE, changes.wait_for(Option::is_none)).await;
     assert!(out.expect("the loss is told").is_ok());
@@ -133,7 +133,7 @@ async fn a_member_whose_session_is_lost_comes_back_with_what_it_said_last() {
 #[tokio::test]
 async fn a_member_that_somebody_took_out_stays_out() {
     for reason in ["removed", "taken"] {
-        let (server, says) = start().await;
+        let (server, behavior) = start().await;
         let member = joined(&server).await;
         // The removal of other members does not affect this one.
         let lost = |name: &str, item: &str| {
@@ -141,11 +141,12 @@ async fn a_member_that_somebody_took_out_stays_out() {
                 r#"{{"family":"groups","name":"{name}","item":"{item}","reason":"{reason}","revision":7}}"#
             )
         };
-        says.lock().unwrap().lost = format!(r#","lost":[{},{}]"#, lost("others", "w/1"), lost("crew", "w2"));
+        behavior.lock().unwrap().lost =
+            format!(r#","lost":[{},{}]"#, lost("others", "w/1"), lost("crew", "w2"));
         let renewals = || server.lines().iter().filter(|line| line.contains("/renew")).count();
         until("it is renewed", || renewals() >= 2).await;
         assert!(member.joined().is_some());
-        says.lock().unwrap().lost = format!(r#","lost":[{}]"#, lost("crew", "w/1"));
+        behavior.lock().unwrap().lost = format!(r#","lost":[{}]"#, lost("crew", "w/1"));
         tokio::time::timeout(PATIENCE, member.removed()).await.expect("it is told");
         assert_eq!(member.joined(), None);
         member.say("again");

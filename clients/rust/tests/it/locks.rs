@@ -96,11 +96,11 @@ async fn a_wait_goes_on_at_another_node() {
     .await;
     let dead = nobody().await;
     let positions = Arc::new(Mutex::new(Vec::new()));
-    let told = Arc::clone(&positions);
+    let reported = Arc::clone(&positions);
     let lock = client(&[&dead, &server.url])
         .lock("x")
         .wait(Duration::from_secs(25))
-        .on_waiting(move |waiting| told.lock().unwrap().push(waiting.position))
+        .on_waiting(move |waiting| reported.lock().unwrap().push(waiting.position))
         .acquire()
         .await
         .unwrap();

@@ -39,10 +39,10 @@ fn renewed(status: &str, more: &str) -> Reply {
 
 /// Scripts a server: registrations get increasing generations, and `renew` answers the n-th renewal.
 fn service(mut renew: impl FnMut(usize) -> Reply + Send + 'static) -> impl FnMut(&Request) -> Reply + Send {
-    let (registered, asked) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let (registered, queries) = (AtomicUsize::new(0), AtomicUsize::new(0));
     move |request| {
         if request.target.contains("/renew") {
-            renew(asked.fetch_add(1, Ordering::Relaxed))
+            renew(queries.fetch_add(1, Ordering::Relaxed))
         } else if request.target.contains("ttl=") {
             Reply::json(200, instance(registered.fetch_add(1, Ordering::Relaxed) as u64 + 1))
         } else {

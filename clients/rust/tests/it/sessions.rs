@@ -104,9 +104,9 @@ async fn what_is_taken_is_told_once() {
     assert_eq!(names, ["a", "b", "c"]);
     assert!(stalled && !session.stalled());
     assert_eq!(session.state(), SessionState::Active, "the session itself is well");
-    let asked: Vec<_> = server.lines().into_iter().filter(|line| line.contains("/renew")).collect();
+    let renewals: Vec<_> = server.lines().into_iter().filter(|line| line.contains("/renew")).collect();
     let after: Vec<_> =
-        asked.iter().map(|line| line.split_once('?').map_or("", |(_, query)| query)).collect();
+        renewals.iter().map(|line| line.split_once('?').map_or("", |(_, query)| query)).collect();
     assert_eq!(after[..4], ["", "after=7", "after=9", "after=9"]);
     let late = Box::pin(session.losses());
     session.close().await.unwrap();

@@ -33,10 +33,10 @@ fn in_turn(replies: Vec<Reply>) -> impl FnMut(&Request) -> Reply + Send + 'stati
 }
 
 async fn told(messages: &mut Messages, count: usize) -> Vec<String> {
-    let mut told = Vec::new();
-    while told.len() < count {
+    let mut received = Vec::new();
+    while received.len() < count {
         let update = tokio::time::timeout(Duration::from_secs(5), messages.next()).await.expect("silence");
-        told.push(match update.expect("the stream ended").expect("the stream failed") {
+        received.push(match update.expect("the stream ended").expect("the stream failed") {
             MessageUpdate::Messages { messages, .. } => {
                 let texts = messages.iter().map(|message| message.value.as_str().unwrap());
                 texts.collect::<Vec<_>>().join(" ")
@@ -49,7 +49,7 @@ async fn told(messages: &mut Messages, count: usize) -> Vec<String> {
             other => panic!("{other:?}"),
         });
     }
-    told
+    received
 }
 
 #[tokio::test]
@@ -120,10 +120,10 @@ async fn a_lost_answer_is_asked_for_again_with_the_same_acknowledgements() {
     let first = consume.next().await.unwrap();
     consume.done(first);
     assert_eq!(consume.next().await.unwrap().bytes(), b"n2");
-    let asked = server.seen();
-    assert_eq!(asked[1].target, asked[2].target);
-    assert!(asked[1].target.ends_with("acks=r1%3A1"));
-    let key = |at: usize| asked[at].header("idempotency-key").unwrap();
+    let requests = server.seen();
+    assert_eq!(requests[1].target, requests[2].target);
+    assert!(requests[1].target.ends_with("acks=r1%3A1"));
+    let key = |at: usize| requests[at].header("idempotency-key").unwrap();
     assert_eq!(key(1), key(2), "one request: acknowledged once, and no message skipped");
     assert_ne!(key(0), key(1));
 }

@@ -35,10 +35,10 @@ fn in_turn(replies: Vec<Reply>) -> impl FnMut(&Request) -> Reply + Send + 'stati
 
 /// Summarizes the next updates as strings such as `change 3` or `synced 2`. A reconnect is a single word.
 async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
-    let mut told = Vec::new();
-    while told.len() < count {
+    let mut received = Vec::new();
+    while received.len() < count {
         let update = tokio::time::timeout(Duration::from_secs(5), watch.next()).await.expect("silence");
-        told.push(match update.expect("the watch ended").expect("the watch failed") {
+        received.push(match update.expect("the watch ended").expect("the watch failed") {
             Update::Snapshot { revision, items, first, more } => {
                 let keys: Vec<_> = items.iter().map(|entry| entry.key.as_str().unwrap().to_owned()).collect();
                 format!("snapshot {revision} {} first={first} more={more}", keys.join(","))
@@ -53,7 +53,7 @@ async fn told(watch: &mut Watch<Entry>, count: usize) -> Vec<String> {
             other => panic!("{other:?}"),
         });
     }
-    told
+    received
 }
 
 #[tokio::test]

@@ -88,8 +88,8 @@ async fn poll_clocks(
         silent -= 1;
         walls.extend(wall.map(|wall| (voter, (wall, Instant::now()))));
         if in_haste && silent <= minority {
-            let shown = || walls.values().map(|(wall, _)| wall.0);
-            if shown().max() <= shown().min().map(|earliest| earliest + MAX_SKEW_MILLIS) {
+            let wall_times = || walls.values().map(|(wall, _)| wall.0);
+            if wall_times().max() <= wall_times().min().map(|earliest| earliest + MAX_SKEW_MILLIS) {
                 break;
             }
             until = until.min(Instant::now() + node.timing.with_round_trips(DISAGREEMENT_WAIT, 1));

@@ -29,12 +29,12 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut told = None;
+    let mut last_logged = None;
     while !node.shared.stopping() {
         tick.tick().await;
         if node.is_leader()
             && let RaiseOutcome::WaitsFor(member) = raise(&node, node.timing.with_round_trips(TICK, 2)).await
-            && told.replace(member) != Some(member)
+            && last_logged.replace(member) != Some(member)
         {
             tracing::info!(
                 member,
@@ -75,13 +75,13 @@ async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     if level() >= runtime::newest_level() {
         return RaiseOutcome::Done;
     }
-    let asked = peers(node);
-    let (common, behind) = common_level(node, &asked, max_wait).await;
+    let queried_peers = peers(node);
+    let (common, behind) = common_level(node, &queried_peers, max_wait).await;
     if common <= level() {
         return RaiseOutcome::WaitsFor(behind);
     }
     // A member that has joined in the meantime may run any version.
-    if peers(node) != asked {
+    if peers(node) != queried_peers {
         return RaiseOutcome::NotYet;
     }
     let (principal, idempotency, guards) = (Principal("cluster".into()), None, Vec::new());

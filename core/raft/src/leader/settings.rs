@@ -31,7 +31,7 @@ const WARN_AFTER: Duration = Duration::from_secs(3);
 pub async fn run(node: Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let (mut told, mut seen, mut since) = (Vec::new(), Vec::new(), Instant::now());
+    let (mut last_logged, mut seen, mut since) = (Vec::new(), Vec::new(), Instant::now());
     let mut has_logged_inherited = false;
     while !node.shared.stopping() {
         tick.tick().await;
@@ -47,14 +47,14 @@ pub async fn run(node: Arc<NodeInner>) {
         let now = differences(&node);
         if now != seen {
             (seen, since) = (now, Instant::now());
-        } else if now != told
+        } else if now != last_logged
             && since.elapsed() >= node.timing.scale(WARN_AFTER)
             // A node that has not caught up does not know the current settings.
             && node.read_barrier(Instant::now() + node.timing.scale(TICK)).await.is_ok()
             && now == differences(&node)
         {
             log_mismatches(&now);
-            told = now;
+            last_logged = now;
         }
     }
 }
@@ -85,8 +85,8 @@ pub async fn on_elected(node: &NodeInner) {
 /// Applies the values that all voters set by flag. A new cluster uses the flags of the voters that respond, and
 /// the memory-based bootstrap quota if they set none.
 async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool) -> Result<(), Unavailable> {
-    let heard = collect_flags(node, max_wait).await;
-    if is_new_cluster && heard.responses <= heard.voters / 2 {
+    let collected = collect_flags(node, max_wait).await;
+    if is_new_cluster && collected.responses <= collected.voters / 2 {
         return Err(Unavailable::NoLeader);
     }
     let wanted = || {
@@ -94,10 +94,10 @@ async fn apply_flags(node: &NodeInner, max_wait: Duration, is_new_cluster: bool)
         if is_new_cluster {
             settings.quota_bytes = node.bootstrap_quota;
         }
-        heard.common.apply_to(&settings)
+        collected.common.apply_to(&settings)
     };
     let is_settled = || wanted() == *node.shared.read().store.settings();
-    if is_settled() || !is_new_cluster && heard.responses < heard.voters {
+    if is_settled() || !is_new_cluster && collected.responses < collected.voters {
         return Ok(());
     }
     let deadline = Instant::now() + PROPOSE_TIMEOUT;

@@ -167,14 +167,14 @@ impl NodeInner {
             return;
         }
         let Ok(_turn) = self.membership_lock.try_lock() else { return };
-        let said: Vec<_> =
+        let announced: Vec<_> =
             changed.values().map(|member| (member.name.clone(), member.peer.clone())).collect();
         let change = ChangeMembers::SetNodes(changed);
         let deadline = Instant::now() + self.timing.with_round_trips(WRITE_TIMEOUT, 2);
         // A deposed leader learns the outcome of its entry only if the others can reach it, so gossip must not block
         // here.
         match timeout_at(deadline, self.write_members(&change, deadline)).await {
-            Ok(Ok(())) => tracing::info!(members = ?said, "recorded member addresses in the membership"),
+            Ok(Ok(())) => tracing::info!(members = ?announced, "recorded member addresses in the membership"),
             ended => tracing::debug!(?ended, "cannot record member addresses in the membership yet"),
         }
     }

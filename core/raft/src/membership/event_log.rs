@@ -83,8 +83,8 @@ mod tests {
         let since = Instant::now();
         let mut absence = MemberOutage { since, last_logged: None };
         let reason = |second| if second < 70 { "down" } else { "expired" };
-        let said =
+        let logged =
             (0..140).filter(|second| absence.is_due(reason(*second), since + Duration::from_secs(*second)));
-        assert_eq!(said.collect::<Vec<_>>(), [2, 62, 70, 130]);
+        assert_eq!(logged.collect::<Vec<_>>(), [2, 62, 70, 130]);
     }
 }

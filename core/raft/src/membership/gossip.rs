@@ -124,9 +124,9 @@ pub async fn run(node: Arc<NodeInner>) {
                 )
             }
         };
-        let mut asked: FuturesUnordered<_> = peers.iter().copied().map(query).collect();
+        let mut queries: FuturesUnordered<_> = peers.iter().copied().map(query).collect();
         let mut answered = false;
-        while let Some((peer, response)) = asked.next().await {
+        while let Some((peer, response)) = queries.next().await {
             if matches!(response, Ok(PeerResponse::Gossip(_) | PeerResponse::Failed(PeerFailure::Unknown))) {
                 node.shared.baseline.record_response(peer);
             }

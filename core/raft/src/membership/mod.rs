@@ -70,7 +70,7 @@ impl NodeInner {
             .flatten()
             .map(|(id, log)| (*id, log.as_ref().map(|log| log.index)))
             .collect();
-        let heard: BTreeMap<NodeId, bool> = metrics
+        let recently_seen: BTreeMap<NodeId, bool> = metrics
             .heartbeat
             .iter()
             .flatten()
@@ -94,7 +94,7 @@ impl NodeInner {
                 reachable: if *id == self.id {
                     Some(true)
                 } else {
-                    heard.get(id).copied().or_else(|| self.peers.reachable(*id))
+                    recently_seen.get(id).copied().or_else(|| self.peers.reachable(*id))
                 },
             })
             .collect()

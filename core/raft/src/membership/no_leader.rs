@@ -71,20 +71,20 @@ impl NodeInner {
 
 /// Logs membership events, and logs periodically why there is no leader.
 pub async fn run(node: Arc<NodeInner>) {
-    let (mut since, mut said) = (Instant::now(), None::<Instant>);
+    let (mut since, mut last_logged) = (Instant::now(), None::<Instant>);
     let mut roll = MemberEventLog::default();
     while !node.shared.stopping() {
         sleep(TICK).await;
         roll.log_changes(&node);
         let Some(why) = node.why_no_leader() else {
-            (since, said) = (Instant::now(), None);
+            (since, last_logged) = (Instant::now(), None);
             continue;
         };
         if since.elapsed() > node.timing.scale(WARN_AFTER)
-            && said.is_none_or(|said| said.elapsed() > REPEAT_INTERVAL)
+            && last_logged.is_none_or(|last_logged| last_logged.elapsed() > REPEAT_INTERVAL)
         {
             tracing::warn!("{why}");
-            said = Some(Instant::now());
+            last_logged = Some(Instant::now());
         }
     }
 }

@@ -25,7 +25,7 @@ pub fn request_promotion(node: Arc<NodeInner>) -> impl Future<Output = ()> {
 async fn until_promoted(node: &Arc<NodeInner>) {
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    let mut told = None;
+    let mut last_logged = None;
     while !node.shared.stopping() {
         tick.tick().await;
         let membership = node.shared.read().membership.clone();
@@ -47,9 +47,9 @@ async fn until_promoted(node: &Arc<NodeInner>) {
                 tracing::info!("this node has caught up and is now a voter");
                 return;
             }
-            Err(error) if told.as_ref() != Some(&std::mem::discriminant(&error)) => {
+            Err(error) if last_logged.as_ref() != Some(&std::mem::discriminant(&error)) => {
                 tracing::info!(reason = ?error, "this node cannot be promoted to a voter yet");
-                told = Some(std::mem::discriminant(&error));
+                last_logged = Some(std::mem::discriminant(&error));
             }
             Err(_) => {}
         }

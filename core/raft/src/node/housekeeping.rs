@@ -101,7 +101,7 @@ pub async fn sweep(node: Arc<NodeInner>) {
         }
         let alone = metrics.membership_config.membership().voter_ids().all(|id| id == node.id);
         let silence = |since: Instant| match &metrics.last_quorum_acked {
-            Some(heard) => heard.elapsed().min(since.elapsed()),
+            Some(last_contact) => last_contact.elapsed().min(since.elapsed()),
             None => since.elapsed(),
         };
         let lost =

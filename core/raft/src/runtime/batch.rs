@@ -129,9 +129,9 @@ mod tests {
     #[tokio::test]
     async fn wait_for_count_respects_deadline() {
         let gather = Arc::new(BatchQueue::default());
-        let (soon, over) = (Instant::now() + Duration::from_mins(1), Instant::now());
+        let (future_deadline, over) = (Instant::now() + Duration::from_mins(1), Instant::now());
         push_in_chain(gather.clone(), 0);
-        assert!(gather.wait_for_count(4, soon).await);
+        assert!(gather.wait_for_count(4, future_deadline).await);
         assert!(!gather.wait_for_count(5, over).await, "no fifth item arrives");
         assert!(
             !gather.wait_for_count(4, over).await,

@@ -60,9 +60,7 @@ impl ForeignClusters {
     /// happens if it is `at_home`: it has data or has met another member.
     pub fn handle_rejection(&self, by: NodeId, reject: &RejectReason, at_home: bool) -> Option<String> {
         let (initial_members, is_restored) = match reject {
-            RejectReason::ForeignCluster { initial_members, .. } => {
-                (initial_members.as_deref(), false)
-            }
+            RejectReason::ForeignCluster { initial_members, .. } => (initial_members.as_deref(), false),
             RejectReason::Restored(restored) => (Some(&*restored.initial_cluster), true),
             _ => return None,
         };

@@ -81,10 +81,10 @@ pub fn verify_signature(by: &PublicKey, text: &[u8], signature: &Signature) -> b
 #[must_use]
 pub fn is_ignorable_file(name: &std::ffi::OsStr) -> bool {
     // These enable authentication for a new cluster, so they exist before it is bootstrapped.
-    let of_founders = ["ADMIN", "admin.token", "peer.secret"];
+    let bootstrap_files = ["ADMIN", "admin.token", "peer.secret"];
     let whole = name.to_str().map(|name| name.strip_suffix(".new").unwrap_or(name));
     ["LOCK", "IDENTITY.new", FILE, "KEY.new"].iter().any(|trace| name == *trace)
-        || whole.is_some_and(|name| of_founders.contains(&name))
+        || whole.is_some_and(|name| bootstrap_files.contains(&name))
         || is_volume_metadata(name)
 }
 

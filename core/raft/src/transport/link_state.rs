@@ -161,7 +161,7 @@ impl LinkState {
         }
         let max_wait = if self.pending.is_empty() { IDLE_PING_INTERVAL } else { PING_AFTER };
         let mut ping = false;
-        let look = match self.pinged {
+        let next_check = match self.pinged {
             None if now < self.heard + max_wait => self.heard + max_wait,
             None => {
                 put_frame(&mut self.buffer, FrameKind::Ping, 0, |_| {})
@@ -179,7 +179,7 @@ impl LinkState {
                 dead
             }
         };
-        Ok(LinkTick { next: next.min(look), ping, expired })
+        Ok(LinkTick { next: next.min(next_check), ping, expired })
     }
 
     fn expire(&mut self, now: Instant) -> Vec<(PendingRequest, CallError)> {

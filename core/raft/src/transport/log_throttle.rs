@@ -28,17 +28,17 @@ impl<K: Eq + Hash> KeyedLogThrottle<K> {
 
     /// If a log line is due now, how many were suppressed since the previous one.
     pub fn due(&self, what: K) -> Option<u64> {
-        let mut said = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut logged = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, suppressed)) =
-            said.get_mut(&what).filter(|(last, _)| last.elapsed() < REPEAT_INTERVAL)
+            logged.get_mut(&what).filter(|(last, _)| last.elapsed() < REPEAT_INTERVAL)
         {
             *suppressed += 1;
             return None;
         }
-        if said.len() >= KEYS_MAX {
-            said.clear();
+        if logged.len() >= KEYS_MAX {
+            logged.clear();
         }
-        Some(said.insert(what, (Instant::now(), 0)).map_or(0, |(_, suppressed)| suppressed))
+        Some(logged.insert(what, (Instant::now(), 0)).map_or(0, |(_, suppressed)| suppressed))
     }
 
     pub fn was_logged(&self, what: &K) -> bool {

@@ -46,8 +46,9 @@ impl PeerAddresses {
         if *places[0].address == *address {
             return false;
         }
-        let told = places.iter().position(|peer_address| *peer_address.address == *address);
-        places[0] = told.map_or_else(|| PeerAddress::new(address), |told| places.remove(told));
+        let known_index = places.iter().position(|peer_address| *peer_address.address == *address);
+        places[0] =
+            known_index.map_or_else(|| PeerAddress::new(address), |known_index| places.remove(known_index));
         true
     }
 
@@ -57,7 +58,7 @@ impl PeerAddresses {
         let known = places.iter().position(|peer_address| *peer_address.address == *address);
         match known {
             Some(0) => {}
-            Some(told) => places[1..=told].rotate_right(1),
+            Some(known_index) => places[1..=known_index].rotate_right(1),
             None => places.insert(1, PeerAddress::new(address)),
         }
         places.truncate(1 + MAX_EXTRA_ADDRESSES);
@@ -131,8 +132,8 @@ mod tests {
                 && !member.add_alternative("b:1")
         );
         assert_eq!(list(), ["a:1", "b:1", "c:1"]);
-        for told in ["d:1", "e:1", "f:1"] {
-            assert!(member.add_alternative(told));
+        for known_index in ["d:1", "e:1", "f:1"] {
+            assert!(member.add_alternative(known_index));
         }
         assert_eq!(list(), ["a:1", "f:1", "e:1", "d:1", "b:1"]);
         member.mark_reached(&member.candidates()[2]);

@@ -209,7 +209,7 @@ impl<S: PeerService> PeerServerShared<S> {
         let mut silence = interval(self.limits.silence);
         let mut still_member = interval(MEMBERSHIP_CHECK_INTERVAL);
         still_member.reset();
-        let mut heard = true;
+        let mut has_received = true;
         loop {
             tokio::select! {
                 biased;
@@ -217,7 +217,7 @@ impl<S: PeerService> PeerServerShared<S> {
                 Some(()) = responses.next(), if !responses.is_empty() => {}
                 frame = reader.next(), if responses.len() < MAX_IN_FLIGHT => {
                     let Some(frame) = frame? else { return Ok(()) };
-                    heard = true;
+                    has_received = true;
                     self.counters.received();
                     if let Some(response) = self.dispatch(frame, out, hello)? {
                         responses.push(response);
@@ -227,7 +227,7 @@ impl<S: PeerService> PeerServerShared<S> {
                 // A removed voter is noticed when it requests a vote, but a learner never does that.
                 _ = still_member.tick() => self.reject_if_removed(hello, out)?,
                 _ = silence.tick() => {
-                    if !std::mem::take(&mut heard) && responses.is_empty() {
+                    if !std::mem::take(&mut has_received) && responses.is_empty() {
                         return Err(io::Error::new(io::ErrorKind::TimedOut, "the peer stopped responding"));
                     }
                 }
@@ -262,8 +262,8 @@ impl<S: PeerService> PeerServerShared<S> {
                 reply(out, id, raft.append_entries(m::append(&body)?), m::put_append_response)
             }
             FrameKind::Commit => {
-                let told = raft.append_entries(m::append(&body)?);
-                Box::pin(async move { drop(told.await) })
+                let response = raft.append_entries(m::append(&body)?);
+                Box::pin(async move { drop(response.await) })
             }
             FrameKind::Vote => reply(out, id, raft.vote(m::vote_request(&body)?), m::put_vote_response),
             FrameKind::PreVote => {

@@ -191,10 +191,10 @@ async fn an_answer_to_what_was_sent_before_a_read_does_not_let_it_through() {
 async fn reads_and_renewals_do_not_wait_for_a_round_beyond_their_deadline() {
     let Pair { node, mood, .. } = &pair().await;
     mood.send_replace(Mood::Silent);
-    let (deadline, patience) = (Instant::now() + Duration::from_millis(50), Duration::from_millis(400));
+    let (deadline, time_limit) = (Instant::now() + Duration::from_millis(50), Duration::from_millis(400));
     let answers = tokio::join!(
-        timeout(patience, node.read_barrier(deadline)),
-        timeout(patience, node.renew(SessionId(1), deadline))
+        timeout(time_limit, node.read_barrier(deadline)),
+        timeout(time_limit, node.renew(SessionId(1), deadline))
     );
     assert!(matches!(answers, (Ok(Err(Unavailable::NoLeader)), Ok(Err(_)))), "{answers:?}");
     node.shutdown().await;

@@ -27,11 +27,11 @@ async fn write(node: &Node, names: &str) {
 
 /// Waits until `node` has recorded the announced addresses of these members.
 async fn told(node: &Node, ids: &[u64]) {
-    let told = || {
+    let reported = || {
         let members = node.members();
         ids.iter().all(|id| members.iter().any(|member| member.id == *id && member.member.key.is_some()))
     };
-    until("members have told where they are", told).await;
+    until("members have told where they are", reported).await;
 }
 
 async fn stopped(node: &Node) -> String {
@@ -122,10 +122,10 @@ async fn a_removal_asks_at_that_moment_who_is_left() {
 async fn a_change_ends_though_its_caller_goes_away() {
     let mut cluster = Cluster::start(5).await;
     for id in [5, 4] {
-        let asked = (id % 3) as usize;
+        let target = (id % 3) as usize;
         // Dropped in the middle, or before it has begun.
-        let _ = timeout(Duration::from_millis(3), cluster.node(asked).remove(id, soon())).await;
-        let node = cluster.node(asked).clone();
+        let _ = timeout(Duration::from_millis(3), cluster.node(target).remove(id, soon())).await;
+        let node = cluster.node(target).clone();
         until("nothing is under way", || node.members().iter().all(|member| member.change.is_none())).await;
         write(&node, "a").await;
         // Repeating it is safe.

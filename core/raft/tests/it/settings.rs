@@ -11,13 +11,13 @@ use tempfile::TempDir;
 use crate::node::{program, soon};
 
 /// Starts the node with these values, and returns the settings in effect when it begins to serve.
-async fn started(data: &TempDir, founding_quota: u64, wishes: PartialSettings) -> Settings {
+async fn started(data: &TempDir, founding_quota: u64, flag_values: PartialSettings) -> Settings {
     let member = Member::new("n1", "127.0.0.1:0", "");
     let start = StartMode::Bootstrap { members: vec![member.clone()], token: "test".into() };
     let listen = "127.0.0.1:0".parse().unwrap();
     let options = Options {
         bootstrap_quota: founding_quota,
-        settings_flags: wishes,
+        settings_flags: flag_values,
         segment_bytes: Some(4 << 20),
         ..Options::new(data.path().to_owned(), member, listen, start)
     };
@@ -31,21 +31,21 @@ async fn started(data: &TempDir, founding_quota: u64, wishes: PartialSettings) -
 #[tokio::test]
 async fn memory_decides_once_and_a_flag_whenever_it_is_given() {
     let data = TempDir::new().unwrap();
-    let founded = Settings { quota_bytes: 1 << 20, ..Settings::default() };
-    assert_eq!(started(&data, 1 << 20, PartialSettings::default()).await, founded);
+    let initial_settings = Settings { quota_bytes: 1 << 20, ..Settings::default() };
+    assert_eq!(started(&data, 1 << 20, PartialSettings::default()).await, initial_settings);
     assert_eq!(
         started(&data, 1 << 30, PartialSettings::default()).await,
-        founded,
+        initial_settings,
         "there is more memory now"
     );
     let default = Settings::default().quota_bytes;
-    let wishes = PartialSettings {
+    let flag_values = PartialSettings {
         quota_bytes: Some(default),
         history_age: Some(Millis(5000)),
         ..PartialSettings::default()
     };
     let given = Settings { history_age: Millis(5000), ..Settings::default() };
-    assert_eq!(started(&data, 1 << 20, wishes).await, given, "the default is a wish like any other");
+    assert_eq!(started(&data, 1 << 20, flag_values).await, given, "the default is a wish like any other");
     assert_eq!(
         started(&data, 1 << 20, PartialSettings::default()).await,
         given,

@@ -193,9 +193,9 @@ impl Loader {
         if state.history.newest() != head.revision {
             return Err(inconsistent(Table::Changes, "the history ends before the revision"));
         }
-        let mut former = self.legacy_replies;
-        former.sort_unstable_by_key(|(_, _, kept)| kept.number);
-        for (principal, key, kept) in former {
+        let mut legacy = self.legacy_replies;
+        legacy.sort_unstable_by_key(|(_, _, kept)| kept.number);
+        for (principal, key, kept) in legacy {
             state.replies.legacy.insert(principal, key, kept);
         }
         state.replies.legacy.next = head.next_reply;

@@ -121,7 +121,7 @@ fn execute_branch(
         let stepped = match chosen {
             ChosenOp::Range(query) => EtcdOpResult::Range(budget.charge_range(query.run(txn.view()))?),
             ChosenOp::PastRange(found) => EtcdOpResult::Range(found),
-            ChosenOp::Put(asked) => EtcdOpResult::Put(put(txn, asked, budget)?),
+            ChosenOp::Put(request) => EtcdOpResult::Put(put(txn, request, budget)?),
             ChosenOp::Delete(keys, return_previous) => delete(txn, keys, return_previous, budget)?,
             ChosenOp::Nested(branch) => EtcdOpResult::Nested(execute_branch(txn, branch, budget)?),
         };

@@ -269,11 +269,12 @@ fn a_user_keeps_its_newest_logins_and_gets_none_for_a_password_that_it_had() {
 #[test]
 fn an_administrator_with_only_a_certificate_counts_once_it_has_asked() {
     let mut store = closed(FeatureLevel::NEWEST).0;
-    let mut ask = |who: &str, change| apply(&mut store, Principal::user(who), Action::Auth(vec![change]));
-    ask("root", user("machine", &["admin"], None)).unwrap();
+    let mut apply_auth =
+        |who: &str, change| apply(&mut store, Principal::user(who), Action::Auth(vec![change]));
+    apply_auth("root", user("machine", &["admin"], None)).unwrap();
     let remove = |name: &str| AuthChange::Remove(AuthKeyKind::User, name.into());
-    assert_eq!(ask("root", remove("root")), Err(Denial::LastAdmin.into()));
-    ask("machine", remove("root")).unwrap();
-    ask("machine", remove("ann")).unwrap();
-    assert_eq!(ask("machine", remove("machine")), Err(Denial::LastAdmin.into()));
+    assert_eq!(apply_auth("root", remove("root")), Err(Denial::LastAdmin.into()));
+    apply_auth("machine", remove("root")).unwrap();
+    apply_auth("machine", remove("ann")).unwrap();
+    assert_eq!(apply_auth("machine", remove("machine")), Err(Denial::LastAdmin.into()));
 }

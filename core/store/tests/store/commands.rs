@@ -44,13 +44,15 @@ pub fn key() -> impl Strategy<Value = Key> {
 
 fn command() -> impl Strategy<Value = Command> {
     let who = prop::sample::select(&["ann", "bob"][..]).prop_map(|name| Principal(name.into()));
-    let asked = prop::sample::select(&["k1", "k2", "k3", "k4", "k5"][..]);
+    let idempotency_key = prop::sample::select(&["k1", "k2", "k3", "k4", "k5"][..]);
     let guards = prop_oneof![5 => Just(Vec::new()), 1 => vec(condition(), 1..3)];
-    (who, option::weighted(0.4, asked), guards, action()).prop_map(|(principal, asked, guards, action)| {
-        let idempotency =
-            asked.map(|key| IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
-        Command { principal, idempotency, guards, action }
-    })
+    (who, option::weighted(0.4, idempotency_key), guards, action()).prop_map(
+        |(principal, idempotency_key, guards, action)| {
+            let idempotency = idempotency_key
+                .map(|key| IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
+            Command { principal, idempotency, guards, action }
+        },
+    )
 }
 
 fn action() -> impl Strategy<Value = Action> {

@@ -50,8 +50,8 @@ impl Node {
         self.store.apply(Timestamp(self.now), &command.encode())
     }
 
-    fn ask(&mut self, ask: EtcdCommand) -> Reply {
-        self.act(Action::Etcd(ask))
+    fn ask(&mut self, command: EtcdCommand) -> Reply {
+        self.act(Action::Etcd(command))
     }
 
     fn step(&mut self, step: EtcdOp) -> Reply {
@@ -230,10 +230,10 @@ impl Model {
         Some(())
     }
 
-    fn ask(&mut self, ask: &EtcdCommand) -> Option<Vec<Seen>> {
+    fn ask(&mut self, command: &EtcdCommand) -> Option<Vec<Seen>> {
         let (mut now, mut all) = (self.now().clone(), Vec::new());
         self.has_put = false;
-        match ask {
+        match command {
             EtcdCommand::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
             EtcdCommand::Grant(id, _) => self.leases.insert(*id).then_some(())?,
             EtcdCommand::Revoke(id) => {
@@ -334,8 +334,8 @@ proptest! {
     #[test]
     fn answers_and_revisions_are_those_of_the_model(asks in vec((any_ask(), 0..6_u8), 1..50)) {
         let (mut node, mut model) = (Node::new(), Model { past: vec![Items::new(); 2], leases: BTreeSet::new(), floor: 0, has_put: false });
-        for (ask, then) in asks {
-            let (expected, reply) = (model.ask(&ask), node.ask(ask.clone()));
+        for (command, then) in asks {
+            let (expected, reply) = (model.ask(&command), node.ask(command.clone()));
             let answered = reply.result.as_ref().ok().map(|outcome| {
                 let mut all = Vec::new();
                 if let Outcome::Etcd(done) = outcome {
@@ -343,7 +343,7 @@ proptest! {
                 }
                 all
             });
-            prop_assert_eq!((answered, reply.revision.0), (expected, model.revision()), "{:?}", ask);
+            prop_assert_eq!((answered, reply.revision.0), (expected, model.revision()), "{:?}", command);
             match then {
                 0 => node.restart(),
                 1 | 2 => node.fail_a_checkpoint(),

@@ -54,12 +54,12 @@ impl Model {
 
     pub fn apply(&mut self, time: Timestamp, command: &Command) -> Reply {
         self.now = self.now.max(time);
-        let asked = command.idempotency.as_ref();
-        let name = asked.map(|asked| (command.principal.clone(), asked.key.clone()));
-        if let (Some(asked), Some(name)) = (asked, &name)
+        let idempotency = command.idempotency.as_ref();
+        let name = idempotency.map(|idempotency| (command.principal.clone(), idempotency.key.clone()));
+        if let (Some(idempotency), Some(name)) = (idempotency, &name)
             && let Some((fingerprint, reply)) = self.replies.get(name)
         {
-            if *fingerprint == asked.fingerprint {
+            if *fingerprint == idempotency.fingerprint {
                 return Reply { replayed: true, ..reply.clone() };
             }
             let result = Err(Rejection::IdempotencyKeyReused);
@@ -74,8 +74,8 @@ impl Model {
                     | Rejection::SessionExists(_)
                     | Rejection::DuplicateKey(_))
         );
-        if let (Some(asked), Some(name), true) = (asked, name, kept) {
-            self.replies.insert(name, (asked.fingerprint, reply.clone()));
+        if let (Some(idempotency), Some(name), true) = (idempotency, name, kept) {
+            self.replies.insert(name, (idempotency.fingerprint, reply.clone()));
         }
         reply
     }
@@ -168,8 +168,8 @@ impl Model {
 
 /// Returns when a session will stall, if it can.
 fn stalls_at(session: &Session) -> Option<Timestamp> {
-    let (moved, patience) = (session.progressed_at?, session.stall_after?);
-    (session.stalled.is_none() && session.progress != Some(100)).then_some(Timestamp(moved.0 + patience.0))
+    let (moved, stall_limit) = (session.progressed_at?, session.stall_after?);
+    (session.stalled.is_none() && session.progress != Some(100)).then_some(Timestamp(moved.0 + stall_limit.0))
 }
 
 pub fn live_bytes(keys: &Keys) -> u64 {

@@ -144,9 +144,9 @@ fn assert_left(store: &Store, model: &Model, at: Revision, past: &Keys) {
             expected.extend(left.map(|key| (key.clone(), Revision(revision))));
         }
         expected.retain(|key, _| !hangs(model.keys(), key));
-        let told: BTreeMap<_, _> =
+        let reported: BTreeMap<_, _> =
             store.detached_keys(id, at).map(|(revision, event)| (event.key.clone(), revision)).collect();
-        assert_eq!(told, expected, "what left {id} after {at}, {} keys then", past.len());
+        assert_eq!(reported, expected, "what left {id} after {at}, {} keys then", past.len());
     }
 }
 
@@ -183,8 +183,8 @@ fn assert_view(view: View<'_>, at: Revision, past: &Keys) {
         .iter()
         .map(|(_, record)| Session::decode(&record.value).unwrap())
         .collect();
-    let shown: Vec<Session> = view.sessions(None).map(|session| Session::clone(&session)).collect();
-    assert_eq!(shown, living);
+    let listed: Vec<Session> = view.sessions(None).map(|session| Session::clone(&session)).collect();
+    assert_eq!(listed, living);
     for id in (0..8).map(SessionId) {
         let expected = living.iter().find(|session| session.id == id);
         assert_eq!(view.session(id).as_deref().map(|session| &**session), expected);
@@ -224,40 +224,40 @@ fn assert_change(change: &coracle_store::Change, model: &Model, revision: u64) {
 }
 
 /// Asserts that paging through a range returns each key of that revision exactly once, in order.
-fn assert_pages(store: &Store, model: &Model, asked: &RangeRead) {
-    let at = asked.at.unwrap_or(model.revision());
+fn assert_pages(store: &Store, model: &Model, request: &RangeRead) {
+    let at = request.at.unwrap_or(model.revision());
     let Some(past) = model.at.get(usize::try_from(at.0).unwrap()).filter(|_| at.0 >= model.compacted) else {
-        assert!(store.range(asked).is_err());
-        assert!(store.count(asked).is_err());
+        assert!(store.range(request).is_err());
+        assert!(store.count(request).is_err());
         return;
     };
     let inside = |key: &Key| {
         key.resource_type() == ResourceType::KV
-            && *key >= asked.start
-            && asked.end.as_ref().is_none_or(|end| key < end)
+            && *key >= request.start
+            && request.end.as_ref().is_none_or(|end| key < end)
     };
     let mut expected: Vec<(Key, Record)> = past
         .iter()
         .filter(|(key, _)| inside(key))
         .map(|(key, record)| (key.clone(), record.clone()))
         .collect();
-    assert_eq!(store.count(asked).unwrap(), expected.len());
-    if asked.order == Order::Descending {
+    assert_eq!(store.count(request).unwrap(), expected.len());
+    if request.order == Order::Descending {
         expected.reverse();
     }
     let mut actual = Vec::new();
-    let mut page_asked = asked.clone();
+    let mut page_request = request.clone();
     loop {
-        let page = store.range(&page_asked).unwrap();
+        let page = store.range(&page_request).unwrap();
         assert_eq!(page.revision, at);
-        assert!(page.items.len() <= asked.limit);
+        assert!(page.items.len() <= request.limit);
         actual.extend(page.items.iter().map(|(key, record)| (key.clone(), Record::clone(record))));
         let Some((last, _)) = page.items.last().filter(|_| page.more) else { break };
-        match asked.order {
+        match request.order {
             Order::Ascending => {
-                page_asked.start = Key::new(ResourceType::KV, &[last.name(), &[0]].concat());
+                page_request.start = Key::new(ResourceType::KV, &[last.name(), &[0]].concat());
             }
-            Order::Descending => page_asked.end = Some(last.clone()),
+            Order::Descending => page_request.end = Some(last.clone()),
         }
     }
     assert_eq!(actual, expected);

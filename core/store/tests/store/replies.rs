@@ -133,9 +133,9 @@ fn neither_many_others_nor_their_long_answers_push_a_key_out() {
     let mut store = restarted(&store);
     assert!(ask(&mut store, BEGIN, "first", put(&long, false)).replayed);
     let again = ask(&mut store, BEGIN, "long", put(&long, true));
-    let Ok(Outcome::Put(told)) = &again.result else { panic!("put") };
-    assert_eq!((again.replayed, again.revision, told.version), (true, replaced.revision, 2));
-    assert_eq!(told.previous, None, "what was there before is not kept for ever");
+    let Ok(Outcome::Put(put_outcome)) = &again.result else { panic!("put") };
+    assert_eq!((again.replayed, again.revision, put_outcome.version), (true, replaced.revision, 2));
+    assert_eq!(put_outcome.previous, None, "what was there before is not kept for ever");
     let again = ask(&mut store, BEGIN, "read", read());
     assert_eq!((again.replayed, again.result), (true, Err(Rejection::ReplyForgotten(revision))));
 }

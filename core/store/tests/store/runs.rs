@@ -8,8 +8,8 @@
 use proptest::test_runner::{Config, RngSeed};
 
 pub fn runs(cases: u32) -> Config {
-    let asked = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
-    let long = asked("LONG").map_or(1, |long| u32::try_from(long).expect("not so many"));
-    let rng_seed = RngSeed::Fixed(asked("SEED").unwrap_or(1));
+    let env_number = |name| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("a number"));
+    let long = env_number("LONG").map_or(1, |long| u32::try_from(long).expect("not so many"));
+    let rng_seed = RngSeed::Fixed(env_number("SEED").unwrap_or(1));
     Config { cases: cases.saturating_mul(long), rng_seed, failure_persistence: None, ..Config::default() }
 }

@@ -374,7 +374,7 @@ impl Script {
     fn reply(&self, reply: &Reply) -> String {
         let mut text = match &reply.result {
             Ok(outcome) => self.outcome(outcome),
-            Err(refusal) => format!("refused: {refusal}"),
+            Err(rejection) => format!("refused: {rejection}"),
         };
         if reply.replayed {
             let _ = write!(text, " (replayed from revision {})", reply.revision);

@@ -169,8 +169,11 @@ fn keys_of_other_families_are_out_of_reach() {
         Operation::DeleteRange(range),
         Operation::Get(foreign),
     ] {
-        let refusal = apply(&mut store, Action::One(operation)).result.unwrap_err();
-        assert!(matches!(refusal, Rejection::OutOfBounds(ref what, ..) if &**what == "family"), "{refusal}");
+        let rejection = apply(&mut store, Action::One(operation)).result.unwrap_err();
+        assert!(
+            matches!(rejection, Rejection::OutOfBounds(ref what, ..) if &**what == "family"),
+            "{rejection}"
+        );
     }
     // A key range stops at the end of its resource type, even if its end key is beyond that.
     let range = DeleteRange { start: kv(""), end: Key::from_bytes(b"z") };

@@ -69,9 +69,9 @@ proptest! {
     ) {
         let mut watchers = Watchers::default();
         let mut expected = BTreeMap::new();
-        for (selection, stays) in selections {
+        for (selection, remains) in selections {
             let id = watchers.insert(selection.clone());
-            if stays {
+            if remains {
                 expected.insert(id, selection);
             } else {
                 watchers.remove(id);

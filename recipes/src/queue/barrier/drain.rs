@@ -71,9 +71,9 @@ impl QueueTxn<'_, '_> {
 
     /// Adds a batch or finalizer message to `slot`, for the generation in the slot `of`.
     fn add_system_message(&mut self, slot: u64, of: u64, role: BarrierMessageRole, generation: &Generation) {
-        let said = self.txn.get(&self.keys.finalizer()).map(|record| decoded::<Finalizer>(&record.value));
+        let stored = self.txn.get(&self.keys.finalizer()).map(|record| decoded::<Finalizer>(&record.value));
         let (headers, json) = counts(generation);
-        let (value, content_type) = match (role, said) {
+        let (value, content_type) = match (role, stored) {
             (BarrierMessageRole::Finalizer, Some(Finalizer { value: Some(value), content_type })) => {
                 (value, content_type)
             }

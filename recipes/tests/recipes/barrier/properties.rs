@@ -114,11 +114,11 @@ impl Model {
 
     fn drop(&mut self, ended: &BTreeSet<u64>) {
         self.sessions.retain(|id, _| !ended.contains(id));
-        let stays = |(_, session): &Party| session.is_none_or(|session| !ended.contains(&session));
+        let survives = |(_, session): &Party| session.is_none_or(|session| !ended.contains(&session));
         let (waiting, was_inside) = (self.line.len(), !self.inside.is_empty());
-        self.line.retain(stays);
-        self.inside.retain(stays);
-        self.out.retain(stays);
+        self.line.retain(survives);
+        self.inside.retain(survives);
+        self.out.retain(survives);
         if self.config.kind == Kind::Cyclic && self.line.len() < waiting {
             self.end(false);
         }
@@ -128,9 +128,9 @@ impl Model {
     }
 
     fn step(&mut self, step: &Step, now: u64) -> ExpectedResult {
-        let said = self.said(step, now);
+        let predicted = self.said(step, now);
         self.settle();
-        said
+        predicted
     }
 
     fn said(&mut self, step: &Step, now: u64) -> ExpectedResult {
@@ -300,13 +300,13 @@ fn assert_room(driver: &Driver, model: &Model) {
     assert_eq!(numbers, (model.generation, lens[0], lens[1], lens[2]));
     assert_eq!(it.due.map(|due| due.0), model.due);
     let parties = barrier::parties(view, NAME, 99);
-    let shown = |waits: bool| {
+    let listed = |waits: bool| {
         let some = parties.iter().filter(move |party| party.inside.is_none() == waits);
         some.map(|party| (party.id.clone(), party.session.map(|session| session.0)))
     };
     let owned = |list: &[Party]| list.iter().map(|(id, s)| (String::from(*id), *s)).collect::<Vec<_>>();
-    assert_eq!(shown(true).collect::<Vec<_>>(), owned(&model.line));
-    let inside: BTreeSet<_> = shown(false).collect();
+    assert_eq!(listed(true).collect::<Vec<_>>(), owned(&model.line));
+    let inside: BTreeSet<_> = listed(false).collect();
     assert_eq!(inside, owned(&model.inside).into_iter().collect());
     let indexes: BTreeSet<_> = parties.iter().filter_map(|party| party.inside).collect();
     assert_eq!(indexes.len(), inside.len(), "each has an index of its own");
@@ -318,8 +318,8 @@ fn assert_room(driver: &Driver, model: &Model) {
 }
 
 /// Checks that every party that had to wait learns the result, however late it polls.
-fn assert_told(driver: &Driver, model: &Model, told: &BTreeMap<(String, u64), PartyPosition>) {
-    for ((id, generation), place) in told {
+fn assert_told(driver: &Driver, model: &Model, positions: &BTreeMap<(String, u64), PartyPosition>) {
+    for ((id, generation), place) in positions {
         let turn = barrier::poll(driver.store.view(), NAME, id, place);
         let in_line = model.line.iter().any(|(other, _)| other == id);
         match (model.fates.get(generation), turn) {
@@ -368,15 +368,15 @@ proptest! {
             due: None,
             fates: BTreeMap::new(),
         };
-        let mut told = BTreeMap::new();
+        let mut positions = BTreeMap::new();
         for step in steps {
-            let (said, place) = take(&mut driver, &step);
-            prop_assert_eq!(&said, &model.step(&step, driver.now.0), "{:?}", step);
+            let (predicted, place) = take(&mut driver, &step);
+            prop_assert_eq!(&predicted, &model.step(&step, driver.now.0), "{:?}", step);
             assert_room(&driver, &model);
             if let (Some(place), Kind::Cyclic) = (place, config.kind) {
-                told.insert((place.id.to_string(), place.generation.unwrap()), place);
+                positions.insert((place.id.to_string(), place.generation.unwrap()), place);
             }
-            assert_told(&driver, &model, &told);
+            assert_told(&driver, &model, &positions);
         }
         run(&mut driver, barrier::Operation::Delete(NAME.into())).unwrap();
         driver.expire(&(1..=SESSIONS).collect::<Vec<_>>());

@@ -114,14 +114,18 @@ impl Model {
     /// Evaluates the condition directly from its definition.
     fn holds(&self) -> bool {
         let barrier = &self.barrier;
-        let mut said = Vec::new();
-        said.extend(barrier.size.map(|size| self.items.len() as u64 >= size));
+        let mut reported = Vec::new();
+        reported.extend(barrier.size.map(|size| self.items.len() as u64 >= size));
         if !barrier.contains.is_empty() {
-            said.push(barrier.contains.iter().all(|name| self.has(name)));
+            reported.push(barrier.contains.iter().all(|name| self.has(name)));
         }
-        said.extend(barrier.absent.iter().map(|name| !self.has(name)));
-        said.extend(barrier.signals.iter().map(|name| self.signals.contains(&**name)));
-        if barrier.any { said.contains(&true) } else { !said.is_empty() && !said.contains(&false) }
+        reported.extend(barrier.absent.iter().map(|name| !self.has(name)));
+        reported.extend(barrier.signals.iter().map(|name| self.signals.contains(&**name)));
+        if barrier.any {
+            reported.contains(&true)
+        } else {
+            !reported.is_empty() && !reported.contains(&false)
+        }
     }
 
     fn next(&mut self) -> Vec<Item> {

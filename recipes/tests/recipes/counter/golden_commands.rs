@@ -47,9 +47,9 @@ impl GoldenCommands for Commands {
         Some(format!("{value} previous={previous}"))
     }
 
-    fn rejection(&self, _: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Counter(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, _: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Counter(rejection) = rejection else { return None };
+        Some(match rejection {
             counter::Rejection::OutOfRange(value, min, max) => {
                 format!("out of range value={value} min={min} max={max}")
             }

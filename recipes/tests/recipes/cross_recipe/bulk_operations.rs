@@ -34,8 +34,8 @@ fn acquire(driver: &mut Driver, id: u64, mode: Mode) -> Outcome {
 }
 
 fn tokens(driver: &Driver) -> Vec<Revision> {
-    let shown = lock::read(driver.store.view(), "db", 9).unwrap();
-    shown.holders.iter().map(|hold| hold.token).collect()
+    let snapshot = lock::read(driver.store.view(), "db", 9).unwrap();
+    snapshot.holders.iter().map(|hold| hold.token).collect()
 }
 
 /// Sets up one exclusive holder, and thousands of readers that wait for it to release.
@@ -99,11 +99,11 @@ fn thousands_of_broken_holds_are_over_at_once() {
     let line = lock::read(driver.store.view(), "db", 9).unwrap();
     assert_eq!((line.holders.len(), line.holders[0].session, line.waiting), (1, SessionId(2), 1));
     assert_eq!(driver.store.sessions().count(), 2, "the others had nothing else");
-    let told = driver.store.changes_after(before).unwrap().flat_map(|change| {
+    let described = driver.store.changes_after(before).unwrap().flat_map(|change| {
         let broken = change.events.iter().filter(|event| event.cause == coracle_store::Cause::Broken);
         broken.map(|event| break_reason(change, &event.key))
     });
-    assert_eq!(told.filter(|reason| reason.as_deref() == Some("stuck")).count() as u64, MANY - 2);
+    assert_eq!(described.filter(|reason| reason.as_deref() == Some("stuck")).count() as u64, MANY - 2);
     driver.expire(&[2, 9_001]);
     driver.wait(0);
     assert_eq!(driver.store.live_bytes(), 0);
@@ -129,12 +129,12 @@ fn permits_of_thousands_come_back_at_once_when_they_are_broken() {
     let before = driver.store.revision();
     let run = |driver: &mut Driver, operation| driver.run(&Operation::Semaphore(operation)).unwrap();
     run(&mut driver, semaphore::Operation::Break("pool".into(), "".into()));
-    let shown = semaphore::read(driver.store.view(), "pool", 9).unwrap();
-    assert_eq!(shown.free + shown.holders.len() as u64, MANY, "only who was granted since has any");
+    let snapshot = semaphore::read(driver.store.view(), "pool", 9).unwrap();
+    assert_eq!(snapshot.free + snapshot.holders.len() as u64, MANY, "only who was granted since has any");
     driver.expire(&[1, 2, 3]);
     assert!(settle(&mut driver, before) < EVENTS);
-    let shown = semaphore::read(driver.store.view(), "pool", 9).unwrap();
-    assert_eq!((shown.free, shown.waiting, shown.more_holders), (0, 0, true));
+    let snapshot = semaphore::read(driver.store.view(), "pool", 9).unwrap();
+    assert_eq!((snapshot.free, snapshot.waiting, snapshot.more_holders), (0, 0, true));
     let all: Vec<u64> = (1..=2 * MANY).collect();
     all.chunks(256).for_each(|slice| driver.expire(slice));
     driver.wait(0);
@@ -147,8 +147,8 @@ fn permits_of_thousands_come_back_at_once_when_they_are_broken() {
     run(&mut driver, semaphore::Operation::Configure("pool".into(), 1));
     driver.expire(&[1]);
     assert!(settle(&mut driver, before) < EVENTS);
-    let shown = semaphore::read(driver.store.view(), "pool", 9).unwrap();
-    assert_eq!((shown.holders[0].session.0, shown.waiting), (MANY + 1, 0));
+    let snapshot = semaphore::read(driver.store.view(), "pool", 9).unwrap();
+    assert_eq!((snapshot.holders[0].session.0, snapshot.waiting), (MANY + 1, 0));
 }
 
 fn at(driver: &mut Driver, operation: barrier::Operation) -> barrier::Outcome {
@@ -184,11 +184,11 @@ fn keys(driver: &Driver) -> usize {
 fn thousands_pass_a_barrier_at_once_and_come_again() {
     let mut driver = Driver::new();
     meeting(&mut driver, barrier::Kind::Cyclic, false);
-    let mut told = Vec::new();
+    let mut described = Vec::new();
     for id in 1..MANY {
         let barrier::Outcome::Waiting(place) = enter(&mut driver, id, Attach::None) else { panic!("{id}") };
         assert_eq!(place.position, id);
-        told.push(place);
+        described.push(place);
     }
     let before = driver.store.revision();
     let last = enter(&mut driver, MANY, Attach::None);
@@ -197,7 +197,7 @@ fn thousands_pass_a_barrier_at_once_and_come_again() {
         let turn = barrier::poll(driver.store.view(), "b", &place.id, place);
         matches!(turn, ClaimState::Granted(Ok(passed)) if Some(passed.generation) == place.generation)
     };
-    assert!(told.iter().all(|place| passed(&driver, place)));
+    assert!(described.iter().all(|place| passed(&driver, place)));
     // The next time begins with the same ids, while those of this time are cleared away.
     for id in [7, 3] {
         assert!(

@@ -226,11 +226,12 @@ impl<'r> Run<'r> {
     }
 
     fn step(&mut self, step: ClaimStep, (claim, request): (ClaimId, u64), operation: &Operation) -> bool {
-        let (asker, stakes) = (Requester { claim, request: Some(request) }, vec![self.recipe.stake.clone()]);
+        let (claim_requester, stakes) =
+            (Requester { claim, request: Some(request) }, vec![self.recipe.stake.clone()]);
         self.driver
             .action(Action::Claim(Box::new(ClaimCommand {
                 step,
-                requester: asker,
+                requester: claim_requester,
                 resources: stakes,
                 operation: Some(operation.encode()),
             })))
@@ -356,10 +357,10 @@ fn asking_again_and_again_takes_no_room_and_makes_no_revision() {
 
 #[test]
 fn below_its_level_a_step_is_not_understood() {
-    let (asker, stakes) = (Requester { claim: A, request: None }, vec![locks().stake]);
+    let (claim_requester, stakes) = (Requester { claim: A, request: None }, vec![locks().stake]);
     let claiming = Box::new(ClaimCommand {
         step: ClaimStep::Release,
-        requester: asker,
+        requester: claim_requester,
         resources: stakes,
         operation: None,
     });

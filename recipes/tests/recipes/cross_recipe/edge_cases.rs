@@ -179,7 +179,7 @@ fn quota_full_then_ack() {
         acks: Vec::new(),
         ack: false,
     };
-    let Ok(Outcome::Topic(topic::Outcome::Received(told))) =
+    let Ok(Outcome::Topic(topic::Outcome::Received(received))) =
         driver.run(&Operation::Topic(topic::Operation::Receive(receive)))
     else {
         panic!("the news were not received")
@@ -208,7 +208,7 @@ fn quota_full_then_ack() {
         Operation::Queue(queue::Operation::Purge("q".into(), Revision(u64::MAX), true)),
         Operation::Topic(topic::Operation::Settle(
             news.clone(),
-            vec![told.deliveries[0].receipt],
+            vec![received.deliveries[0].receipt],
             Settle::Ack,
         )),
         Operation::Lock(lock::Operation::Release(lock::LockClaimRef { lock: name.clone(), session, token })),

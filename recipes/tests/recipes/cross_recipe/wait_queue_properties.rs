@@ -271,17 +271,17 @@ proptest! {
             // What nobody set by itself goes with the last claim.
             let line = &run.line;
             limit = limit.filter(|(_, stays)| *stays || !(line.holders.is_empty() && line.waiters.is_empty()));
-            let shown = semaphore::read(run.driver.store.view(), "s", 100);
-            prop_assert_eq!(shown.as_ref().map(|shown| shown.limit), limit.map(|(most, _)| most));
-            if let Some(shown) = &shown {
-                let holders = shown.holders.iter().map(|hold| (hold.session.0, hold.terms.0)).collect();
-                let waiters = shown.waiters.iter().map(|place| (place.session.0, place.terms.0)).collect();
-                prop_assert_eq!(shown.free, most.saturating_sub(used(&line.holders)));
+            let snapshot = semaphore::read(run.driver.store.view(), "s", 100);
+            prop_assert_eq!(snapshot.as_ref().map(|snapshot| snapshot.limit), limit.map(|(most, _)| most));
+            if let Some(snapshot) = &snapshot {
+                let holders = snapshot.holders.iter().map(|hold| (hold.session.0, hold.terms.0)).collect();
+                let waiters = snapshot.waiters.iter().map(|place| (place.session.0, place.terms.0)).collect();
+                prop_assert_eq!(snapshot.free, most.saturating_sub(used(&line.holders)));
                 prop_assert_eq!(&WaitQueueModel { holders, waiters }, line);
-                prop_assert_eq!(shown.waiting, line.waiters.len());
-                prop_assert!(shown.holders.is_sorted_by_key(|hold| (hold.token, hold.ordinal)));
+                prop_assert_eq!(snapshot.waiting, line.waiters.len());
+                prop_assert!(snapshot.holders.is_sorted_by_key(|hold| (hold.token, hold.ordinal)));
             }
-            seen.insert(run.driver.store.revision(), shown);
+            seen.insert(run.driver.store.revision(), snapshot);
             run.assert_sessions();
         }
         run.finish(seen, |view| semaphore::read(view, "s", 100));
@@ -294,7 +294,7 @@ proptest! {
     fn an_election_is_a_leader_and_a_sorted_list(steps in steps()) {
         let (mut run, mut seen, mut newest) = (Run::new(), BTreeMap::new(), (0, 0));
         // What the leader said last, if it said anything.
-        let mut said: Option<(u64, &[u8])> = None;
+        let mut proclaimed: Option<(u64, &[u8])> = None;
         let claim = |session: u64, token| election::CandidateRef {
             election: "e".into(), session: SessionId(session), token
         };
@@ -362,7 +362,7 @@ proptest! {
                     let token = coracle_store::Revision(if *right { newest.0 } else { newest.0 + 1 });
                     let accepted = *right && run.line.holds(*session).is_some();
                     if accepted {
-                        said = Some((newest.0, b"w"));
+                        proclaimed = Some((newest.0, b"w"));
                     }
                     let value = coracle_store::Value::from(&b"w"[..]);
                     (election::Operation::Proclaim(claim(*session, Some(token)), value, ContentType::Text), accepted)
@@ -376,23 +376,23 @@ proptest! {
             }
             run.line.waiters.sort_by_key(|(_, priority)| u64::MAX - priority);
             run.line.advance(|holders, _| holders.is_empty());
-            let shown = election::read(run.driver.store.view(), "e", 100);
-            let leads = shown.leader.iter().map(|led| (led.session.0, u64::from(led.candidacy.priority)));
-            let candidates = shown.candidates.iter().map(|place| (place.session.0, u64::from(place.terms.priority)));
+            let snapshot = election::read(run.driver.store.view(), "e", 100);
+            let leads = snapshot.leader.iter().map(|led| (led.session.0, u64::from(led.candidacy.priority)));
+            let candidates = snapshot.candidates.iter().map(|place| (place.session.0, u64::from(place.terms.priority)));
             let line = WaitQueueModel { holders: leads.collect(), waiters: candidates.collect() };
             prop_assert_eq!(&line, &run.line);
-            prop_assert_eq!(shown.waiting, run.line.waiters.len());
-            if let Some(led) = &shown.leader {
+            prop_assert_eq!(snapshot.waiting, run.line.waiters.len());
+            if let Some(led) = &snapshot.leader {
                 // One term, one token.
                 prop_assert!((led.token.0, led.session.0) == newest || led.token.0 > newest.0);
                 newest = (led.token.0, led.session.0);
-                let transferred = said.is_some_and(|(token, _)| token < led.token.0);
-                let expected = said.filter(|(token, _)| *token == led.token.0).map_or(&b"v"[..], |(_, said)| said);
+                let transferred = proclaimed.is_some_and(|(token, _)| token < led.token.0);
+                let expected = proclaimed.filter(|(token, _)| *token == led.token.0).map_or(&b"v"[..], |(_, proclaimed)| proclaimed);
                 prop_assert!(&*led.candidacy.value == expected || transferred, "{:?}", led);
             } else {
                 prop_assert_eq!(run.driver.store.view().scan(election::RESOURCE_TYPE, &[]).count(), 0, "a vacant one leaves nothing");
             }
-            seen.insert(run.driver.store.revision(), shown);
+            seen.insert(run.driver.store.revision(), snapshot);
             run.assert_sessions();
         }
         run.finish(seen, |view| election::read(view, "e", 100));

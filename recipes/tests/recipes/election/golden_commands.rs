@@ -86,9 +86,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Election(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Election(rejection) = rejection else { return None };
+        Some(match rejection {
             election::Rejection::NotElected(led, waiting) => {
                 format!("not elected, leads {} waiting={waiting}", leader(script, led))
             }

@@ -59,32 +59,33 @@ impl Generator {
     }
 
     /// Applies `asked` as a random principal, unless it is a command that only the leader issues.
-    fn issue(&mut self, time: Timestamp, mut asked: Command) {
+    fn issue(&mut self, time: Timestamp, mut command: Command) {
         if matches!(
-            asked.action,
+            command.action,
             Action::Expire(_) | Action::MarkSuspect(..) | Action::Advance | Action::RaiseLevel(_)
         ) {
-            asked.principal = Principal::cluster();
-            return self.apply(time, &asked);
+            command.principal = Principal::cluster();
+            return self.apply(time, &command);
         }
-        asked.principal = match self.below(20) {
+        command.principal = match self.below(20) {
             0 => Principal::anonymous(None),
             1 | 2 => Principal::token("ci"),
             3..=8 => Principal::user("root"),
             9..=14 => Principal::user("ann"),
             _ => Principal::user(self.pick(&USERS)),
         };
-        asked.action = match self.below(20) {
-            0 => Action::Cleanup(Box::new(asked.action)),
-            1 => {
-                Action::WithCredential(CredentialId::Token([self.byte(4); 32].into()), Box::new(asked.action))
-            }
+        command.action = match self.below(20) {
+            0 => Action::Cleanup(Box::new(command.action)),
+            1 => Action::WithCredential(
+                CredentialId::Token([self.byte(4); 32].into()),
+                Box::new(command.action),
+            ),
             2 | 3 => {
-                Action::WithCredential(CredentialId::Password(self.password().salt), Box::new(asked.action))
+                Action::WithCredential(CredentialId::Password(self.password().salt), Box::new(command.action))
             }
-            _ => asked.action,
+            _ => command.action,
         };
-        self.apply(time, &asked);
+        self.apply(time, &command);
     }
 
     /// A number less than `end`, from the splitmix64 sequence.
@@ -230,7 +231,7 @@ impl Generator {
             ClaimStep::Abandon,
             ClaimStep::Release,
         ]);
-        let asker =
+        let claim_requester =
             Requester { claim: ClaimId(self.below(3)), request: self.chance(80).then(|| self.below(3)) };
         let key = Key::new(ResourceType::KV, b"claimed");
         let operation = if step == ClaimStep::Request {
@@ -247,7 +248,7 @@ impl Generator {
         };
         ClaimCommand {
             step,
-            requester: asker,
+            requester: claim_requester,
             resources: vec![ClaimedResource::key(None, key)],
             operation: Some(operation),
         }

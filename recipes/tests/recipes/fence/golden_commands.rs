@@ -34,10 +34,12 @@ impl GoldenCommands for Commands {
 
     fn outcome(&self, _: &Script, outcome: &Outcome) -> Option<String> {
         let Outcome::Fence(outcome) = outcome else { return None };
-        let shown = |seen: &Option<Revision>| seen.map_or("nothing".into(), |seen| seen.to_string());
+        let render = |seen: &Option<Revision>| seen.map_or("nothing".into(), |seen| seen.to_string());
         Some(match outcome {
-            fence::Outcome::Passed(token, before) => format!("passed token={token} before={}", shown(before)),
-            fence::Outcome::Deleted(before) => format!("deleted before={}", shown(before)),
+            fence::Outcome::Passed(token, before) => {
+                format!("passed token={token} before={}", render(before))
+            }
+            fence::Outcome::Deleted(before) => format!("deleted before={}", render(before)),
             other @ fence::Outcome::DeletedByPrefix(_) => format!("{other:?}"),
         })
     }

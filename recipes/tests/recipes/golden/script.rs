@@ -43,7 +43,7 @@ pub trait GoldenCommands {
     /// Parses a command into an operation.
     fn operation(&self, script: &mut Script, words: &mut CommandArgs) -> Option<coracle_recipes::Operation>;
     fn outcome(&self, script: &Script, outcome: &Outcome) -> Option<String>;
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String>;
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String>;
     /// Parses a guard or comparison, such as `held deploy 4`.
     fn condition(&self, line: &[&str]) -> Option<coracle_recipes::Condition>;
 }
@@ -178,7 +178,7 @@ impl Script {
         let reply = self.store.apply(self.now, &command.encode());
         let mut text = match &reply.result {
             Ok(outcome) => self.outcome(outcome),
-            Err(refusal) => format!("refused: {}", self.refusal(refusal)),
+            Err(rejection) => format!("refused: {}", self.refusal(rejection)),
         };
         text.push_str(if reply.replayed { " (replayed)\n" } else { "\n" });
         for change in self.store.changes_after(before).into_iter().flatten() {
@@ -240,8 +240,8 @@ impl Script {
         match outcome {
             StoreOutcome::Program(bytes) => {
                 let outcome = Outcome::decode(bytes).expect("an outcome");
-                let told = RECIPES.iter().find_map(|recipe| recipe.outcome(self, &outcome));
-                told.unwrap_or_else(|| format!("{outcome:?}"))
+                let rendered = RECIPES.iter().find_map(|recipe| recipe.outcome(self, &outcome));
+                rendered.unwrap_or_else(|| format!("{outcome:?}"))
             }
             StoreOutcome::Transaction(transaction) => {
                 let branch = if transaction.succeeded { "then" } else { "else" };
@@ -254,11 +254,11 @@ impl Script {
         }
     }
 
-    fn refusal(&self, refusal: &StoreRejection) -> String {
-        let StoreRejection::Program(bytes) = refusal else { return refusal.to_string() };
-        let refusal = Rejection::decode(bytes).expect("a refusal");
-        let told = RECIPES.iter().find_map(|recipe| recipe.rejection(self, &refusal));
-        told.unwrap_or_else(|| format!("{refusal:?}"))
+    fn refusal(&self, rejection: &StoreRejection) -> String {
+        let StoreRejection::Program(bytes) = rejection else { return rejection.to_string() };
+        let rejection = Rejection::decode(bytes).expect("a refusal");
+        let rendered = RECIPES.iter().find_map(|recipe| recipe.rejection(self, &rejection));
+        rendered.unwrap_or_else(|| format!("{rejection:?}"))
     }
 
     fn event(&self, event: &Event) -> Option<String> {

@@ -34,7 +34,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         4 => session.clone().prop_map(Step::Open),
-        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, said)| Step::Join(n, id, s, said)),
+        12 => (name.clone(), id.clone(), live, 0_u8..3).prop_map(|(n, id, s, member_data)| Step::Join(n, id, s, member_data)),
         4 => (name, id, prop::option::of(session.clone())).prop_map(|(n, id, s)| Step::Leave(n, id, s)),
         2 => vec(session.clone(), 1..4).prop_map(Step::Expire),
         1 => btree_set(session, 1..3).prop_map(Step::Close),
@@ -76,7 +76,7 @@ impl Model {
                 self.sessions.entry(*id).or_insert(false);
                 fresh
             }
-            Step::Join(name, id, live, said) => {
+            Step::Join(name, id, live, member_data) => {
                 let group = &mut self.groups[*name];
                 let current = group.members.get(IDS[*id]).map(|(session, _)| *session);
                 let session = match live {
@@ -89,7 +89,7 @@ impl Model {
                     if let Some((_, true)) = live {
                         self.sessions.insert(session, true);
                     }
-                    group.members.insert(IDS[*id], (session, *said));
+                    group.members.insert(IDS[*id], (session, *member_data));
                     if current != Some(session) {
                         group.view = revision;
                     }
@@ -139,15 +139,15 @@ proptest! {
             let revision = driver.store.revision().0 + 1;
             let accepted = match &step {
                 Step::Open(id) => driver.open(*id),
-                Step::Join(name, id, live, said) => {
+                Step::Join(name, id, live, member_data) => {
                     let attach = live.map_or(Attach::Keep, |(session, private)| attach(session, private));
                     let join = Join {
                         group: NAMES[*name].into(),
                         id: IDS[*id].into(),
                         attach,
-                        payload: vec![*said].into(),
+                        payload: vec![*member_data].into(),
                         content_type: ContentType::Binary,
-                        progress: Some(*said),
+                        progress: Some(*member_data),
                     };
                     driver.run(&Operation::Group(group::Operation::Join(join))).is_ok()
                 }
@@ -180,7 +180,7 @@ proptest! {
                     .map(|(id, session, member)| (id, session.0, member.progress.unwrap()))
                     .collect();
                 let expect: Vec<_> =
-                    group.members.iter().map(|(id, (session, said))| (String::from(*id), *session, *said)).collect();
+                    group.members.iter().map(|(id, (session, member_data))| (String::from(*id), *session, *member_data)).collect();
                 prop_assert_eq!(&members, &expect);
                 let view = if members.is_empty() { 0 } else { group.view };
                 let seen = group::read(driver.store.view(), name);

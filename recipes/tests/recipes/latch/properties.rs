@@ -107,11 +107,11 @@ proptest! {
                 prop_assert_eq!(missing, expect);
                 // What waits for the opening hears of each opening, making and deleting, and of nothing else.
                 let turns = latch::open_selection(name);
-                let told = driver.store.changes_after(before).into_iter().flatten()
+                let described = driver.store.changes_after(before).into_iter().flatten()
                     .any(|change| change.events.iter().any(|event| turns.contains(&event.key)));
                 let was = was_closed(&driver, name, before);
                 let is = actual.is_some_and(|latch| latch.left > 0);
-                prop_assert_eq!(told, was != is);
+                prop_assert_eq!(described, was != is);
             }
         }
         for name in NAMES {

@@ -25,8 +25,8 @@ fn run(store: &mut Store, operation: Operation) -> Result<Outcome, StoreRejectio
 
 fn refused(result: Result<Outcome, StoreRejection>) -> lock::Rejection {
     let Err(StoreRejection::Program(bytes)) = result else { panic!("{result:?}") };
-    let Rejection::Lock(refusal) = Rejection::decode(&bytes).unwrap() else { panic!() };
-    refusal
+    let Rejection::Lock(rejection) = Rejection::decode(&bytes).unwrap() else { panic!() };
+    rejection
 }
 
 fn open(id: u64) -> OpenSession {
@@ -161,8 +161,8 @@ fn names_of_any_text_do_not_run_into_each_other() {
     assert_eq!(selection("nothing", "x"), None);
     assert_eq!(store.live_bytes(), 0);
     for bad in ["", &"x".repeat(513)] {
-        let refusal = run(&mut store, private(bad, 1)).unwrap_err();
-        assert!(matches!(refusal, StoreRejection::OutOfBounds(..)), "{refusal}");
+        let rejection = run(&mut store, private(bad, 1)).unwrap_err();
+        assert!(matches!(rejection, StoreRejection::OutOfBounds(..)), "{rejection}");
     }
 }
 
@@ -174,10 +174,11 @@ fn quota_full_then_release() {
     }
     let quota_bytes = store.live_bytes();
     apply(&mut store, Action::Configure(Settings { quota_bytes, ..Settings::default() })).unwrap();
-    let refusal = run(&mut store, private("deploy", 4)).unwrap_err();
-    assert!(matches!(refusal, StoreRejection::QuotaExceeded(..)), "{refusal}");
-    let refusal = run(&mut store, acquire("other", Attach::Session(SessionId(1)), Mode::Shared)).unwrap_err();
-    assert!(matches!(refusal, StoreRejection::QuotaExceeded(..)), "{refusal}");
+    let rejection = run(&mut store, private("deploy", 4)).unwrap_err();
+    assert!(matches!(rejection, StoreRejection::QuotaExceeded(..)), "{rejection}");
+    let rejection =
+        run(&mut store, acquire("other", Attach::Session(SessionId(1)), Mode::Shared)).unwrap_err();
+    assert!(matches!(rejection, StoreRejection::QuotaExceeded(..)), "{rejection}");
     // What frees, and the grants that follow from it, always work.
     let transfer = LockClaimRef { lock: "deploy".into(), session: SessionId(1), token: None };
     run(&mut store, Operation::Transfer(transfer, SessionId(3))).unwrap();
@@ -221,12 +222,12 @@ fn a_session_holds_and_waits_for_so_much_and_no_more() {
     for number in 0..most {
         run(&mut store, claim(number)).unwrap();
     }
-    let refusal = run(&mut store, claim(most)).unwrap_err();
-    assert_eq!(refusal, StoreRejection::TooManyHolds(SessionId(1), most as u64));
+    let rejection = run(&mut store, claim(most)).unwrap_err();
+    assert_eq!(rejection, StoreRejection::TooManyHolds(SessionId(1), most as u64));
     run(&mut store, private("full", 2)).unwrap();
     let give = LockClaimRef { lock: "full".into(), session: SessionId(2), token: None };
-    let refusal = run(&mut store, Operation::Transfer(give, SessionId(1))).unwrap_err();
-    assert_eq!(refusal, StoreRejection::TooManyHolds(SessionId(1), most as u64));
+    let rejection = run(&mut store, Operation::Transfer(give, SessionId(1))).unwrap_err();
+    assert_eq!(rejection, StoreRejection::TooManyHolds(SessionId(1), most as u64));
     run(&mut store, claim(0)).unwrap();
     // All of it goes in one revision.
     let close = coracle_store::Operation::CloseSession(SessionId(1));

@@ -123,9 +123,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Lock(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Lock(rejection) = rejection else { return None };
+        Some(match rejection {
             lock::Rejection::Held(by, waiting) => {
                 format!("held by=[{}] waiting={waiting}", holds(script, by))
             }

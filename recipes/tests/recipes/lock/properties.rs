@@ -146,7 +146,7 @@ fn run(driver: &mut Driver, step: &Step) -> Result<Option<lock::Outcome>, Option
     if let Some(operation) = operation(step, &driver.store) {
         return match driver.run(&coracle_recipes::Operation::Lock(operation)) {
             Ok(Outcome::Lock(outcome)) => Ok(Some(outcome)),
-            Err(DriverError::Recipe(Rejection::Lock(refusal))) => Err(Some(refusal)),
+            Err(DriverError::Recipe(Rejection::Lock(rejection))) => Err(Some(rejection)),
             Err(DriverError::Store(_)) => Err(None),
             other => panic!("{other:?}"),
         };
@@ -214,16 +214,18 @@ impl Tokens {
     fn check(&mut self, driver: &mut Driver, model: &Model) {
         let (mut standing, mut whose) = (BTreeMap::new(), BTreeMap::new());
         for (lock, line) in model.lines.iter().enumerate() {
-            let Some(shown) = lock::read(driver.store.view(), LOCKS[lock], 100) else { continue };
+            let Some(snapshot) = lock::read(driver.store.view(), LOCKS[lock], 100) else { continue };
             assert!(
-                shown.holders.is_sorted_by(|one, next| one.token < next.token),
+                snapshot.holders.is_sorted_by(|one, next| one.token < next.token),
                 "one each, and they rise"
             );
-            for (hold, shown) in line.holders.iter().zip(&shown.holders) {
+            for (hold, snapshot) in line.holders.iter().zip(&snapshot.holders) {
                 let of = (lock, hold.session, hold.at);
-                assert!(self.of.get(&of).map_or(shown.token > self.newest, |token| *token == shown.token));
-                assert_eq!(*whose.entry(shown.token).or_insert(hold.session), hold.session);
-                standing.insert(of, shown.token);
+                assert!(
+                    self.of.get(&of).map_or(snapshot.token > self.newest, |token| *token == snapshot.token)
+                );
+                assert_eq!(*whose.entry(snapshot.token).or_insert(hold.session), hold.session);
+                standing.insert(of, snapshot.token);
             }
         }
         let before = std::mem::replace(&mut self.of, standing);
@@ -275,7 +277,7 @@ fn behaves(steps: Vec<Step>) -> Result<(), TestCaseError> {
     let (mut tokens, mut seen) = (Tokens::default(), BTreeMap::new());
     for step in steps {
         let before = driver.store.revision();
-        let asked = model.clone();
+        let model_before = model.clone();
         let reply = run(&mut driver, &step);
         let verdict = model.step(&step, before.next().0);
         match &reply {
@@ -286,9 +288,9 @@ fn behaves(steps: Vec<Step>) -> Result<(), TestCaseError> {
                     verdict == Verdict::WouldDeadlock || matches!(step, Step::Convert { .. }),
                     "{step:?}"
                 );
-                prop_assert!(asked.would_be_a_cycle(&step, cycle), "{:?} {:?}", step, cycle);
+                prop_assert!(model_before.would_be_a_cycle(&step, cycle), "{:?} {:?}", step, cycle);
             }
-            Err(refusal) => prop_assert_eq!(verdict, Verdict::Refused, "{:?} {:?}", step, refusal),
+            Err(rejection) => prop_assert_eq!(verdict, Verdict::Refused, "{:?} {:?}", step, rejection),
         }
         prop_assert!(!model.is_stuck(), "nobody waits for itself");
         tokens.check(&mut driver, &model);

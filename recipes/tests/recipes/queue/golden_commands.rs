@@ -191,9 +191,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Queue(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Queue(rejection) = rejection else { return None };
+        Some(match rejection {
             queue::Rejection::ReceiptStale(receipt) => {
                 format!("receipt stale {}.{}", receipt.id, receipt.delivery)
             }

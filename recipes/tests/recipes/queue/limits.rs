@@ -218,8 +218,8 @@ impl Run {
             }
             Step::Purge(in_flight) => {
                 self.queue(Operation::Purge(QUEUE.into(), Revision(u64::MAX), *in_flight)).unwrap();
-                let stays = |sent: &Sent| !in_flight && matches!(sent.state, State::Flight { .. });
-                self.model.messages.retain(stays);
+                let remains = |sent: &Sent| !in_flight && matches!(sent.state, State::Flight { .. });
+                self.model.messages.retain(remains);
             }
             Step::Seconds(count) => {
                 for _ in 0..*count {

@@ -87,9 +87,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Semaphore(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Semaphore(rejection) = rejection else { return None };
+        Some(match rejection {
             semaphore::Rejection::Exhausted(by, free, waiting) => {
                 format!("exhausted by=[{}] free={free} waiting={waiting}", holds(script, by))
             }

@@ -61,8 +61,8 @@ fn a_service_is_full_at_its_limit() {
     else {
         panic!()
     };
-    let refusal = coracle_recipes::Rejection::decode(&bytes).unwrap();
-    assert_eq!(refusal, coracle_recipes::Rejection::Service(Rejection::TooManyInstances(MAX_INSTANCES)));
+    let rejection = coracle_recipes::Rejection::decode(&bytes).unwrap();
+    assert_eq!(rejection, coracle_recipes::Rejection::Service(Rejection::TooManyInstances(MAX_INSTANCES)));
     assert_eq!(store.sessions().count(), 0, "the refused one left no session");
     // Those that are there can be replaced, other services are not full, and one that goes makes room for one.
     run(&mut store, register("web", 7, Attach::None)).unwrap();
@@ -105,8 +105,8 @@ fn very_many_are_lost_and_removed_in_slices() {
     for slice in all.collect::<Vec<_>>().chunks(256) {
         apply(&mut store, 20_000, Action::Expire(slice.to_vec())).unwrap();
     }
-    let census = service::read(store.view(), "web");
-    assert_eq!((census.instances, census.up), (LOST, 0));
+    let service_state = service::read(store.view(), "web");
+    assert_eq!((service_state.instances, service_state.up), (LOST, 0));
     assert_eq!(store.view().scan(ResourceType(b't'), &[]).count() as u64, LOST);
     let mut entries = 0;
     while store.due().is_some() {

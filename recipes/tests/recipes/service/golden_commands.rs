@@ -30,11 +30,11 @@ impl GoldenCommands for Commands {
                         let _ = writeln!(text, "{id} {}", shown(script, &instance));
                     }
                 }
-                let census = service::read(view, &name);
+                let service_state = service::read(view, &name);
                 let _ = writeln!(
                     text,
                     "instances={} up={} ejected={}",
-                    census.instances, census.up, census.ejected
+                    service_state.instances, service_state.up, service_state.ejected
                 );
                 text
             }
@@ -123,9 +123,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Service(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Service(rejection) = rejection else { return None };
+        Some(match rejection {
             service::Rejection::Lost(session) => format!("lost with {}", script.who(*session)),
             service::Rejection::Replaced(Revision(generation)) => format!("replaced by {generation}"),
             other => format!("{other:?}"),

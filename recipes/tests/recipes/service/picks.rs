@@ -41,10 +41,10 @@ fn wish(strategy: Strategy) -> PickRequest {
 }
 
 /// Counts how often each instance is picked.
-fn tally(pool: &mut Pool, wish: &PickRequest, times: u64, now: u64) -> BTreeMap<String, u64> {
+fn tally(pool: &mut Pool, pick_request: &PickRequest, times: u64, now: u64) -> BTreeMap<String, u64> {
     let (mut cursor, mut tally) = (0, BTreeMap::new());
     for random in 0..times {
-        let picked = pool.pick(wish, PickContext { cursor, random, now: Timestamp(now) });
+        let picked = pool.pick(pick_request, PickContext { cursor, random, now: Timestamp(now) });
         cursor = picked.cursor;
         for candidate in picked.candidates {
             *tally.entry(candidate.id.to_string()).or_default() += 1;
@@ -54,8 +54,10 @@ fn tally(pool: &mut Pool, wish: &PickRequest, times: u64, now: u64) -> BTreeMap<
 }
 
 fn owner(pool: &mut Pool, key: u64) -> Box<str> {
-    let wish = PickRequest { key: format!("key-{key}").into(), ..wish(Strategy::Sticky) };
-    pool.pick(&wish, PickContext { cursor: 0, random: key, now: Timestamp(0) }).candidates[0].id.clone()
+    let pick_request = PickRequest { key: format!("key-{key}").into(), ..pick_request(Strategy::Sticky) };
+    pool.pick(&pick_request, PickContext { cursor: 0, random: key, now: Timestamp(0) }).candidates[0]
+        .id
+        .clone()
 }
 
 #[test]
@@ -238,14 +240,14 @@ proptest! {
                 Strategy::RoundRobin, Strategy::Random, Strategy::Weighted, Strategy::Least, Strategy::Sticky
             ] {
                 for count in [1, 3, 20] {
-                    let wish = PickRequest {
+                    let pick_request = PickRequest {
                         strategy,
                         key: "k".into(),
                         zone: zone.clone().map(Into::into),
                         count,
                         exclude: exclude.clone(),
                     };
-                    let picked = pool.pick(&wish, PickContext { cursor: 5, random: 7, now: Timestamp(1) });
+                    let picked = pool.pick(&pick_request, PickContext { cursor: 5, random: 7, now: Timestamp(1) });
                     prop_assert_eq!(picked.degraded, protected || (healthy == 0 && up > 0));
                     let ids: BTreeSet<&str> = picked.candidates.iter().map(|it| &*it.id).collect();
                     prop_assert_eq!(ids.len(), picked.candidates.len(), "each once");

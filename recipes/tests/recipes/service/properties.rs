@@ -154,7 +154,7 @@ impl Model {
                 }
                 self.sessions.insert(id, false);
             }
-            Step::Register(whom, how, told) => {
+            Step::Register(whom, how, registration) => {
                 let was = match whom.2 {
                     0 => self.instances.get(&(whom.0, whom.1)).cloned(),
                     _ => Some(self.find(whom)?),
@@ -180,7 +180,7 @@ impl Model {
                 let it = Instance {
                     generation: Revision(revision),
                     description: description(),
-                    reported_status: told,
+                    reported_status: registration,
                     load: None,
                     liveness,
                     registered: was.as_ref().map_or(now, |was| was.registered),
@@ -378,13 +378,13 @@ fn assert_same(store: &Store, model: &Model) {
             expected.iter().filter(|(id, _)| id.as_str() > IDS[0]).cloned().collect::<Vec<_>>()
         );
         let count = |of: fn(&Instance) -> bool| expected.iter().filter(|(_, it)| of(it)).count() as u64;
-        let census = InstanceCounts {
+        let instance_counts = InstanceCounts {
             instances: expected.len() as u64,
             up: count(Instance::is_up),
             ejected: count(|it| it.is_up() && it.ejected.is_some()),
             permanent: (!expected.is_empty()).then(|| count(|it| it.liveness == Liveness::Permanent)),
         };
-        assert_eq!(service::read(view, name), census);
+        assert_eq!(service::read(view, name), instance_counts);
         assert_eq!(service::settings(view, name), model.settings[n]);
     }
     let exists = |n: usize| model.settings[n].is_some() || model.instances.keys().any(|at| at.0 == n);

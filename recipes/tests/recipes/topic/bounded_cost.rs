@@ -132,8 +132,8 @@ fn what_was_handed_out_is_forgotten_in_slices() {
     let nacked: Vec<_> = old.iter().take(1_000).map(|delivery| delivery.receipt).collect();
     run(&mut driver, Operation::Settle(name.clone(), nacked, Settle::Nack(Nack::default()))).unwrap();
     run(&mut driver, Operation::Seek(name.clone(), Start::First)).unwrap();
-    let shown = topic::subscription(driver.store.view(), &name).unwrap();
-    assert_eq!((shown.in_flight, shown.returned), (0, 0));
+    let snapshot = topic::subscription(driver.store.view(), &name).unwrap();
+    assert_eq!((snapshot.in_flight, snapshot.returned), (0, 0));
     // Before anything is cleared away, the new deliveries are not the old ones.
     let new = receive(&mut driver, &name, Attach::None).deliveries;
     assert_eq!((new.len(), new[0].deliveries, new[0].receipt.position.seq), (100, 1, 1));

@@ -67,12 +67,12 @@ fn a_filter_is_told_of_its_own_keys_when_topics_are_gone() {
     let mut driver = Driver::new();
     let mine = subscribe(&mut driver, "orders.*", filtered("mine"));
     let keys = |last: &str| (0..90).map(|number| format!("order-{number}")).chain([last.to_owned()]);
-    for (number, last, is_told) in [(1, "yours", false), (2, "mine", true), (3, "yours", false)] {
+    for (number, last, is_reported) in [(1, "yours", false), (2, "mine", true), (3, "yours", false)] {
         let topic = format!("orders.{number}");
         publish(&mut driver, &topic, keys(last));
         run(&mut driver, Operation::Delete(topic.into()));
         driver.restart();
-        assert_eq!(receive(&mut driver, &mine, None).gap.is_some(), is_told, "{last}");
+        assert_eq!(receive(&mut driver, &mine, None).gap.is_some(), is_reported, "{last}");
     }
     for number in 0..2_500 {
         let topic = format!("orders.{number}");

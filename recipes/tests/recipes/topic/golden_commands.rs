@@ -31,12 +31,13 @@ impl GoldenCommands for Commands {
                 let after = start(view, &subject, words);
                 let messages =
                     words.number("limit").map_or(100, |limit| usize::try_from(limit).expect("small"));
-                let looks =
-                    words.number("looks").map_or(1_000, |looks| usize::try_from(looks).expect("small"));
+                let scan_limit = words
+                    .number("looks")
+                    .map_or(1_000, |scan_limit| usize::try_from(scan_limit).expect("small"));
                 let reach = ScanLimits {
                     messages,
                     bytes: 1_000,
-                    scanned: looks,
+                    scanned: scan_limit,
                     whole_revisions: words.flag("whole"),
                 };
                 let mut text = String::new();
@@ -53,30 +54,30 @@ impl GoldenCommands for Commands {
                 text
             }
             "show" => {
-                let Some(shown) = topic::read(view, &subject(words)) else {
+                let Some(snapshot) = topic::read(view, &subject(words)) else {
                     return Some("none".into());
                 };
                 let mut text = String::new();
-                if let Some(log) = &shown.log {
+                if let Some(log) = &snapshot.log {
                     let first =
-                        shown.first.map_or_else(|| "-".into(), |(seq, at)| format!("{seq} at={}ms", at.0));
+                        snapshot.first.map_or_else(|| "-".into(), |(seq, at)| format!("{seq} at={}ms", at.0));
                     let _ = write!(
                         text,
                         "last={} count={} bytes={} first={first}",
                         log.last_seq, log.count, log.bytes
                     );
                 }
-                let own = if shown.retention.is_some() { " configured" } else { "" };
-                let _ = write!(text, "{own} subscriptions={}", shown.subscriptions);
+                let own = if snapshot.retention.is_some() { " configured" } else { "" };
+                let _ = write!(text, "{own} subscriptions={}", snapshot.subscriptions);
                 text
             }
             "subscription" => {
                 let name = name(words);
-                let Some(shown) = topic::subscription(view, &name) else { return Some("none".into()) };
+                let Some(snapshot) = topic::subscription(view, &name) else { return Some("none".into()) };
                 let mut lags = topic::LagCounter::of(
                     &name.subject,
                     view.revision(),
-                    vec![(name.clone(), shown.clone())],
+                    vec![(name.clone(), snapshot.clone())],
                 );
                 while lags.count(lags.scan(view, false)) {}
                 let topic::Lag { messages: lag, oldest, .. } = lags.finish().next().expect("one").2;
@@ -84,7 +85,7 @@ impl GoldenCommands for Commands {
                 let consumer = topic::consumer(view, &name);
                 let consumer =
                     consumer.map(|(id, since, _)| format!(" consumer={} since=@{since}", script.who(id)));
-                format!("{} lag={lag}{oldest}{}", subscription(&shown), consumer.unwrap_or_default())
+                format!("{} lag={lag}{oldest}{}", subscription(&snapshot), consumer.unwrap_or_default())
             }
             "subscriptions" => format!("{:?}", topic::subscriptions(view, &subject(words), None, 100)),
             _ => return None,
@@ -164,8 +165,8 @@ impl GoldenCommands for Commands {
                 let more = if *more { " and there is more" } else { "" };
                 format!("deleted messages={messages} subscriptions={subscriptions}{more}")
             }
-            topic::Outcome::Subscribed(true, shown) => format!("subscribed {}", subscription(shown)),
-            topic::Outcome::Subscribed(false, shown) => subscription(shown),
+            topic::Outcome::Subscribed(true, snapshot) => format!("subscribed {}", subscription(snapshot)),
+            topic::Outcome::Subscribed(false, snapshot) => subscription(snapshot),
             topic::Outcome::Unsubscribed => "unsubscribed".into(),
             topic::Outcome::Received(received) => got(script, received),
             topic::Outcome::Settled(settled, _) => {
@@ -175,9 +176,9 @@ impl GoldenCommands for Commands {
         })
     }
 
-    fn rejection(&self, script: &Script, refusal: &Rejection) -> Option<String> {
-        let Rejection::Topic(refusal) = refusal else { return None };
-        Some(match refusal {
+    fn rejection(&self, script: &Script, rejection: &Rejection) -> Option<String> {
+        let Rejection::Topic(rejection) = rejection else { return None };
+        Some(match rejection {
             topic::Rejection::Consumed(by, since) => {
                 format!("consumed by={} since=@{since}", script.who(*by))
             }
@@ -244,8 +245,8 @@ fn got(script: &Script, received: &Received) -> String {
     text.trim_end().to_owned()
 }
 
-fn subscription(shown: &Subscription) -> String {
-    let Subscription { cursor, in_flight, returned, delivered, acked, dead, gaps, .. } = shown;
+fn subscription(snapshot: &Subscription) -> String {
+    let Subscription { cursor, in_flight, returned, delivered, acked, dead, gaps, .. } = snapshot;
     let place = |number: u64| if number == u64::MAX { "*".into() } else { number.to_string() };
     let seq = place(cursor.seq);
     format!(

@@ -200,12 +200,12 @@ impl Model {
         subject: &str,
         filter: Option<&str>,
         after: MessagePosition,
-        heard: u64,
+        last_loss_seen: u64,
     ) -> Option<(u64, u64)> {
         let missed = |taken: &&LostMessage| {
             let LostMessage { message, number, named } = taken;
             let wanted = filter.is_none_or(|filter| !named || message.key.as_deref() == Some(filter));
-            *number > heard
+            *number > last_loss_seen
                 && wanted
                 && topic::covers(subject, &message.topic)
                 && ahead(subject, after, message)
@@ -285,9 +285,9 @@ impl Model {
                 durable.missed = together(durable.missed, self.missed(of, &message));
             }
         }
-        let told = if topic::is_pattern(subject) { 0 } else { durable.told };
+        let reported_upto = if topic::is_pattern(subject) { 0 } else { durable.told };
         let lost = self.lost(subject, filter, durable.cursor, durable.heard);
-        let gap = lost.map(|(from, to)| (from.max(told), to));
+        let gap = lost.map(|(from, to)| (from.max(reported_upto), to));
         durable.heard = self.losses();
         durable.told = gap.map_or(durable.told, |(_, to)| to);
         let gap = together(durable.missed.take(), gap);

@@ -360,12 +360,12 @@ impl Run {
             whole_revisions: false,
         };
         for subject in SUBJECTS {
-            let shown = |found: &topic::LocatedMessage| {
+            let observed = |found: &topic::LocatedMessage| {
                 let body = String::from_utf8(found.message.body.to_vec()).unwrap();
                 (found.topic.to_string(), found.position, body)
             };
             let ahead = topic::read_after(view, subject, MessagePosition::default(), all);
-            let actual: Vec<_> = ahead.found.iter().map(shown).collect();
+            let actual: Vec<_> = ahead.found.iter().map(observed).collect();
             let expected = self.model.all.iter().filter(|kept| topic::covers(subject, &kept.topic));
             let expected: Vec<_> =
                 expected.map(|kept| (kept.topic.clone(), kept.place, kept.body.clone())).collect();
@@ -381,7 +381,7 @@ impl Run {
                     let reach =
                         ScanLimits { messages: reach, bytes: usize::MAX, scanned: 3, whole_revisions: whole };
                     let page = topic::read_after(view, subject, after, reach);
-                    paged.extend(page.found.iter().map(shown));
+                    paged.extend(page.found.iter().map(observed));
                     let pattern = topic::is_pattern(subject);
                     after = match (whole, pattern) {
                         (true, true) => MessagePosition::after(page.upto.revision),
@@ -415,11 +415,11 @@ impl Run {
             }
         }
         for (name, log) in self.model.logs.iter().filter(|(_, log)| log.there) {
-            let shown = topic::read(view, name).unwrap().log.unwrap();
+            let observed = topic::read(view, name).unwrap().log.unwrap();
             let (count, bytes) =
                 self.model.of(name).fold((0, 0), |(count, bytes), kept| (count + 1, bytes + kept.size));
             assert_eq!(
-                (shown.last_seq, shown.count, shown.bytes, shown.floor),
+                (observed.last_seq, observed.count, observed.bytes, observed.floor),
                 (log.last, count, bytes, log.floor)
             );
         }

@@ -185,8 +185,8 @@ pub fn missing_permissions(
 }
 
 /// Reads this node's state together with its access policy.
-pub fn read_policy<T>(app: &App, look: impl FnOnce(View<'_>, &Policy) -> T) -> T {
-    app.node.read(|store| look(store.view(), store.policy()))
+pub fn read_policy<T>(app: &App, read_fn: impl FnOnce(View<'_>, &Policy) -> T) -> T {
+    app.node.read(|store| read_fn(store.view(), store.policy()))
 }
 
 /// Reads a record from this node's state.

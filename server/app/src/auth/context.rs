@@ -239,12 +239,12 @@ impl AuthContext {
             // A session that is unknown here may have just been opened through another node.
             AuthRequirement::Session(id, how) => app.node.read(|store| {
                 let rights = &known.grants().cached.rights;
-                let judge = store.authorizer(&self.principal, rights);
-                let is_settled = |it: &Session| *how != SessionAccess::Renew || !judge.adopts(it);
+                let authorizer = store.authorizer(&self.principal, rights);
+                let is_settled = |it: &Session| *how != SessionAccess::Renew || !authorizer.adopts(it);
                 rights.is_admin()
                     || store
                         .session(*id)
-                        .is_some_and(|it| is_settled(it) && judge.check_session(it, *how).is_ok())
+                        .is_some_and(|it| is_settled(it) && authorizer.check_session(it, *how).is_ok())
             }),
         };
         if !is_allowed {
@@ -324,8 +324,8 @@ impl AuthContext {
             let is_foreign = |permission: &&AuthRequirement| {
                 matches!(permission, AuthRequirement::Session(id, _) if store.session(*id).is_some_and(|it| it.owner != self.principal))
             };
-            let judged = |permission| self.check_permission(store, &granted.cached.rights, permission);
-            granted.permissions().filter(is_foreign).try_for_each(judged)
+            let check_one = |permission| self.check_permission(store, &granted.cached.rights, permission);
+            granted.permissions().filter(is_foreign).try_for_each(check_one)
         })
     }
 
@@ -336,7 +336,7 @@ impl AuthContext {
     pub fn check_etcd(&self, app: &App, transaction: &coracle_store::etcd::EtcdTxn) -> Result<(), ApiError> {
         self.recheck(app)?;
         if let Some(dry_run) = &self.dry_run {
-            dry_run.check(app, |judge| judge.check_etcd_txn(transaction));
+            dry_run.check(app, |authorizer| authorizer.check_etcd_txn(transaction));
         }
         let Some(rights) = self.authenticated.as_ref().map(|known| known.grants().cached.rights.clone())
         else {
@@ -356,10 +356,10 @@ impl AuthContext {
         rights: &Rights,
         permission: &AuthRequirement,
     ) -> Result<(), ApiError> {
-        let judge = store.authorizer(&self.principal, rights);
+        let authorizer = store.authorizer(&self.principal, rights);
         let verdict = match permission {
-            AuthRequirement::Right(need) => judge.require(need.clone()),
-            AuthRequirement::Session(id, how) => judge.check_session_id(*id, *how),
+            AuthRequirement::Right(need) => authorizer.require(need.clone()),
+            AuthRequirement::Session(id, how) => authorizer.check_session_id(*id, *how),
         };
         verdict.map_err(|rejection| match (permission, rejection) {
             (AuthRequirement::Session(id, SessionAccess::Read), Rejection::SessionExpired(_)) => {
@@ -389,15 +389,16 @@ impl App {
     /// everything that the session holds, or `who` may renew the session directly.
     pub(crate) fn may_renew_session(&self, who: &Principal, session: SessionId) -> bool {
         self.node.read(|store| {
-            let judge =
+            let authorizer =
                 |who| store.policy().rights(who, store.now()).map(|it| (it, store.authorizer(who, it)));
             let may = |who| {
-                judge(who).is_some_and(|(it, by)| it.is_admin() || by.check_attached(session, false).is_ok())
+                authorizer(who)
+                    .is_some_and(|(it, by)| it.is_admin() || by.check_attached(session, false).is_ok())
             };
             let owner =
                 store.session(session).map(|it| &it.owner).filter(|it| it.is_authenticated() && *it != who);
             (may(who) && owner.is_none_or(may))
-                || judge(who)
+                || authorizer(who)
                     .is_some_and(|(_, by)| by.check_session_id(session, SessionAccess::Renew).is_ok())
         })
     }

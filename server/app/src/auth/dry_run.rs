@@ -96,9 +96,9 @@ impl DryRunRequest {
     }
 
     pub(super) fn check_permission(&self, app: &App, permission: &AuthRequirement) {
-        self.check(app, |judge| match permission {
-            AuthRequirement::Right(need) => judge.require(need.clone()),
-            AuthRequirement::Session(id, how) => judge.check_session_id(*id, *how),
+        self.check(app, |authorizer| match permission {
+            AuthRequirement::Right(need) => authorizer.require(need.clone()),
+            AuthRequirement::Session(id, how) => authorizer.check_session_id(*id, *how),
         });
     }
 
@@ -109,7 +109,9 @@ impl DryRunRequest {
             Action::WithCredential(_, action) => action,
             action => action,
         };
-        self.check(app, |judge| judge.check_command(&mut command.guards.clone(), &mut action.clone()));
+        self.check(app, |authorizer| {
+            authorizer.check_command(&mut command.guards.clone(), &mut action.clone())
+        });
     }
 }
 

@@ -36,7 +36,7 @@ pub fn ports(app: &App) -> Vec<PortExposure> {
 
 /// The ports that are exposed.
 pub fn exposed_ports(app: &App) -> impl Iterator<Item = PortExposure> {
-    ports(app).into_iter().filter(|door| door.is_exposed)
+    ports(app).into_iter().filter(|port| port.is_exposed)
 }
 
 fn peer_port(config: &Config) -> PortExposure {

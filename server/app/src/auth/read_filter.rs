@@ -47,10 +47,10 @@ impl ReadFilter {
 
     #[must_use]
     pub fn allows_session(&self, view: View<'_>, session: &Session) -> bool {
-        let judge = |rights| Authorizer::new(view, &Recipes, &self.who, rights);
+        let authorizer = |rights| Authorizer::new(view, &Recipes, &self.who, rights);
         self.rights
             .as_deref()
-            .is_none_or(|rights| judge(rights).check_session(session, SessionAccess::Read).is_ok())
+            .is_none_or(|rights| authorizer(rights).check_session(session, SessionAccess::Read).is_ok())
     }
 
     #[must_use]

@@ -64,8 +64,8 @@ impl Redactor<'_> {
         }
     }
 
-    fn redact_etcd(self, asked: &etcd::EtcdTxn, done: &mut EtcdTxnResult) {
-        let branch = if done.succeeded { &asked.then } else { &asked.otherwise };
+    fn redact_etcd(self, request: &etcd::EtcdTxn, done: &mut EtcdTxnResult) {
+        let branch = if done.succeeded { &request.then } else { &request.otherwise };
         for (step, (_, stepped)) in branch.iter().zip(&mut done.results) {
             match (step, stepped) {
                 (EtcdOp::Delete(EtcdKeyRange::One(key), _), EtcdOpResult::Delete(count, _))
@@ -73,7 +73,7 @@ impl Redactor<'_> {
                 {
                     *count = 1;
                 }
-                (EtcdOp::Nested(asked), EtcdOpResult::Nested(done)) => self.redact_etcd(asked, done),
+                (EtcdOp::Nested(request), EtcdOpResult::Nested(done)) => self.redact_etcd(request, done),
                 _ => {}
             }
         }

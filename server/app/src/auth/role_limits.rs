@@ -47,17 +47,17 @@ impl UsageTracker {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn with<T>(&self, who: &Principal, look: impl FnOnce(&mut PrincipalUsage) -> T) -> T {
+    fn with<T>(&self, who: &Principal, update: impl FnOnce(&mut PrincipalUsage) -> T) -> T {
         let mut all = self.lock();
         if let Some(meter) = all.meters.get_mut(who) {
-            return look(meter);
+            return update(meter);
         }
         if all.meters.len() >= all.prune_at {
             let now = Some(Instant::now());
             all.meters.retain(|_, meter| meter.open != [0; 3] || meter.paid_until > now);
             all.prune_at = 2 * all.meters.len() + 64;
         }
-        look(all.meters.entry(who.clone()).or_default())
+        update(all.meters.entry(who.clone()).or_default())
     }
 }
 

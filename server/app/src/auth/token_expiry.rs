@@ -51,18 +51,18 @@ impl TokenExpiries {
 pub async fn warn_periodically(app: App) {
     let (mut logged, mut logged_at) = (Vec::new(), Instant::now());
     loop {
-        let soon = TokenExpiries::of(&app).soon;
-        let is_due =
-            logged_at.elapsed() >= REPEAT_AFTER || soon.iter().any(|it| logged.binary_search(it).is_err());
-        if let Some((first, _)) = soon.first().filter(|_| is_due) {
-            let names: Vec<_> = soon.iter().take(NAMES).map(|(_, name)| name).collect();
+        let expiring = TokenExpiries::of(&app).soon;
+        let is_due = logged_at.elapsed() >= REPEAT_AFTER
+            || expiring.iter().any(|it| logged.binary_search(it).is_err());
+        if let Some((first, _)) = expiring.first().filter(|_| is_due) {
+            let names: Vec<_> = expiring.iter().take(NAMES).map(|(_, name)| name).collect();
             tracing::warn!(
-                count = soon.len(),
+                count = expiring.len(),
                 earliest = %coracle_api::Instant::from_unix_ms(first.0),
                 ?names,
                 "access tokens expire within a week; rotate them, or revoke those that are no longer used"
             );
-            (logged, logged_at) = (soon, Instant::now());
+            (logged, logged_at) = (expiring, Instant::now());
         }
         sleep(CHECK_EVERY).await;
     }

@@ -100,8 +100,8 @@ pub fn state_size(app: &App) -> StateSize {
 pub async fn disk(app: &App) -> Option<DiskSpace> {
     const TIMEOUT: Duration = Duration::from_secs(2);
     let data = app.config.data.clone();
-    let asked = runtime::spawn_blocking(move || files::current().space(&data));
-    tokio::time::timeout(TIMEOUT, asked).await.ok()?.ok()?
+    let space_query = runtime::spawn_blocking(move || files::current().space(&data));
+    tokio::time::timeout(TIMEOUT, space_query).await.ok()?.ok()?
 }
 
 /// This node's counters since it started.

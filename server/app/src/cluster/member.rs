@@ -185,15 +185,15 @@ async fn poll_until(deadline: Instant, is_so: impl Fn() -> bool) {
 async fn ensure_own_address(app: &App, reached: Option<IpAddr>, deadline: Instant) {
     let Some(own) = reached.filter(|_| app.node.members().len() == 1) else { return };
     app.announce_address(own);
-    let Some(told) = AdvertisedAddresses::new(&app.config, Some(own)).peer else { return };
+    let Some(advertised) = AdvertisedAddresses::new(&app.config, Some(own)).peer else { return };
     // Members on the same machine can reach this node at any address.
-    let is_near = told.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
+    let is_near = advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_loopback());
     if is_near {
         return;
     }
     // A host name follows its machine, so it is kept.
     let is_named = |peer: &str| peer.parse::<SocketAddr>().is_err();
-    let is_match = |known: &MemberStatus| known.member.peer == told || is_named(&known.member.peer);
+    let is_match = |known: &MemberStatus| known.member.peer == advertised || is_named(&known.member.peer);
     poll_until(deadline, || app.node.members().iter().any(is_match)).await;
 }
 
@@ -214,8 +214,8 @@ impl App {
     /// Announces `own` as this node's address, unless it is a loopback address or one is configured.
     fn announce_address(&self, own: IpAddr) {
         if !own.is_loopback() && AdvertisedAddresses::new(&self.config, None).is_incomplete() {
-            let told = AdvertisedAddresses::new(&self.config, Some(own));
-            self.node.set_addresses(told.peer, told.client);
+            let advertised = AdvertisedAddresses::new(&self.config, Some(own));
+            self.node.set_addresses(advertised.peer, advertised.client);
         }
     }
 }

@@ -92,8 +92,8 @@ pub fn blocker_name(blockers: &[Blocker]) -> String {
 /// The `fence_stale` error, for a guard whose fencing token belongs to no current hold.
 #[must_use]
 pub fn stale_token(current: Option<Revision>) -> ApiError {
-    let shown = current.map_or("none".to_owned(), |current| current.to_string());
-    let detail = format!("the fencing token does not belong to a current hold current_token={shown}");
+    let current_text = current.map_or("none".to_owned(), |current| current.to_string());
+    let detail = format!("the fencing token does not belong to a current hold current_token={current_text}");
     ApiError::new(Code::FenceStale, detail).with("current_token", current)
 }
 

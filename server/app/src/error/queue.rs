@@ -50,10 +50,10 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
         ),
         Rejection::NotActive(active) => {
             let active = active.map(|session| session.to_string());
-            let shown = active.as_deref().unwrap_or("none");
+            let active_text = active.as_deref().unwrap_or("none");
             ApiError::new(
                 Code::NotConsumer,
-                format!("the session is not the queue's active consumer consumer={shown}"),
+                format!("the session is not the queue's active consumer consumer={active_text}"),
             )
             .with("consumer", active)
         }

@@ -17,9 +17,9 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
             ApiError::new(Code::Internal, "the state machine does not recognize this command")
         }
         Rejection::RevisionMismatch(key, current) => {
-            let shown = key.name().escape_ascii();
+            let formatted = key.name().escape_ascii();
             let detail = format!(
-                "precondition failed: the key is at a different revision key={shown} current_revision={current}"
+                "precondition failed: the key is at a different revision key={formatted} current_revision={current}"
             );
             ApiError::new(Code::RevisionMismatch, detail)
                 .with("current_revision", current)
@@ -156,11 +156,13 @@ pub fn session_expired(session: SessionId) -> ApiError {
 /// The `too_large` error for the limit named `limit`.
 #[must_use]
 pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {
-    let shown = actual.map(|a| format!(" actual={a}")).unwrap_or_default();
-    let error =
-        ApiError::new(Code::TooLarge, format!("the request exceeds a limit limit={limit} max={max}{shown}"))
-            .with("limit", limit)
-            .with("max", max);
+    let formatted = actual.map(|a| format!(" actual={a}")).unwrap_or_default();
+    let error = ApiError::new(
+        Code::TooLarge,
+        format!("the request exceeds a limit limit={limit} max={max}{formatted}"),
+    )
+    .with("limit", limit)
+    .with("max", max);
     match actual {
         Some(actual) => error.with("actual", actual),
         None => error,

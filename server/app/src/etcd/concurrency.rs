@@ -116,14 +116,14 @@ pub async fn wait(
     let claiming =
         ClaimCommand { step: Request, requester: own, resources: vec![resource.clone()], operation };
     let reply = propose(app, caller, Action::Claim(claiming.into())).await?;
-    let AppReply { outcome, revision: asked, .. } =
+    let AppReply { outcome, revision: request_revision, .. } =
         AppReply::of(reply).inspect_err(|_| undo_guard.disarm())?;
     let Outcome::Etcd(done) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
     let created = match done.results.first() {
         Some((_, EtcdOpResult::Range(found))) => {
-            found.items.first().map_or(asked, |(_, it)| it.create_revision)
+            found.items.first().map_or(request_revision, |(_, it)| it.create_revision)
         }
-        _ => asked,
+        _ => request_revision,
     };
     let no_older = EtcdCompareTarget::Created(created.0.cast_signed() - 1);
     let compares =
@@ -133,7 +133,7 @@ pub async fn wait(
 
     let place = WaiterKey { key, created, lease: Some(lease) };
     let came = async {
-        app.catch_up(asked).await?;
+        app.catch_up(request_revision).await?;
         wait_until_first(app, name, &place).await
     }
     .await;
@@ -143,7 +143,7 @@ pub async fn wait(
     Ok(EtcdGrant {
         granted_at: came.map_err(ApiError::with_unknown_effect)?,
         key: place,
-        requested_at: asked,
+        requested_at: request_revision,
     })
 }
 
@@ -158,8 +158,8 @@ fn enqueue_txn(key: &Key, value: Option<Value>, lease: SessionId) -> EtcdTxn {
         target: EtcdCompareTarget::Value(value),
     };
     let renew = value.map(|value| EtcdTxn { compares: vec![differs(value)], ..EtcdTxn::single(write) });
-    let look = EtcdOp::Range(RangeQuery { without_values: true, ..RangeQuery::all(keys) });
-    entry.otherwise = [look].into_iter().chain(renew.map(EtcdOp::Nested)).collect();
+    let range_op = EtcdOp::Range(RangeQuery { without_values: true, ..RangeQuery::all(keys) });
+    entry.otherwise = [range_op].into_iter().chain(renew.map(EtcdOp::Nested)).collect();
     entry
 }
 
@@ -251,8 +251,8 @@ impl ElectionObserver {
     pub async fn open(app: &App, caller: &Caller, name: &[u8]) -> Result<Self, ApiError> {
         let (oldest, mut watches) = (oldest(name), WatchSet::open(app, None)?);
         prepare_read(app, caller, &oldest.keys.selection(), false).await?;
-        let looks = vec![Some(watches.add(caller, 0, WatcherOptions::all_of(&oldest.keys)).await?)];
-        Ok(Self { app: app.clone(), oldest, watches, last_leader: None, pending_revisions: looks })
+        let watch_ids = vec![Some(watches.add(caller, 0, WatcherOptions::all_of(&oldest.keys)).await?)];
+        Ok(Self { app: app.clone(), oldest, watches, last_leader: None, pending_revisions: watch_ids })
     }
 
     /// See [`WatchSet::with_leader`].
@@ -277,7 +277,7 @@ impl ElectionObserver {
                 let first = found.items.pop();
                 let is_newer = |(_, new): &(Key, Record)| {
                     let age = |record: &Record| (record.create_revision, record.mod_revision);
-                    self.last_leader.as_ref().is_none_or(|(_, told)| age(told) < age(new))
+                    self.last_leader.as_ref().is_none_or(|(_, previous)| age(previous) < age(new))
                 };
                 if let Some(first) = first.filter(is_newer) {
                     self.last_leader = Some(first.clone());

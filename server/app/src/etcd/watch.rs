@@ -181,15 +181,15 @@ impl WatchSet {
                 self.begin_round().await?;
             }
             self.due.extend(self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
-            let told = if self.round.is_some() {
+            let notification = if self.round.is_some() {
                 self.advance_round()
             } else if let Some(id) = self.due.pop_front() {
                 self.read_watch(id, None).0
             } else {
                 self.wait_for_wakeup().await.map(|()| None)?
             };
-            if let Some(told) = told {
-                return Ok(told);
+            if let Some(notification) = notification {
+                return Ok(notification);
             }
         }
     }
@@ -240,14 +240,14 @@ impl WatchSet {
             return (is_for_all && !self.watchers.is_empty())
                 .then_some(EtcdWatchUpdate::Progress { id: None, revision });
         };
-        let (mut told, exists) = self.read_watch(id, Some(revision));
-        if exists && told.is_none() {
+        let (mut notification, exists) = self.read_watch(id, Some(revision));
+        if exists && notification.is_none() {
             round.left.pop();
-            told =
+            notification =
                 (!is_for_all && self.has(id)).then_some(EtcdWatchUpdate::Progress { id: Some(id), revision });
         }
         self.round = Some(round);
-        told
+        notification
     }
 
     /// Reads once for one watch, at most up to `upto`. The flag says that the watch has nothing left up to there.

@@ -116,15 +116,15 @@ impl V2Waiter {
     /// The earliest revision that one of the watches reports.
     fn poll_first(&self, context: &mut Context<'_>) -> Poll<Revision> {
         let mut first = || {
-            let told = |watch: &Watch| match watch.poll_changed(context) {
+            let polled = |watch: &Watch| match watch.poll_changed(context) {
                 Poll::Ready(revision) => Some(revision),
                 Poll::Pending => None,
             };
-            self.watches.iter().filter_map(told).min()
+            self.watches.iter().filter_map(polled).min()
         };
-        let Some(told) = first() else { return Poll::Pending };
+        let Some(polled) = first() else { return Poll::Pending };
         // A watch that was polled earlier may have received an older change since.
-        Poll::Ready(first().map_or(told, |other| other.min(told)))
+        Poll::Ready(first().map_or(polled, |other| other.min(polled)))
     }
 
     fn scan_history(&mut self, store: &Store) -> Result<(), Reason> {

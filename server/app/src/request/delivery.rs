@@ -45,8 +45,8 @@ impl App {
             let undo_caller = caller.for_undo();
             let done = app.write(caller, operation).await?.any_recipe()?;
             // Only the first request knows whether its client got the response, so a replay undoes nothing.
-            let stays = done.replayed || InjectedBug::GoneCallerKeepsMessage.is_on();
-            let undo = if stays { None } else { build_undo(&done.outcome) };
+            let is_kept = done.replayed || InjectedBug::GoneCallerKeepsMessage.is_on();
+            let undo = if is_kept { None } else { build_undo(&done.outcome) };
             Ok::<_, ApiError>(DeliveryReply {
                 done,
                 undo_guard: UndoGuard::new(&app, undo_caller, undo),

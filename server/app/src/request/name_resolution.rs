@@ -32,12 +32,13 @@ impl App {
     #[must_use]
     pub fn name_prefix(&self, family: &str, given: &str) -> String {
         let folded = fold_prefix(given);
-        let stays = folded.is_empty() || !recipes::RECIPE_NAMES.contains(&family);
-        self.resolve_name(given, folded.into(), |view| stays || exists::prefix(view, family, given))
+        let keeps_name = folded.is_empty() || !recipes::RECIPE_NAMES.contains(&family);
+        self.resolve_name(given, folded.into(), |view| keeps_name || exists::prefix(view, family, given))
     }
 
-    fn resolve_name(&self, given: &str, folded: String, stays: impl Fn(View<'_>) -> bool) -> String {
-        if folded != given && self.node.read(|store| !store.level().normalizes_names() || stays(store.view()))
+    fn resolve_name(&self, given: &str, folded: String, keeps_name: impl Fn(View<'_>) -> bool) -> String {
+        if folded != given
+            && self.node.read(|store| !store.level().normalizes_names() || keeps_name(store.view()))
         {
             return given.to_owned();
         }

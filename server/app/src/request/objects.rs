@@ -70,7 +70,8 @@ impl<T> ObjectReader<T> {
         render: fn(&str, T) -> B,
     ) -> ObjectLister<impl ListNames, impl ReadObject<B>> {
         let all = move |view: View<'_>, after: Option<&str>, limit| (self.names)(view, &prefix, after, limit);
-        let show = move |view: View<'_>, name: &str| self.read_for_list(view, name).map(|it| render(name, it));
+        let show =
+            move |view: View<'_>, name: &str| self.read_for_list(view, name).map(|it| render(name, it));
         ObjectLister {
             names: one_or(name, all),
             read: show,
@@ -163,24 +164,24 @@ pub async fn read_one<T: Send + 'static>(
     name: &str,
     show: impl Fn(View<'_>, &str) -> T + Send + 'static,
 ) -> Result<ObjectAtRevision<T>, ApiError> {
-    let look = |store: &Store| {
+    let read_fn = |store: &Store| {
         (ObjectRead::at(store.view(), recipe, name, |view| show(view, name)), store.revision())
     };
-    let (look, revision) = node.read(look);
-    let (shown, is_large) = match look {
-        ObjectRead::Small(shown) => (shown, false),
+    let (read_fn, revision) = node.read(read_fn);
+    let (snapshot, is_large) = match read_fn {
+        ObjectRead::Small(snapshot) => (snapshot, false),
         ObjectRead::Large(excerpt) => {
             let (excerpt, name) = (fill_excerpt(node, excerpt).await?, name.to_owned());
             (aside(move || excerpt.read(|view| show(view, &name))).await, true)
         }
     };
-    Ok(ObjectAtRevision { value: shown, revision, is_large })
+    Ok(ObjectAtRevision { value: snapshot, revision, is_large })
 }
 
 impl<T> ObjectAtRevision<T> {
     /// Replaces the value, and keeps the revision and size flag.
-    pub fn with<U>(self, shown: U) -> ObjectAtRevision<U> {
-        ObjectAtRevision { value: shown, revision: self.revision, is_large: self.is_large }
+    pub fn with<U>(self, snapshot: U) -> ObjectAtRevision<U> {
+        ObjectAtRevision { value: snapshot, revision: self.revision, is_large: self.is_large }
     }
 }
 
@@ -215,12 +216,12 @@ impl<N, S> ObjectLister<N, S> {
             let mut crowd = None;
             let mut names = (self.names)(view, after, limit + 1).into_iter();
             for name in names.by_ref().take(limit) {
-                let look = match self.scanned_recipe {
+                let read_fn = match self.scanned_recipe {
                     Some(recipe) => ObjectRead::at(view, recipe, &name, |view| (self.read)(view, &name)),
                     None => ObjectRead::Small((self.read)(view, &name)),
                 };
-                match look {
-                    ObjectRead::Small(shown) => items.push((name, shown)),
+                match read_fn {
+                    ObjectRead::Small(snapshot) => items.push((name, snapshot)),
                     ObjectRead::Large(excerpt) => crowd = Some((name, excerpt)),
                 }
                 if crowd.is_some() || begun.elapsed() > BATCH_TIME {
@@ -231,8 +232,8 @@ impl<N, S> ObjectLister<N, S> {
             Ok((ObjectBatch { items, more, revision, is_large }, crowd))
         })?;
         if let Some((name, excerpt)) = crowd {
-            let shown = fill_excerpt(&app.node, excerpt).await?.read(|view| (self.read)(view, &name));
-            slice.items.push((name, shown));
+            let snapshot = fill_excerpt(&app.node, excerpt).await?.read(|view| (self.read)(view, &name));
+            slice.items.push((name, snapshot));
         }
         Ok(slice)
     }

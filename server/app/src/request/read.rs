@@ -158,11 +158,11 @@ impl App {
         &self,
         selection: Selection,
         end: Instant,
-        look: impl Fn(&Store) -> Option<T> + Send + 'static,
+        read_fn: impl Fn(&Store) -> Option<T> + Send + 'static,
     ) -> Deferred<(Option<T>, Revision)> {
         let node = self.node.clone();
-        let look = move || std::future::ready(node.read(|store| (look(store), store.revision())));
-        self.wait_until_async(selection, end, look).await
+        let read_fn = move || std::future::ready(node.read(|store| (read_fn(store), store.revision())));
+        self.wait_until_async(selection, end, read_fn).await
     }
 
     /// Like [`App::wait_until`], for an asynchronous check that also returns the revision that it read.
@@ -225,7 +225,8 @@ impl PendingLongPoll {
     /// # Errors
     /// This node is shutting down or is cut off.
     pub async fn wait(self) -> Result<(bool, Revision), ApiError> {
-        let Self { app, mut watch, selection, after, end, tolerates_partition: stays, slot } = self;
+        let Self { app, mut watch, selection, after, end, tolerates_partition: survives_partition, slot } =
+            self;
         let changed = loop {
             match app.wait_for_wakeup(watch.changed(), Some(end)).await {
                 WakeReason::Changed(revision) if revision > after => break true,
@@ -241,7 +242,7 @@ impl PendingLongPoll {
                     }
                 }
                 WakeReason::Timeout => break false,
-                WakeReason::Evicted(EvictionReason::CutOff) if stays => {}
+                WakeReason::Evicted(EvictionReason::CutOff) if survives_partition => {}
                 WakeReason::Evicted(why) => return Err(why.into()),
             }
         };

@@ -126,12 +126,12 @@ pub async fn wait(
     let begin = after.unwrap_or_else(|| app.revision());
     let (app, name, gate) = (app.clone(), name.to_owned(), barrier::gate_key(name));
     let (selection, watched) = (Selection::Key(gate.clone()), name.clone());
-    let look = move |store: &Store| {
+    let read_fn = move |store: &Store| {
         let is_open = barrier::read(store.view(), &watched).is_some_and(|it| it.open);
         let mut since = store.key_history(&gate).take_while(|(revision, ..)| *revision > begin);
         (is_open || since.any(|(.., event)| barrier::is_open_after(event))).then_some(())
     };
-    let found = app.wait_until(selection, caller.received + wait.as_duration(), look).await;
+    let found = app.wait_until(selection, caller.received + wait.as_duration(), read_fn).await;
     found.and_then(move |(opened, revision)| {
         if opened.is_some() {
             return Ok((true, revision));

@@ -59,7 +59,7 @@ pub struct GroupLeft {
 
 impl GroupSnapshot {
     fn read(view: View<'_>, name: &str) -> Self {
-        let member = |(id, session, said)| GroupMemberInfo { id, session, data: said, slots: None };
+        let member = |(id, session, payload)| GroupMemberInfo { id, session, data: payload, slots: None };
         Self { summary: group::read(view, name), members: group::members(view, name).map(member).collect() }
     }
 
@@ -106,14 +106,14 @@ pub async fn wait(
     app.read_barrier(caller.deadline).await?;
     let (selection, end) = (group::membership_selection(name), caller.received + wait.as_duration());
     let (app, name) = (app.clone(), name.to_owned());
-    let look = {
+    let read_fn = {
         let app = app.clone();
         move || {
             let (app, name) = (app.clone(), name.clone());
             async move { read_if_at_least(&app, &name, min, slots).await }
         }
     };
-    let found = app.wait_until_async(selection, end, look).await;
+    let found = app.wait_until_async(selection, end, read_fn).await;
     found.and_then(|(group, revision)| Ok((group.transpose()?, revision)))
 }
 
@@ -157,11 +157,11 @@ pub async fn member(
     };
     let ObjectAtRevision { value: (member, ids), revision, .. } =
         objects::read_one(&app.node, group::NAME, name, read).await?;
-    let Some((session, said)) = member else {
+    let Some((session, payload)) = member else {
         let error = ApiError::new(Code::MemberNotFound, format!("no such member group={name} id={id}"));
         return Err(error.with("group", name).with("id", id).at_revision(revision));
     };
-    let mut member = GroupMemberInfo { id: id.to_owned(), session, data: said, slots: None };
+    let mut member = GroupMemberInfo { id: id.to_owned(), session, data: payload, slots: None };
     if let (Some(slots), Some(ids)) = (slots, ids) {
         let position = ids.iter().position(|other| other == id);
         let owners = app.assignments.slot_owners(ids, slots).await?;

@@ -123,9 +123,9 @@ pub async fn wait(
     let begin = app.revision();
     let (app, name) = (app.clone(), name.to_owned());
     let watched = name.clone();
-    let look = move |store: &Store| opened(store, &watched, begin);
+    let read_fn = move |store: &Store| opened(store, &watched, begin);
     let found =
-        app.wait_until(latch::open_selection(&name), caller.received + wait.as_duration(), look).await;
+        app.wait_until(latch::open_selection(&name), caller.received + wait.as_duration(), read_fn).await;
     found.and_then(move |(opened, revision)| {
         if let Some(latch) = opened {
             return Ok((LatchSnapshot { latch, missing: Vec::new(), ttl: None }, revision));
@@ -161,8 +161,8 @@ pub fn not_found(name: &str) -> ApiError {
     ApiError::new(Code::LatchNotFound, format!("no such latch latch={name}")).with("latch", name)
 }
 
-fn closed_error(name: &str, shown: LatchSnapshot) -> ApiError {
-    let LatchSnapshot { latch: Latch { count, left }, missing, .. } = shown;
+fn closed_error(name: &str, snapshot: LatchSnapshot) -> ApiError {
+    let LatchSnapshot { latch: Latch { count, left }, missing, .. } = snapshot;
     let error = ApiError::new(Code::LatchClosed, format!("the latch is closed latch={name} left={left}"))
         .with("latch", name)
         .with("count", count)

@@ -98,8 +98,8 @@ impl LimitLowered {
 
 /// Whether a waiter's key was removed by force. Only lowering the limit does that.
 fn was_removed_by_limit(store: &Store, place: &Key) -> bool {
-    let told = store.key_history(place).next().and_then(|(.., event)| recipes::describe(event));
-    told.is_some_and(|it| it.op == "broken" && it.token.is_none())
+    let described = store.key_history(place).next().and_then(|(.., event)| recipes::describe(event));
+    described.is_some_and(|it| it.op == "broken" && it.token.is_none())
 }
 
 impl Claim for SemaphoreClaim {

@@ -65,9 +65,9 @@ pub struct ServiceConfigured {
 
 impl ServiceOverview {
     fn read(view: View<'_>, name: &str) -> Self {
-        let census =
+        let service_state =
             InstanceCounts { permanent: Some(service::permanent(view, name)), ..service::read(view, name) };
-        Self { counts: census, settings: service::settings(view, name) }
+        Self { counts: service_state, settings: service::settings(view, name) }
     }
 }
 
@@ -116,8 +116,11 @@ pub async fn register(
         Some(session) => Some(app.remaining_ttl(session).await),
         None => None,
     };
-    let shown = InstanceSnapshot { instance: *instance, valid_for };
-    Ok((AppReply { revision, replayed, outcome: InstanceRegistered { snapshot: shown, is_new } }, undo_guard))
+    let current_state = InstanceSnapshot { instance: *instance, valid_for };
+    Ok((
+        AppReply { revision, replayed, outcome: InstanceRegistered { snapshot: current_state, is_new } },
+        undo_guard,
+    ))
 }
 
 /// Deregisters an instance. With a named claim, the instance is removed only if no other claim of that session needs

@@ -104,8 +104,8 @@ pub async fn renew(
     let who = caller.principal.clone();
     // A plain renewal is idempotent and bypasses the log. Guards must be checked in the log before the renewal.
     let guarded = !caller.guards.is_empty();
-    let says = update.progress.is_some() || update.meta.is_some();
-    let mut update = (says || guarded).then_some((caller, Operation::UpdateSession(update)));
+    let has_update = update.progress.is_some() || update.meta.is_some();
+    let mut update = (has_update || guarded).then_some((caller, Operation::UpdateSession(update)));
     if guarded && let Some((caller, update)) = update.take() {
         app.write(caller, update).await?;
     }
@@ -214,15 +214,15 @@ fn deletion_event(key: &Key) -> Event {
 /// # Errors
 /// `session_expired` if the history shows that it has ended, otherwise `session_not_found` or `epoch_changed`.
 pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision), ApiError> {
-    let (shown, revision, was) = app.node.read(|store| {
-        let shown = store.session(id).map(|session| SessionSnapshot::of(store.view(), session));
-        let was = shown.is_some() || store.key_history(&session::key(id)).next().is_some();
-        (shown, store.revision(), was)
+    let (snapshot, revision, was) = app.node.read(|store| {
+        let snapshot = store.session(id).map(|session| SessionSnapshot::of(store.view(), session));
+        let was = snapshot.is_some() || store.key_history(&session::key(id)).next().is_some();
+        (snapshot, store.revision(), was)
     });
-    match shown {
-        Some(mut shown) => {
-            fill_in(app, std::slice::from_mut(&mut shown), revision).await;
-            Ok((shown, revision))
+    match snapshot {
+        Some(mut snapshot) => {
+            fill_in(app, std::slice::from_mut(&mut snapshot), revision).await;
+            Ok((snapshot, revision))
         }
         // The history shows that the session existed, which is more precise than "not found".
         None if was => Err(session_expired(id).at_revision(revision)),
@@ -232,10 +232,11 @@ pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision
 
 /// Adds what listings omit while they hold the state lock: wait queue positions, and each session's remaining TTL.
 pub async fn fill_in(app: &App, sessions: &mut [SessionSnapshot], at: Revision) {
-    app.count_positions(at, sessions.iter_mut().flat_map(|shown| &mut shown.attached.waits).collect()).await;
-    let ids: Vec<_> = sessions.iter().map(|shown| shown.session.id).collect();
-    for (shown, left) in sessions.iter_mut().zip(app.remaining_ttls(&ids).await) {
-        shown.valid_for = left;
+    app.count_positions(at, sessions.iter_mut().flat_map(|snapshot| &mut snapshot.attached.waits).collect())
+        .await;
+    let ids: Vec<_> = sessions.iter().map(|snapshot| snapshot.session.id).collect();
+    for (snapshot, left) in sessions.iter_mut().zip(app.remaining_ttls(&ids).await) {
+        snapshot.valid_for = left;
     }
 }
 

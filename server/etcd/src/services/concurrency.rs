@@ -69,7 +69,7 @@ fn key(name: &[u8]) -> GrpcResult<Key> {
 }
 
 pub async fn campaign(mut call: EtcdCall, request: ConcurrencyRequest) -> GrpcResult<CampaignResponse> {
-    let EtcdGrant { key: WaiterKey { key, created, lease }, requested_at: asked, .. } =
+    let EtcdGrant { key: WaiterKey { key, created, lease }, requested_at: request_revision, .. } =
         wait(&mut call, &request, Some(request.value[..].into())).await?;
     let leader = LeaderKey {
         name: request.name,
@@ -77,7 +77,7 @@ pub async fn campaign(mut call: EtcdCall, request: ConcurrencyRequest) -> GrpcRe
         rev: created.0.cast_signed(),
         lease: lease.map_or(0, |lease| lease.0.cast_signed()),
     };
-    Ok(CampaignResponse { header: call.header(asked), leader: Some(leader) })
+    Ok(CampaignResponse { header: call.header(request_revision), leader: Some(leader) })
 }
 
 async fn update_leader_key(

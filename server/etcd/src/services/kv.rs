@@ -150,9 +150,9 @@ pub async fn txn(call: EtcdCall, request: TxnRequest) -> GrpcResult<TxnResponse>
         operations.all(|operation| operation.range.as_ref().is_some_and(|range| range.serializable));
     // A transaction with only comparisons is not serializable, because no operation has asked for that.
     let is_local = is_local && !(request.success.is_empty() && request.failure.is_empty());
-    let judged = || call.auth.check_etcd(&call.app, &transaction).or_status();
+    let authorize = || call.auth.check_etcd(&call.app, &transaction).or_status();
     let read = kv::read(&call.app, &call.caller(), &transaction, is_local).await;
-    let (done, revision) = judged().and(read.or_status())?;
+    let (done, revision) = authorize().and(read.or_status())?;
     Ok(txn_response(call.header(revision), &done))
 }
 

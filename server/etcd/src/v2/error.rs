@@ -110,9 +110,9 @@ impl From<Rejection> for Error {
                 let indexes = indexes.map(|(expected, is)| format!("[{expected} != {is}]"));
                 (V2ErrorCode::CompareFailed, values.into_iter().chain(indexes).collect::<Vec<_>>().join(" "))
             }
-            Reason::Cleared(oldest, asked) => (
+            Reason::Cleared(oldest, requested) => (
                 V2ErrorCode::IndexCleared,
-                format!("the requested history has been cleared [{oldest}/{asked}]"),
+                format!("the requested history has been cleared [{oldest}/{requested}]"),
             ),
         };
         Self { code, cause, index, api_error: None }

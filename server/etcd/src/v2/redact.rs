@@ -18,17 +18,17 @@ pub fn read_permission(path: &Path) -> RequiredPermission {
 pub struct PathRedactor(Option<(AuthContext, Path)>);
 
 impl PathRedactor {
-    pub fn new(client: &EtcdCaller, asked: &Path) -> Self {
-        Self((!client.auth.is_anonymous()).then(|| (client.auth.clone(), asked.clone())))
+    pub fn new(client: &EtcdCaller, requested: &Path) -> Self {
+        Self((!client.auth.is_anonymous()).then(|| (client.auth.clone(), requested.clone())))
     }
 
     /// If the caller may not read `path`, returns the highest readable ancestor of the requested path, or else that
     /// path.
     fn replacement_for(&self, path: &Path) -> Option<Path> {
-        let (auth, asked) = self.0.as_ref()?;
+        let (auth, requested) = self.0.as_ref()?;
         let read_filter = auth.read_filter();
         let reads = |path: &Path| read_filter.allows_names(|| Some(read_permission(path).names));
-        (!reads(path)).then(|| asked.ancestors().find(reads).unwrap_or_else(|| asked.clone()))
+        (!reads(path)).then(|| requested.ancestors().find(reads).unwrap_or_else(|| requested.clone()))
     }
 
     /// Redacts an error. Only a request that `creates` a key learns that a parent is a value instead of a directory.

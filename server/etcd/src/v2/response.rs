@@ -58,15 +58,16 @@ impl<'a> V2Response<'a> {
         if is_terse && event.node.is_some() {
             return Self { action, node: None, prev_node: None };
         }
-        let shown = |node: &'a Node| V2NodeJson::node(&event.path, node, &|| event.time);
+        let to_json = |node: &'a Node| V2NodeJson::node(&event.path, node, &|| event.time);
         let gone = || V2NodeJson {
             key: event.path.as_str(),
             dir: event.ends_directory,
             created_index: event.previous.as_ref().map_or(0, |previous| previous.created),
             ..V2NodeJson::default()
         };
-        let node = V2NodeJson { modified_index: event.index, ..event.node.as_ref().map_or_else(gone, shown) };
-        Self { action, node: Some(node), prev_node: event.previous.as_ref().map(shown) }
+        let node =
+            V2NodeJson { modified_index: event.index, ..event.node.as_ref().map_or_else(gone, to_json) };
+        Self { action, node: Some(node), prev_node: event.previous.as_ref().map(to_json) }
     }
 }
 

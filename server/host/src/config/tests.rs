@@ -24,7 +24,7 @@ fn layers_merge_setting_by_setting_and_remember_their_origin() {
     assert_eq!((config.name.as_str(), config.quota.0, config.history_count), ("from-flag", 1 << 30, 7));
     assert_eq!(config.allowed_host, ["a", "b"].map(|name| name.parse().unwrap()));
     assert_eq!(config.listen.to_string(), "127.0.0.1:7070");
-    let shown: Vec<_> = config
+    let displayed: Vec<_> = config
         .values()
         .into_iter()
         .filter(|(s, ..)| ["name", "quota", "history_count", "listen"].contains(&s.name))
@@ -33,7 +33,7 @@ fn layers_merge_setting_by_setting_and_remember_their_origin() {
         })
         .collect();
     assert_eq!(
-        shown,
+        displayed,
         [
             "name from-flag flag",
             "listen 127.0.0.1:7070 default",

@@ -90,9 +90,9 @@ mod tests {
     #[test]
     fn section_anchors_exist() {
         for (page, text) in PAGES {
-            let shown = crate::docs::html::page(page, text);
+            let rendered = crate::docs::html::page(page, text);
             for Section { heading, .. } in sections(page, text) {
-                assert!(shown.contains(&format!("id=\"{}\"", anchor(heading))), "{page}: {heading}");
+                assert!(rendered.contains(&format!("id=\"{}\"", anchor(heading))), "{page}: {heading}");
             }
         }
     }

@@ -40,7 +40,7 @@ pub async fn create(mut call: HttpCall) -> HandlerResult {
     let create = Create { barrier: name.as_str().into(), config, members, ttl };
     let done = app::create(&call.state, caller, create).await?;
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let body = done.outcome.barrier.clone().map(|shown| body::barrier(&name, shown));
+    let body = done.outcome.barrier.clone().map(|snapshot| body::barrier(&name, snapshot));
     Ok(respond::write_result(&done, status, &body))
 }
 

@@ -11,8 +11,8 @@ use crate::response::problem::{HandlerResult, bad_query};
 
 /// `GET /v1/events`
 pub async fn stream(mut call: HttpCall) -> HandlerResult {
-    let family = call.query.text("family")?.map(|asked| {
-        let known = resource_types().find(|family| *family == asked);
+    let family = call.query.text("family")?.map(|requested| {
+        let known = resource_types().find(|family| *family == requested);
         known.ok_or_else(|| bad_query("family", "unknown resource type"))
     });
     let family = family.transpose()?;

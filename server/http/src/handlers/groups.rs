@@ -74,8 +74,8 @@ async fn wait_response(
 }
 
 async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) -> HandlerResult {
-    let ObjectAtRevision { value: shown, revision, is_large: is_crowd } = group;
-    let json = move || respond::json(StatusCode::OK, revision, &body::group(&name, shown));
+    let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } = group;
+    let json = move || respond::json(StatusCode::OK, revision, &body::group(&name, snapshot));
     // Serialize a large group off the async runtime.
     Ok(if is_crowd { objects::aside(json).await } else { json() })
 }
@@ -108,15 +108,15 @@ pub async fn join(mut call: HttpCall) -> HandlerResult {
     let caller = call.write_caller(&bytes)?;
     let (group, payload) = (name.into(), Value::from(&*bytes));
     let join = Join { group, id: id.as_str().into(), attach, payload, content_type, progress };
-    let (done, mut untold) = app::join(&call.state, caller, join).await?;
+    let (done, mut undo_guard) = app::join(&call.state, caller, join).await?;
     let (session, received) = (done.outcome.session, call.received);
     if let Some(prepared) = prepared {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
-            .inspect(|_| untold.disarm());
+            .inspect(|_| undo_guard.disarm());
     }
     let valid_for = call.state.initial_ttl(private, session, received).await;
-    untold.disarm();
+    undo_guard.disarm();
     let status = if done.outcome.is_new { StatusCode::CREATED } else { StatusCode::OK };
     Ok(respond::with_claim_name(
         respond::write_result(&done, status, &body::joined(id, &done, valid_for)),

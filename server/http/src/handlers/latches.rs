@@ -101,8 +101,8 @@ pub async fn wait(mut call: HttpCall) -> HandlerResult {
     let keep = call.query.flag("keep")?.unwrap_or(false);
     let caller = call.read_caller().await?;
     let deferred = app::wait(&call.state, &caller, &name, wait, keep).await?;
-    Ok(respond::from_deferred(deferred, move |(shown, revision): (LatchSnapshot, Revision)| {
-        let status = if shown.latch.left == 0 { StatusCode::OK } else { StatusCode::ACCEPTED };
-        respond::json(status, revision, &body::latch(&name, shown))
+    Ok(respond::from_deferred(deferred, move |(snapshot, revision): (LatchSnapshot, Revision)| {
+        let status = if snapshot.latch.left == 0 { StatusCode::OK } else { StatusCode::ACCEPTED };
+        respond::json(status, revision, &body::latch(&name, snapshot))
     }))
 }

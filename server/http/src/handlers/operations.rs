@@ -121,9 +121,10 @@ pub async fn readyz(mut call: HttpCall) -> HandlerResult {
 pub async fn ready(state: &HttpState, query: &mut Query, deadline: Instant) -> HandlerResult {
     let timeout = state.config.timing().scale(READY_TIMEOUT);
     let checks = health::readiness(state, deadline.min(Instant::now() + timeout)).await;
-    let doors = exposure::ports(state).into_iter().filter(|door| door.is_exposed);
+    let exposed_ports = exposure::ports(state).into_iter().filter(|port| port.is_exposed);
     let quota = health::is_quota_full(state).then(|| QUOTA_FULL.to_owned());
-    let warnings: Vec<_> = doors.map(|door| format!("{} open: {door}", door.name)).chain(quota).collect();
+    let warnings: Vec<_> =
+        exposed_ports.map(|port| format!("{} open: {port}", port.name)).chain(quota).collect();
     report(query, checks, &warnings)
 }
 

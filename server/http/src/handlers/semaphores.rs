@@ -90,7 +90,7 @@ pub async fn configure(mut call: HttpCall) -> HandlerResult {
     }
     let caller = call.write_caller(&bytes)?;
     let done = app::configure(&call.state, caller, &name, config.limit).await?;
-    let (shown, is_new) = &done.outcome;
+    let (snapshot, is_new) = &done.outcome;
     let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok(respond::write_result(&done, status, &body::semaphore(&name, shown.clone())))
+    Ok(respond::write_result(&done, status, &body::semaphore(&name, snapshot.clone())))
 }

@@ -68,16 +68,17 @@ async fn put(mut call: HttpCall, named: Option<InstanceRef>) -> HandlerResult {
         generation: None,
     });
     let register = Register { named: named.clone(), description, status, attach };
-    let (done, mut untold) = app::register(&call.state, caller, register).await?;
-    let app::InstanceRegistered { snapshot: shown, is_new } = &done.outcome;
-    if let (Some(prepared), Some(session)) = (prepared, shown.instance.session()) {
+    let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
+    let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
+    if let (Some(prepared), Some(session)) = (prepared, current_state.instance.session()) {
         return sessions::hold_written(&call, prepared, done.map(|_| session))
             .await
-            .inspect(|_| untold.disarm());
+            .inspect(|_| undo_guard.disarm());
     }
-    untold.disarm();
+    undo_guard.disarm();
     let status = if *is_new { StatusCode::CREATED } else { StatusCode::OK };
-    let mut response = respond::write_result(&done, status, &body::registered(&named.id, shown, permanent));
+    let mut response =
+        respond::write_result(&done, status, &body::registered(&named.id, current_state, permanent));
     if *is_new && call.method == http::Method::POST {
         let path = [&*named.service, &*named.id].map(|part| {
             percent_encoding::utf8_percent_encode(part, percent_encoding::NON_ALPHANUMERIC).to_string()

@@ -230,8 +230,8 @@ pub async fn show(mut call: HttpCall) -> HandlerResult {
     if let Some(revision) = call.prepare_read(selection).await? {
         return Ok(respond::not_modified(revision));
     }
-    let (shown, revision) = app::read(&call.state, id).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::session(shown)))
+    let (snapshot, revision) = app::read(&call.state, id).await?;
+    Ok(respond::json(StatusCode::OK, revision, &body::session(snapshot)))
 }
 
 /// `GET /v1/sessions`
@@ -283,9 +283,9 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
 fn snapshot_renderer(call: &HttpCall) -> impl objects::ReadObject<api::Session> + use<> {
     let auth = call.auth.clone();
     move |view: View<'_>, id: &str| {
-        let mut shown = SessionSnapshot::by_id(view, id)
+        let mut snapshot = SessionSnapshot::by_id(view, id)
             .filter(|it| auth.read_filter().allows_session(view, &it.session))?;
-        shown.attached.count_positions(view);
-        Some(body::session(shown))
+        snapshot.attached.count_positions(view);
+        Some(body::session(snapshot))
     }
 }

@@ -105,10 +105,10 @@ fn check_unique_keys(operations: &[api::Operation]) -> HandlerResult<()> {
             | api::Operation::Ack { .. } => continue,
         };
         if !seen.insert(key.as_bytes()) {
-            let shown = rejection::name_text(key.as_bytes());
+            let key_text = rejection::name_text(key.as_bytes());
             let problem =
-                Problem::new(Code::DuplicateKey, format!("a branch changes a key twice key={shown:?}"));
-            return Err(problem.with("key", shown).into());
+                Problem::new(Code::DuplicateKey, format!("a branch changes a key twice key={key_text:?}"));
+            return Err(problem.with("key", key_text).into());
         }
     }
     Ok(())

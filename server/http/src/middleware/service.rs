@@ -326,12 +326,12 @@ fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&
 /// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
 fn same_origin(headers: &HeaderMap, host: Option<&str>, client: &ClientInfo) -> HandlerResult<()> {
     let denied = |name: &str, value: &HeaderValue| {
-        let shown = String::from_utf8_lossy(value.as_bytes());
+        let header_text = String::from_utf8_lossy(value.as_bytes());
         let problem = Problem::new(
             Code::CrossOriginDenied,
-            format!("cross-origin writes are not allowed {name}={shown:?}"),
+            format!("cross-origin writes are not allowed {name}={header_text:?}"),
         );
-        HttpError::from(problem.with(name, shown))
+        HttpError::from(problem.with(name, header_text))
     };
     if let Some(site) = headers.get(&SEC_FETCH_SITE) {
         return if matches!(site.as_bytes(), b"same-origin" | b"none") {
@@ -392,8 +392,8 @@ fn problem_response(
         headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     if let Some(after) = retry_after(problem.code) {
-        let told = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
-        headers.insert(header::RETRY_AFTER, HeaderValue::from(told.unwrap_or(after.as_secs())));
+        let retry_hint = problem.extra.get("retry_after").and_then(serde_json::Value::as_u64);
+        headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_hint.unwrap_or(after.as_secs())));
     }
     if problem.code == Code::Unauthenticated {
         for challenge in [r#"Bearer realm="coracle""#, r#"Basic realm="coracle", charset="UTF-8""#] {

@@ -54,14 +54,14 @@ impl HttpCall {
         let Some(accept) = self.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()) else {
             return Ok(None);
         };
-        let asked = match accept.split([',', ';']).next().unwrap_or_default().trim() {
+        let requested = match accept.split([',', ';']).next().unwrap_or_default().trim() {
             "text/event-stream" => ResponseFormat::Sse,
             "application/x-ndjson" => ResponseFormat::Ndjson,
             // Many libraries list JSON first but accept anything. They do not mean to request the JSON envelope.
             "application/json" if !accept.contains("*/*") => ResponseFormat::Json,
             _ => return Ok(None),
         };
-        Ok(words.iter().any(|(_, format)| *format == asked).then_some(asked))
+        Ok(words.iter().any(|(_, format)| *format == requested).then_some(requested))
     }
 
     /// Waits until this node's state is fresh enough to read `what`.

@@ -296,13 +296,13 @@ fn parameter(param: &ParamSpec, name: &str) -> Value {
     };
     let schema = if param.repeats { json!({ "type": "array", "items": schema }) } else { schema };
     let example = if param.example.is_empty() { example } else { param.example };
-    let mut shown = json!({
+    let mut rendered = json!({
         "name": name,
         "in": if param.location == ParamLocation::Path { "path" } else { "query" },
         "description": description,
         "schema": schema,
     });
-    shown["example"] = match param.kind {
+    rendered["example"] = match param.kind {
         ParamKind::Flag | ParamKind::Number(..) | ParamKind::Integer(..) => {
             serde_json::from_str(example).unwrap_or_default()
         }
@@ -311,15 +311,15 @@ fn parameter(param: &ParamSpec, name: &str) -> Value {
     };
     if matches!(param.kind, ParamKind::Flag) {
         // A flag without a value means true.
-        shown["allowEmptyValue"] = true.into();
+        rendered["allowEmptyValue"] = true.into();
     }
     if param.required {
-        shown["required"] = true.into();
+        rendered["required"] = true.into();
     }
     if !param.requires.is_empty() {
-        shown["x-with"] = param.requires.into();
+        rendered["x-with"] = param.requires.into();
     }
-    shown
+    rendered
 }
 
 fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String, Value>) -> Value {

@@ -33,8 +33,8 @@ const LAST_ACK_RECV: usize = 56;
 
 /// Whether the client has closed the connection, even if unread bytes remain.
 pub fn is_closed(tcp: &TcpStream) -> bool {
-    let mut asked = [PollFd::new(tcp, PollFlags::RDHUP)];
-    poll(&mut asked, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
+    let mut poll_fds = [PollFd::new(tcp, PollFlags::RDHUP)];
+    poll(&mut poll_fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)
 }
 
 /// Sets the longest outage that a probed connection survives (`TCP_USER_TIMEOUT`). It overrides the probe count; see

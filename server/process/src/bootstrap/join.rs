@@ -199,8 +199,8 @@ fn parse_response<T: serde::de::DeserializeOwned>(body: &[u8]) -> Result<T, Join
 pub async fn data_dir_conflict(config: &Config, data_dir: &NodeIdentity) -> Option<String> {
     let (client, nothing) = (JoinClient(config), Bytes::new());
     for url in &config.join {
-        let look = client.request(url, &Method::GET, "/v1/cluster", &nothing);
-        let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), look).await else { continue };
+        let query = client.request(url, &Method::GET, "/v1/cluster", &nothing);
+        let Ok(Ok(response)) = tokio::time::timeout(Duration::from_secs(3), query).await else { continue };
         let Ok(cluster) = parse_response::<Cluster>(&response) else { continue };
         return if cluster.cluster_id != coracle_http::cluster_id(data_dir.cluster) {
             Some(format!("holds its own cluster, and {url} belongs to a different one"))

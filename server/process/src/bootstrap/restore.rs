@@ -57,8 +57,9 @@ pub async fn restore(
     }
     let own = Member::new(config.name.clone(), peer.to_string(), "");
     let (initial_members, token) = (data_dir::initial_members(config), config.cluster_token.clone());
-    let founding = RestoreOptions { own: Some(own), initial_members, token, ..RestoreOptions::default() };
-    create_cluster(RestoreSource::Snapshot(file), &config.data, founding, options).await
+    let restore_options =
+        RestoreOptions { own: Some(own), initial_members, token, ..RestoreOptions::default() };
+    create_cluster(RestoreSource::Snapshot(file), &config.data, restore_options, options).await
 }
 
 /// Creates a single-node cluster in `data` from the data directory `from`.
@@ -78,15 +79,15 @@ pub async fn recover(from: &Path, data: &Path, options: RestoreParameters) -> Re
 async fn create_cluster(
     source: RestoreSource<'_>,
     data: &Path,
-    founding: RestoreOptions,
+    restore_options: RestoreOptions,
     options: RestoreParameters,
 ) -> Result<RestoreSummary, String> {
     let RestoreParameters { epoch, mut advance, replacement } = options;
     // Initial members must produce the same rows even if they were given the counters in a different order.
     advance.sort();
     let mut counters = CounterAdvance { advance, ..CounterAdvance::default() };
-    let founding = RestoreOptions { epoch: epoch.map(Epoch), replacement, ..founding };
-    let made = restore_cluster(source, data, founding, || Box::new(Recipes), &mut counters).await;
+    let restore_options = RestoreOptions { epoch: epoch.map(Epoch), replacement, ..restore_options };
+    let made = restore_cluster(source, data, restore_options, || Box::new(Recipes), &mut counters).await;
     let cluster = made.map_err(|error| error.to_string())?;
     let CounterAdvance { advanced, rolled_back: set_back, is_auth_enabled: is_closed, .. } = counters;
     Ok(RestoreSummary {

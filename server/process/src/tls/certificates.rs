@@ -256,11 +256,11 @@ mod tests {
             unusable_cas: Vec::new(),
             last_warned: None,
         };
-        let is_said = |now: &u64| {
+        let is_logged = |now: &u64| {
             status.warn_if_due(*now);
             status.last_warned == Some(*now)
         };
-        let reported: Vec<u64> = (0..end + HOUR + 60).filter(is_said).collect();
+        let reported: Vec<u64> = (0..end + HOUR + 60).filter(is_logged).collect();
         assert_eq!(reported, [0, DAY, 2 * DAY, end + 1, end + 1 + HOUR]);
     }
 }

@@ -130,11 +130,11 @@ impl CredentialFiles {
                 continue;
             }
             let edge = edge.clone();
-            let looked = tokio::task::spawn_blocking(move || {
+            let reloaded = tokio::task::spawn_blocking(move || {
                 self.poll_files(&edge, is_forced);
                 self
             });
-            let Ok(source) = looked.await else { return };
+            let Ok(source) = reloaded.await else { return };
             self = source;
         }
     }

@@ -41,10 +41,10 @@ async fn json_files_are_unchanged_beside_large_escaped_values() {
     client.call("PUT", "/v1/kv/a", &[("content-type", "text/plain")], text.as_bytes()).await;
     client.call("PUT", "/v1/kv/b", &[("content-type", "application/json")], file.as_bytes()).await;
     let current = client.get("/v1/kv?prefix=").await.json();
-    let former = client.call("GET", "/v1/kv?prefix=", FORMER, b"").await.json();
-    assert!(former["items"][0]["value"] == text);
+    let legacy = client.call("GET", "/v1/kv?prefix=", FORMER, b"").await.json();
+    assert!(legacy["items"][0]["value"] == text);
     let exact = &current["items"][1]["exact_base64"];
-    assert!(exact.is_string() && former["items"][1]["value_base64"] == *exact);
+    assert!(exact.is_string() && legacy["items"][1]["value_base64"] == *exact);
 }
 
 #[tokio::test]

@@ -112,7 +112,7 @@ fn is_complete() {
         for param in params {
             let name = &param["name"];
             must(
-                param["description"].as_str().is_some_and(|says| says.len() > 5),
+                param["description"].as_str().is_some_and(|description| description.len() > 5),
                 &format!("{name} says nothing"),
             );
             let schema = validator(&param["schema"]);
@@ -217,11 +217,11 @@ pub fn example(path: &str, operation: &Value, also: Option<&Value>, extra: &str,
 }
 
 /// Returns the error text if the request is rejected as invalid. Uses a new connection, as it may open a stream.
-async fn asked_alone(address: SocketAddr, method: &str, asked: &Example) -> String {
-    let headers: Vec<_> = asked.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
+async fn asked_alone(address: SocketAddr, method: &str, request: &Example) -> String {
+    let headers: Vec<_> = request.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
     let mut client = Client::connect(address).await;
     client
-        .send(&crate::support::client::request(method, &asked.target, &headers, asked.body.as_bytes()))
+        .send(&crate::support::client::request(method, &request.target, &headers, request.body.as_bytes()))
         .await;
     let head = client.head().await.unwrap();
     if head.status == 400 { client.read_body(head, method == "HEAD").await.text() } else { String::new() }
@@ -269,12 +269,12 @@ async fn wrong_parameters(
             if needs.is_empty() || with == "key=a" { with.to_owned() } else { format!("{needs}&{with}") };
         let mut unknown = example(path, operation, None, &extra, session);
         unknown.target.push_str("&whatch=1");
-        let told = asked_alone(address, method, &unknown).await;
-        let problem: Value = serde_json::from_str(&told).unwrap_or_default();
-        let is_told = problem["code"] == "unknown_parameter";
+        let response = asked_alone(address, method, &unknown).await;
+        let problem: Value = serde_json::from_str(&response).unwrap_or_default();
+        let is_reported = problem["code"] == "unknown_parameter";
         // The rest of a HEAD is not to be seen. etcd has `/version` and `/metrics` too, and ignores their query.
-        if method != "HEAD" && !matches!(path, "/version" | "/metrics") && with.is_empty() && !is_told {
-            wrong.push(format!("{method} {}: {told}", unknown.target));
+        if method != "HEAD" && !matches!(path, "/version" | "/metrics") && with.is_empty() && !is_reported {
+            wrong.push(format!("{method} {}: {response}", unknown.target));
         }
         known.extend(
             problem["known"].as_array().into_iter().flatten().filter_map(|n| Some(n.as_str()?.to_owned())),
@@ -296,8 +296,8 @@ async fn wrong_parameters(
         let mut answers = Vec::new();
         // The parameter may itself be the one of several that is needed.
         for extra in [needs, ""] {
-            let asked = example(path, operation, Some(param), extra, session);
-            answers.push(asked_alone(address, method, &asked).await);
+            let request = example(path, operation, Some(param), extra, session);
+            answers.push(asked_alone(address, method, &request).await);
         }
         // A cursor is opaque: no example can be a good one.
         let taken =

@@ -138,8 +138,10 @@ async fn a_directory_created_with_mistyped_settings_still_opens() {
         let directory = tempfile::tempdir().unwrap();
         let mut made = config(directory.path());
         let data = format!("{}\r", made.data.display());
-        let founder = |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
-        made.initial_cluster.0 = list.split(',').filter_map(|it| it.split_once('=')).map(founder).collect();
+        let initial_member =
+            |(name, peer): (&str, &str)| InitialMember { name: name.into(), peer: peer.into() };
+        made.initial_cluster.0 =
+            list.split(',').filter_map(|it| it.split_once('=')).map(initial_member).collect();
         (made.data, made.name, made.cluster_token) = (data.clone().into(), name.into(), "blue\n".into());
         let first = Server::start(made).await.unwrap();
         let cluster = first.node().status().cluster;

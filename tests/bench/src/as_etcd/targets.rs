@@ -168,13 +168,13 @@ fn memory(rows: &[Row], records: &[Record], stored: Option<MemoryAfterFill>) -> 
 fn invalid_reason(record: &Record) -> Option<String> {
     let service = &record.service;
     // Every watch receives every write.
-    let asked = record.rate.map_or(0.0, |rate| rate * (record.clients as u64).to_f64());
+    let target_rate = record.rate.map_or(0.0, |rate| rate * (record.clients as u64).to_f64());
     if let Some(error) = record.errors.keys().next() {
         Some(format!("{service}: {error}"))
     } else if record.operations == 0 {
         Some(format!("{service} completed no operations"))
     } else {
-        (record.per_second < asked * SHARE_OF_RATE_MIN)
+        (record.per_second < target_rate * SHARE_OF_RATE_MIN)
             .then(|| format!("{service} did not sustain the target rate"))
     }
 }

@@ -82,8 +82,8 @@ fn every_watch_receives_every_write() {
     for connections in [Connections::Each, Connections::Shared(2)] {
         let (tally, state) = load(Workload::WatchRate, Some(300.0), connections);
         // There are four streams. Events outside the window are not counted.
-        let told = state.borrow().puts.len() as u64 * 4;
-        assert!(tally.latencies.len() <= told, "{} of {told}", tally.latencies.len());
+        let reported = state.borrow().puts.len() as u64 * 4;
+        assert!(tally.latencies.len() <= reported, "{} of {reported}", tally.latencies.len());
     }
 }
 
@@ -104,7 +104,7 @@ fn correct_responses_pass() {
 
 #[test]
 fn incorrect_responses_are_reported() {
-    for (workload, fault, told) in [
+    for (workload, fault, reported) in [
         (Workload::Put, Fault::RevisionStands, "a revision that existed before"),
         (Workload::Put, Fault::KeepsNothing, "written keys are missing"),
         (Workload::Put, Fault::KeepsTheFirst, "differs from its last write"),
@@ -123,7 +123,7 @@ fn incorrect_responses_are_reported() {
         (Workload::WatchRate, Fault::CutsValues, "was never written"),
     ] {
         let outcome = format!("{:?}", steps(workload, &faulty(Some(fault))));
-        assert!(outcome.contains(told), "{workload:?}, {fault:?}: {outcome}");
+        assert!(outcome.contains(reported), "{workload:?}, {fault:?}: {outcome}");
     }
 }
 

@@ -161,8 +161,8 @@ fn watch_latency_counts_from_scheduled_write_time() {
     let tally = load(Workload::WatchRate, &state, Some(200.0));
     assert_eq!(tally.errors, [].into());
     // There are four streams. Events outside the window are not counted.
-    let told = state.borrow().told.len() as u64 * 4;
-    assert!(!tally.latencies.is_empty() && tally.latencies.len() <= told, "{told} told");
+    let reported = state.borrow().told.len() as u64 * 4;
+    assert!(!tally.latencies.is_empty() && tally.latencies.len() <= reported, "{reported} told");
 
     // A slow server delivers events late, which counts as latency.
     let state = Shared::default();

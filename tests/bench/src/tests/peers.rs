@@ -9,10 +9,10 @@ use crate::peers::{etcd_in, fetch};
 #[test]
 fn etcd_is_built_once() {
     let cache = tempfile::tempdir().unwrap();
-    let mut asked = Vec::new();
+    let mut requests = Vec::new();
     for _ in 0..2 {
         let etcd = fetch(cache.path(), |directory, arguments| {
-            asked.push(arguments.join(" "));
+            requests.push(arguments.join(" "));
             if let ["build", "-o", output, _] = arguments {
                 fs::write(directory.join(output), "built")?;
             }
@@ -22,7 +22,7 @@ fn etcd_is_built_once() {
     }
     assert_eq!(fs::read_to_string(etcd_in(cache.path())).unwrap(), "built");
     assert_eq!(
-        asked[1..],
+        requests[1..],
         ["get go.etcd.io/etcd/server/v3@v3.7.4", "build -o etcd go.etcd.io/etcd/server/v3"]
     );
 }

@@ -6,16 +6,16 @@ use crate::steady::{Change, Curve};
 
 /// Forty samples of two nodes, three seconds apart.
 fn curve(mib: impl Fn(usize) -> [u64; 2]) -> Curve {
-    let looks = (0..40).map(|look| {
-        let at = Duration::from_secs(3 * (look as u64 + 1));
-        (at, mib(look).map(|mib| mib * 1024).to_vec())
+    let readings = (0..40).map(|sample| {
+        let at = Duration::from_secs(3 * (sample as u64 + 1));
+        (at, mib(sample).map(|mib| mib * 1024).to_vec())
     });
-    Curve { samples: looks.collect() }
+    Curve { samples: readings.collect() }
 }
 
 #[test]
 fn growth_in_first_quarter_counts_as_flat() {
-    let filling = curve(|look| [100 + 20 * look.min(9) as u64, 300 + (look % 3) as u64]);
+    let filling = curve(|sample| [100 + 20 * sample.min(9) as u64, 300 + (sample % 3) as u64]);
     let changes = filling.changes().unwrap();
     assert!(changes.iter().all(|change| change.flat), "{changes:?}");
     assert_eq!(changes[0], Change { second_quarter: 280.0, last_quarter: 280.0, flat: true });
@@ -29,7 +29,7 @@ fn growth_in_first_quarter_counts_as_flat() {
 
 #[test]
 fn growing_node_is_reported_with_its_rate() {
-    let growing = curve(|look| [200 + look as u64, 300]);
+    let growing = curve(|sample| [200 + sample as u64, 300]);
     let changes = growing.changes().unwrap();
     assert_eq!(changes.iter().map(|change| change.flat).collect::<Vec<_>>(), [false, true]);
     // One MiB per three-second sample is twenty per minute.

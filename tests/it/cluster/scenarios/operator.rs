@@ -170,8 +170,8 @@ async fn run(line: String) -> Result<(), String> {
     process.args(line.split(' ')).stdin(Stdio::null()).kill_on_drop(true);
     let output = timeout(TIMEOUT, process.output()).await.map_err(|_| "no end in time".to_owned())?;
     let output = output.map_err(|error| error.to_string())?;
-    let said = || format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
-    if output.status.success() { Ok(()) } else { Err(said()) }
+    let describe_output = || format!("{}: {}", output.status, String::from_utf8_lossy(&output.stderr));
+    if output.status.success() { Ok(()) } else { Err(describe_output()) }
 }
 
 impl Drop for Operator {

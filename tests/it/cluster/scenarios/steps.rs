@@ -58,9 +58,9 @@ pub async fn found(operator: &mut Operator) {
     let count = if operator.random.random() { 1 } else { 3 };
     operator.members = (0..count).map(|_| operator.new_node()).collect();
     if count > 1 {
-        let founders = addresses::list(operator);
+        let initial_members = addresses::list(operator);
         for node in &mut operator.members {
-            node.add_args(&["--initial-cluster", &founders]);
+            node.add_args(&["--initial-cluster", &initial_members]);
         }
     }
     for index in 0..count {

@@ -59,15 +59,15 @@ async fn write_only_caller_cannot_detect_whether_a_key_exists() {
     for (key, deleted) in [("blind/absent", json!("1")), ("in/absent", Value::Null)] {
         let delete = json!({"key": b64(key)});
         assert_eq!(v3(&team, "kv/deleterange", delete.clone()).await["deleted"], deleted);
-        let asked = nested(&["success"], "success", &json!({"request_delete_range": delete}));
-        let inner = &v3(&team, "kv/txn", asked).await["responses"][0]["response_txn"];
+        let request = nested(&["success"], "success", &json!({"request_delete_range": delete}));
+        let inner = &v3(&team, "kv/txn", request).await["responses"][0]["response_txn"];
         assert_eq!(inner["responses"][0]["response_delete_range"]["deleted"], deleted, "{inner}");
     }
     for keeps in ["ignore_value", "ignore_lease"] {
         let put = json!({"key": b64("blind/absent"), keeps: true});
         assert_eq!(refused(&team, "kv/put", put.clone(), 403).await, DENIED);
-        let asked = nested(&["failure"], "success", &json!({"request_put": put}));
-        assert_eq!(refused(&team, "kv/txn", asked, 403).await, DENIED);
+        let request = nested(&["failure"], "success", &json!({"request_put": put}));
+        assert_eq!(refused(&team, "kv/txn", request, 403).await, DENIED);
     }
 }
 
@@ -91,14 +91,14 @@ async fn lease_of_another_principal_appears_expired() {
     }
     assert_eq!(v3(&other, "lease/leases", json!({})).await["leases"], Value::Null);
     assert_eq!(v3(&owner, "lease/leases", json!({})).await["leases"], json!([{"ID": "1000077"}]));
-    let asked = json!({"ID": 1_000_077, "keys": true});
-    assert_eq!(v3(&owner, "lease/timetolive", asked.clone()).await["keys"], json!([b64("in/lock/f428d")]));
+    let request = json!({"ID": 1_000_077, "keys": true});
+    assert_eq!(v3(&owner, "lease/timetolive", request.clone()).await["keys"], json!([b64("in/lock/f428d")]));
 
     // A lease with a key that its owner may not access can neither list its keys nor be renewed. Other leases on the
     // same stream are still renewed.
     v3(&owner, "lease/grant", json!({"ID": 5, "TTL": 600})).await;
     put(&node.admin, &format!("out/{PLANTED}"), "", 1_000_077).await;
-    assert_eq!(refused(&owner, "lease/timetolive", asked, 403).await, DENIED);
+    assert_eq!(refused(&owner, "lease/timetolive", request, 403).await, DENIED);
     let both = r#"{"ID":1000077}{"ID":5}"#;
     let mut renewals = owner.stream_with_body(Method::POST, "/v3/lease/keepalive", both).await.unwrap();
     assert_eq!(frame(&mut renewals).await["result"]["TTL"], Value::Null);
@@ -123,7 +123,7 @@ async fn v2_hides_directories_above_a_rule() {
     team.put("/v2/keys/top/team/a?value=1", "").expect(201).await;
     let mut wait = team.watch("/v2/keys/top/team/a?wait=true").await;
     node.admin.delete("/v2/keys/top?recursive=true").expect(200).await;
-    let told = frame(&mut wait).await;
-    assert_eq!((&told["action"], &told["node"]["key"]), (&json!("delete"), &json!("/top/team")));
-    assert!(told["prevNode"].is_null() && !is_planted(&told.to_string()), "{told}");
+    let received = frame(&mut wait).await;
+    assert_eq!((&received["action"], &received["node"]["key"]), (&json!("delete"), &json!("/top/team")));
+    assert!(received["prevNode"].is_null() && !is_planted(&received.to_string()), "{received}");
 }

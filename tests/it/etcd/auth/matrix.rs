@@ -219,7 +219,7 @@ async fn v2_enforces_the_same_permissions() {
         node.admin.put(&format!("/v2/keys/out/k/{PLANTED}?value={PLANTED}"), "").send().await.unwrap();
         let (verb, callers) = (Method::from_bytes(verb.as_bytes()).unwrap(), &callers[..7]);
         for (who, http) in callers {
-            let mut refusals = Vec::new();
+            let mut rejections = Vec::new();
             for place in ["in/k", "out/k", "out/none", "inner", "in/../out/k", ""] {
                 let reply =
                     http.call(verb.clone(), &format!("/v2/keys/{place}{query}")).send().await.unwrap();
@@ -227,12 +227,13 @@ async fn v2_enforces_the_same_permissions() {
                     assert!(reply.status < 300 && !is_planted(&reply.text()), "{reply:?}");
                 } else {
                     assert_eq!(reply.status, 401, "by {who}: {reply:?}");
-                    refusals.push(reply.text());
+                    rejections.push(reply.text());
                 }
             }
-            refusals.dedup();
+            rejections.dedup();
             assert!(
-                refusals.len() == 1 && (verb == Method::HEAD || refusals[0].contains("\"errorCode\":110"))
+                rejections.len() == 1
+                    && (verb == Method::HEAD || rejections[0].contains("\"errorCode\":110"))
             );
         }
     }

@@ -83,8 +83,8 @@ async fn all_end(
     assert!(frame(&mut watching).await.to_string().contains(message));
     ends_with(&mut observing, code, message).await;
     assert_eq!(v2.next_within(TIMEOUT).await, None);
-    let refusal = locking.await.unwrap().unwrap().string("message");
-    assert_eq!(refusal, if message == DENIED { DENIED } else { NO_NAME });
+    let error_text = locking.await.unwrap().unwrap().string("message");
+    assert_eq!(error_text, if message == DENIED { DENIED } else { NO_NAME });
     // The waiter has left the wait queue.
     has_keys(&node.admin, "a/", "a0", 1).await;
 }

@@ -22,10 +22,10 @@ pub struct Tap {
 
 impl Tap {
     /// Forwards to `HOST:PORT` until the test ends. Only POST requests to `path` are counted.
-    pub async fn to(target: String, path: &str, passing: usize, mishap: Mishap) -> Self {
+    pub async fn to(target: String, path: &str, passing: usize, injected_fault: Mishap) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
-        let ahead = Arc::new(Mutex::new((passing, Some(mishap))));
+        let ahead = Arc::new(Mutex::new((passing, Some(injected_fault))));
         let (shared, line) = (ahead.clone(), format!("POST {path} "));
         tokio::spawn(async move {
             while let Ok((near, _)) = listener.accept().await {
@@ -47,9 +47,9 @@ async fn forward(
     ahead: Arc<Mutex<(usize, Option<Mishap>)>>,
 ) -> io::Result<()> {
     let mut far = TcpStream::connect(target).await?;
-    let (mut asked, mut answered, mut is_lost) = (vec![0; 1 << 16], vec![0; 1 << 16], false);
+    let (mut request_buffer, mut answered, mut is_lost) = (vec![0; 1 << 16], vec![0; 1 << 16], false);
     let strike = || match &mut *ahead.lock().unwrap() {
-        (0, mishap) => mishap.take(),
+        (0, injected_fault) => injected_fault.take(),
         (passing, _) => {
             *passing -= 1;
             None
@@ -57,8 +57,8 @@ async fn forward(
     };
     loop {
         tokio::select! {
-            read = near.read(&mut asked) => {
-                let piece = &asked[..read?];
+            read = near.read(&mut request_buffer) => {
+                let piece = &request_buffer[..read?];
                 match piece.starts_with(line.as_bytes()).then(strike).flatten() {
                     Some(Mishap::LostAnswer) => is_lost = true,
                     Some(Mishap::Overtaken(call)) => assert!(call.send().await.unwrap().status < 300),

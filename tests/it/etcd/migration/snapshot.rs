@@ -68,14 +68,14 @@ async fn etcd_snapshot_is_consistent_under_writes() {
             ask(http, "/v3/lease/revoke", json!({"ID": id})).await;
         }
     };
-    let look = async {
+    let poll = async {
         let mut with_a_lease = 0;
         for round in 0.. {
             let found = snapshot(http).await;
-            let asked =
+            let request =
                 json!({"key": "AA==", "range_end": "AA==", "revision": found.revision, "count_only": true});
             assert_eq!(
-                number(&ask(http, "/v3/kv/range", asked).await["count"]),
+                number(&ask(http, "/v3/kv/range", request).await["count"]),
                 i64::try_from(found.keys.len()).unwrap()
             );
             let leased: Vec<_> = found.keys.iter().filter(|entry| entry.lease != 0).collect();
@@ -93,7 +93,7 @@ async fn etcd_snapshot_is_consistent_under_writes() {
         }
         is_done.store(true, Ordering::Relaxed);
     };
-    tokio::join!(write, look);
+    tokio::join!(write, poll);
 }
 
 #[tokio::test]

@@ -92,8 +92,8 @@ impl Machine {
     }
 
     /// Inspects the node from outside its process. Returns `None` if it is not running.
-    pub fn inspect<T>(&self, look: impl FnOnce(&Node) -> T) -> Option<T> {
-        self.serving.borrow().upgrade().map(|serving| look(&serving.0))
+    pub fn inspect<T>(&self, read_fn: impl FnOnce(&Node) -> T) -> Option<T> {
+        self.serving.borrow().upgrade().map(|serving| read_fn(&serving.0))
     }
 
     pub fn status(&self) -> Option<NodeStatus> {
@@ -238,8 +238,8 @@ impl Machine {
                 let knows_it = members.iter().any(|(known, _)| *known == id);
                 knows_it.then(|| StartMode::Join { id, cluster: node.status().cluster, members, votes: true })
             };
-            let asked = cluster.rng.pick(&cluster.machines());
-            if let Ok(Ok(Some(start))) = timeout(time_limit, asked.operate(admit)).await {
+            let target = cluster.rng.pick(&cluster.machines());
+            if let Ok(Ok(Some(start))) = timeout(time_limit, target.operate(admit)).await {
                 return Ok(start);
             }
             sleep(Duration::from_millis(200)).await;

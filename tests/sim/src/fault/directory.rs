@@ -23,8 +23,8 @@ impl FaultContext {
         let victim = self.victim();
         let (status, others) = (victim.status()?, self.others(&victim));
         // On an empty disk, a node that bootstrapped alone bootstraps again unless a member reaches it in time.
-        let would_found = !is_copy && self.cluster.plan.initial_members == 1 && victim.start.is_some();
-        if others.len() < 2 || would_found {
+        let would_bootstrap = !is_copy && self.cluster.plan.initial_members == 1 && victim.start.is_some();
+        if others.len() < 2 || would_bootstrap {
             return None;
         }
         let (disk, last) = if is_copy {

@@ -39,11 +39,11 @@ impl FaultContext {
     /// Sends one request to some node to transfer leadership to `heir`.
     pub(super) async fn let_lead(&self, heir: &Machine) {
         let Some(id) = self.id_of(heir) else { return };
-        let asked = self.victim();
-        trace_fault(format_args!("{} is asked to transfer leadership to {}", asked.host.name, heir.name));
+        let target = self.victim();
+        trace_fault(format_args!("{} is asked to transfer leadership to {}", target.host.name, heir.name));
         let transfer =
             async move |node: Node, _| node.transfer_leadership(id, Instant::now() + PATIENCE).await;
-        let _ = asked.operate(transfer).await;
+        let _ = target.operate(transfer).await;
     }
 
     /// A new machine joins.
@@ -59,15 +59,15 @@ impl FaultContext {
     pub(super) async fn remove(&self, machine: &Rc<Machine>) {
         let removed = async {
             while let Some(id) = self.id_of(machine) {
-                let asked = self.rng.pick(&self.cluster.machines());
-                trace_fault(format_args!("{} is asked to remove {}", asked.host.name, machine.name));
+                let target = self.rng.pick(&self.cluster.machines());
+                trace_fault(format_args!("{} is asked to remove {}", target.host.name, machine.name));
                 let remove = async move |node: Node, _| node.remove(id, Instant::now() + PATIENCE).await;
-                if let Ok(Ok(Ok(()))) = timeout(PATIENCE, asked.operate(remove)).await
+                if let Ok(Ok(Ok(()))) = timeout(PATIENCE, target.operate(remove)).await
                     && self.id_of(machine).is_some()
                 {
                     let what = format!(
                         "{} reported that {} was removed, but it is still a member",
-                        asked.host.name, machine.name
+                        target.host.name, machine.name
                     );
                     trace::report_violation(Violation::new("M1", "", what));
                 }

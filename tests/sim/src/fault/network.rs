@@ -83,10 +83,10 @@ pub async fn partition(injection: &FaultContext) {
 
 /// Leader after leader is cut off from most others as soon as it leads, so that logs end in entries of many terms.
 pub async fn unrest(injection: &FaultContext) {
-    let mut former = None;
+    let mut previous = None;
     for _ in 0..injection.rng.draw(2..=4) {
         let newest = || injection.cluster.leader().and_then(|leader| Some((leader.status()?.term, leader)));
-        let _ = timeout(Duration::from_secs(3), until(|| newest().map(|(term, _)| term) > former)).await;
+        let _ = timeout(Duration::from_secs(3), until(|| newest().map(|(term, _)| term) > previous)).await;
         let Some((term, leader)) = newest() else { break };
         let (part, mut cut) = (injection.part(1000..=2000), injection.others(&leader));
         cut.retain(|_| injection.rng.chance(0.8));
@@ -95,7 +95,7 @@ pub async fn unrest(injection: &FaultContext) {
         }
         let names: Vec<_> = cut.iter().map(|other| &other.host.name).collect();
         trace_fault(format_args!("{} is cut off from {names:?} for {:?}", leader.host.name, part.lasts));
-        former = Some(term);
+        previous = Some(term);
     }
     sleep(Duration::from_secs(2)).await;
 }

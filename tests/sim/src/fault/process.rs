@@ -198,13 +198,13 @@ mod tests {
     }
 
     /// Bootstraps with several seeds, to cover several orders of the clock readings.
-    fn bootstrap_with_fault(founders: usize, kind: &'static FaultKind) {
+    fn bootstrap_with_fault(member_count: usize, kind: &'static FaultKind) {
         for seed in 0..10 {
             let faults = vec![PlannedFault { kind, at: Time::ZERO, lasts: Time::from_secs(3), seed }];
             let (build, loads) = (FeatureLevel::NEWEST, Vec::new());
             assert_eq!(
                 simulate(&Plan {
-                    initial_members: founders,
+                    initial_members: member_count,
                     build,
                     loads,
                     faults,

@@ -35,13 +35,13 @@ pub async fn recovery(injection: &FaultContext) {
     host.disk.replace(victim.disk().copy());
     host.disk.borrow().set_capacity(None);
     let process = Process::new(world.clone(), Rc::new(host), injection.rng.derive("recovery"));
-    let judged = process.run(async move {
+    let verification = process.run(async move {
         let (made, mut store) = recover().await.map_err(|reason| Violation::new("R1", "", reason))?;
         check_data_kept(&world.ledger.borrow(), &made, &store)?;
         check_claims_ended(&made, &store)?;
         check_timers_finish(&mut store)
     });
-    judged.await.unwrap_or(Ok(())).unwrap_or_else(trace::report_violation);
+    verification.await.unwrap_or(Ok(())).unwrap_or_else(trace::report_violation);
     process.kill();
 }
 
@@ -95,7 +95,7 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
     for (key, record) in ledger.records(&Selection::All, made.revision) {
         let event =
             Event { key: key.clone(), record: Some(record.clone()), previous: None, cause: Cause::Command };
-        let stays = match coracle_recipes::describe(&event) {
+        let remains = match coracle_recipes::describe(&event) {
             // An item of a barrier queue may stand for a session.
             Some(it) if it.op == "sent" => {
                 queue::config(store.view(), &it.name).kind != queue::Kind::Barrier
@@ -109,7 +109,7 @@ fn check_data_kept(ledger: &Ledger, made: &RestoreReport, store: &Store) -> Verd
             }
         };
         ensure!(
-            !stays || store.get(&key) == Some(&record),
+            !remains || store.get(&key) == Some(&record),
             "R1",
             "",
             "{key:?} was {record:?} before the restore, but is now {:?}",

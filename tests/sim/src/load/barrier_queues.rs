@@ -37,8 +37,8 @@ struct Observations {
     generations: Vec<(u64, Vec<Value>)>,
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let rng = &scene.rng;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let rng = &load_context.rng;
     let delivery = rng.pick(&[
         DeliveryMode::Work,
         DeliveryMode::Work,
@@ -71,32 +71,34 @@ pub async fn run(scene: LoadContext) -> Verdict {
         barrier: Some(barrier.clone()),
         ..Config::default()
     };
-    let queue = Queue::configure(&scene, NAME, config).await;
-    let (workers, notes) = (Workers::new(&scene, queue), RefCell::default());
-    let producers =
-        scene.callers("producer", 2..=3, async |client| produce(&scene, &client, delivery, &notes).await);
+    let queue = Queue::configure(&load_context, NAME, config).await;
+    let (workers, notes) = (Workers::new(&load_context, queue), RefCell::default());
+    let producers = load_context
+        .callers("producer", 2..=3, async |client| produce(&load_context, &client, delivery, &notes).await);
     let receivers = async {
         match delivery {
             DeliveryMode::Work | DeliveryMode::Batch => workers.run().await,
             DeliveryMode::Broadcast => drop(
-                scene.callers("listener", 1..=2, async |client| read(&scene, &client, &notes).await).await,
+                load_context
+                    .callers("listener", 1..=2, async |client| read(&load_context, &client, &notes).await)
+                    .await,
             ),
             DeliveryMode::Own => {}
         }
     };
-    join3(producers, receivers, control(&scene)).await;
+    join3(producers, receivers, control(&load_context)).await;
     // A deadline, or the end of a producer's session, may release one more generation at any time.
-    let settled_by = scene.ledger().revision();
+    let settled_by = load_context.ledger().revision();
     let drained = if has_workers { workers.drain("B2").await } else { Ok(()) };
 
-    let (model, notes) = (Model::replay(&scene, queue, barrier)?, notes.take());
-    queue.sent_once(&scene, &notes.sends)?;
+    let (model, notes) = (Model::replay(&load_context, queue, barrier)?, notes.take());
+    queue.sent_once(&load_context, &notes.sends)?;
     workers.check()?;
     drained?;
     model.has_finished(settled_by)?;
     for place in notes.places {
         model.check(place)?;
-        scene.count("barrier queues: item positions reported");
+        load_context.count("barrier queues: item positions reported");
     }
     // A batch that arrives too late to be acknowledged may have lost its items to another worker.
     let batches = workers
@@ -112,20 +114,20 @@ pub async fn run(scene: LoadContext) -> Verdict {
             NAME,
             "generation {number} was delivered as {items:?}, expected {expected:?}"
         );
-        scene.count("barrier queues: complete generations read");
+        load_context.count("barrier queues: complete generations read");
     }
     Ok(())
 }
 
 /// Sends items that are permanent, last one second, last while a stream is open, or wait for the other items.
 async fn produce(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     client: &Client,
     delivery: DeliveryMode,
     notes: &RefCell<Observations>,
 ) {
     let rng = &client.rng;
-    for number in (0..u64::MAX).take_while(|_| scene.is_running()) {
+    for number in (0..u64::MAX).take_while(|_| load_context.is_running()) {
         let (value, name) =
             (body(client, number), rng.pick(&[None, None, Some("north"), Some("east"), Some("south")]));
         let (wait, ttl) = (Span::from(rng.millis(10..=2000)), Span::from_millis_saturating(1000));
@@ -168,9 +170,9 @@ async fn produce(
     }
 }
 
-async fn read(scene: &LoadContext, client: &Client, notes: &RefCell<Observations>) {
+async fn read(load_context: &LoadContext, client: &Client, notes: &RefCell<Observations>) {
     let mut after = 0;
-    while scene.is_running() {
+    while load_context.is_running() {
         let wait = Span::from(client.rng.millis(0..=2000));
         let request = async move |app, caller| {
             let (found, _) =
@@ -187,9 +189,9 @@ async fn read(scene: &LoadContext, client: &Client, notes: &RefCell<Observations
     }
 }
 
-async fn control(scene: &LoadContext) {
-    let client = scene.client("controller");
-    while scene.is_running() {
+async fn control(load_context: &LoadContext) {
+    let client = load_context.client("controller");
+    while load_context.is_running() {
         let act = match client.rng.draw(0..6) {
             0 => ControlAction::Open,
             1 => ControlAction::Break("called off".into(), None),

@@ -30,8 +30,8 @@ struct Barrier {
     emptied: RefCell<Vec<(Time, u64)>>,
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let (rng, host) = (&scene.rng, scene.client("host"));
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let (rng, host) = (&load_context.rng, load_context.client("host"));
     let kind = rng.pick(&[Cyclic, Double]);
     let timeout = (kind == Cyclic && rng.chance(0.5)).then(|| Millis(rng.draw(200..=2000)));
     let config = Config { kind, parties: rng.draw(2..=3), exact: kind == Double && rng.chance(0.5), timeout };
@@ -48,34 +48,42 @@ pub async fn run(scene: LoadContext) -> Verdict {
 
     let rules = ClaimRules { subject: NAME, lasts: kind == Double, told: "B1", sure: "B2", prompt: "B2" };
     let barrier = Barrier { rules, emptied: RefCell::default() };
-    let visits = claims::visits(&scene, &barrier).await?;
-    let ledger = scene.ledger();
-    let mut stays = claims::logged_claims(&ledger, NAME);
-    meet(&scene, &ledger, config, &mut stays)?;
-    visits.iter().try_for_each(|visit| check_arrival_count(visit, config, &stays))?;
+    let claim_attempts = claims::visits(&load_context, &barrier).await?;
+    let ledger = load_context.ledger();
+    let mut logged_claims = claims::logged_claims(&ledger, NAME);
+    meet(&load_context, &ledger, config, &mut logged_claims)?;
+    claim_attempts
+        .iter()
+        .try_for_each(|claim_attempt| check_arrival_count(claim_attempt, config, &logged_claims))?;
     for (at, generation) in barrier.emptied.take() {
-        for stay in stays.iter().filter(|stay| stay.token.0 == generation) {
-            ensure!(stay.end() <= at, "B2", NAME, "all_left was reported at {at:?}, before {stay} ended");
+        for logged_claim in logged_claims.iter().filter(|logged_claim| logged_claim.token.0 == generation) {
+            ensure!(
+                logged_claim.end() <= at,
+                "B2",
+                NAME,
+                "all_left was reported at {at:?}, before {logged_claim} ended"
+            );
         }
-        scene.count("barriers: all_left reported");
+        load_context.count("barriers: all_left reported");
     }
-    claims::check_guarantees(&scene, &barrier.rules, &visits, &stays)
+    claims::check_guarantees(&load_context, &barrier.rules, &claim_attempts, &logged_claims)
 }
 
 /// Replays the generations and records the one in which each claim passed.
 fn meet<'a>(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     ledger: &'a Ledger,
     config: Config,
-    stays: &mut Vec<LoggedClaim<'a>>,
+    logged_claims: &mut Vec<LoggedClaim<'a>>,
 ) -> Verdict {
     let mut generation = Revision(0);
     for (entry, change) in ledger.changes() {
-        let told: Vec<_> = change.events.iter().filter_map(describe).filter(|it| it.name == NAME).collect();
-        if told.is_empty() {
+        let described: Vec<_> =
+            change.events.iter().filter_map(describe).filter(|it| it.name == NAME).collect();
+        if described.is_empty() {
             continue;
         }
-        let has = |op| told.iter().any(|it| it.op == op && it.item.is_none());
+        let has = |op| described.iter().any(|it| it.op == op && it.item.is_none());
         let (at, before) = (entry.revision, Revision(entry.revision.0 - 1));
         if has("created") {
             generation = at;
@@ -86,21 +94,29 @@ fn meet<'a>(
         if has("tripped") {
             // The last participant to arrive writes no key.
             if let Some(Operation::Barrier(Enter(last))) = entry.operation() {
-                let stay = LoggedClaim::new(
+                let logged_claim = LoggedClaim::new(
                     NAME.into(),
                     Some(last.id.into()),
                     claiming_session(&last.attach),
                     entry,
                 );
-                stays.push(LoggedClaim { ended: Some(entry), ..stay });
+                logged_claims.push(LoggedClaim { ended: Some(entry), ..logged_claim });
             }
-            for stay in stays.iter_mut().filter(|stay| stay.ended.is_some_and(|end| end.revision == at)) {
-                stay.granted = Some(entry);
+            for logged_claim in logged_claims
+                .iter_mut()
+                .filter(|logged_claim| logged_claim.ended.is_some_and(|end| end.revision == at))
+            {
+                logged_claim.granted = Some(entry);
             }
         }
-        stays.iter_mut().filter(|stay| stay.is_granted_at(at)).for_each(|stay| stay.token = generation);
+        logged_claims
+            .iter_mut()
+            .filter(|logged_claim| logged_claim.is_granted_at(at))
+            .for_each(|logged_claim| logged_claim.token = generation);
 
-        let count = |is: &dyn Fn(&LoggedClaim) -> bool| stays.iter().filter(|stay| is(stay)).count() as u64;
+        let count = |is: &dyn Fn(&LoggedClaim) -> bool| {
+            logged_claims.iter().filter(|logged_claim| is(logged_claim)).count() as u64
+        };
         let (pass, wait) = (count(&|it| it.is_granted_at(at)), count(&|it| it.waits(at)));
         let (inside, parties, when) = (count(&|it| it.holds(at)), config.parties, entry.at);
         let are_late = count(&|it| it.holds(before)) > 0 && !has("finished");
@@ -118,7 +134,7 @@ fn meet<'a>(
                 NAME,
                 "at {when:?} too many parties passed"
             );
-            scene.count(if are_late { "barriers: late entries" } else { "barriers: tripped" });
+            load_context.count(if are_late { "barriers: late entries" } else { "barriers: tripped" });
         }
         let may_wait = if inside + pass > 0 { config.exact } else { wait < parties && !has("broken") };
         ensure!(
@@ -135,31 +151,42 @@ fn meet<'a>(
 }
 
 /// Checks that a rejected participant was not counted, and that a retry is not counted twice.
-fn check_arrival_count(visit: &ClaimAttempt<()>, config: Config, stays: &[LoggedClaim]) -> Verdict {
-    let refusals: Vec<_> = visit.requests.iter().filter_map(|request| Some(request.rejection()?.1)).collect();
-    let is_known_again = visit.manner.key.is_some() || visit.manner.is_named();
-    for (n, stay) in stays.iter().filter(|stay| stay.granted.is_some() && visit.means(stay)).enumerate() {
+fn check_arrival_count(
+    claim_attempt: &ClaimAttempt<()>,
+    config: Config,
+    logged_claims: &[LoggedClaim],
+) -> Verdict {
+    let rejections: Vec<_> =
+        claim_attempt.requests.iter().filter_map(|request| Some(request.rejection()?.1)).collect();
+    let is_known_again = claim_attempt.manner.key.is_some() || claim_attempt.manner.is_named();
+    for (n, logged_claim) in logged_claims
+        .iter()
+        .filter(|logged_claim| logged_claim.granted.is_some() && claim_attempt.means(logged_claim))
+        .enumerate()
+    {
         let is_broken = |fault: &&ApiError| {
             fault.code == Code::BarrierBroken
-                && fault.fields.contains(&("generation", stay.token.into()))
+                && fault.fields.contains(&("generation", logged_claim.token.into()))
                 && !fault.fields.contains(&("reason", ErrorField::from("forgotten")))
         };
         ensure!(
-            !refusals.iter().any(is_broken),
+            !rejections.iter().any(is_broken),
             "B2",
             NAME,
-            "{stay} passed, but its generation was reported as broken"
+            "{logged_claim} passed, but its generation was reported as broken"
         );
         // A request that arrives after its own client has left finds nothing, and its response is never received.
-        let is_refused = visit.requests.iter().all(|request| {
-            request.rejection().is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= visit.let_go)
+        let is_refused = claim_attempt.requests.iter().all(|request| {
+            request
+                .rejection()
+                .is_some_and(|(at, it)| it.code == Code::BarrierWaiting && at <= claim_attempt.let_go)
         });
-        ensure!(!is_refused, "B1", NAME, "{stay} passed, but all its requests got barrier_waiting");
+        ensure!(!is_refused, "B1", NAME, "{logged_claim} passed, but all its requests got barrier_waiting");
         ensure!(
             n == 0 || config.kind == Double || !is_known_again,
             "B1",
             NAME,
-            "{stay} was counted again on a retry"
+            "{logged_claim} was counted again on a retry"
         );
     }
     Ok(())
@@ -176,14 +203,14 @@ impl ClaimKind for Barrier {
         ClaimSpec { names: &[NAME], id: Some(format!("{:x}", client.rng.any())), terms: () }
     }
 
-    async fn serve(wish: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
-        let (id, attach) = (wish.id.map(Into::into), serving.patience.attach.clone());
+    async fn serve(spec: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
+        let (id, attach) = (spec.id.map(Into::into), serving.patience.attach.clone());
         let entering = barrier::BarrierClaim::new(NAME.into(), id, attach, serving.waits, None)?;
         serving.claim(entering, |entered| Ok((entered.session, Revision(entered.passed?.generation)))).await
     }
 
-    async fn give_back(&self, client: &Client, wish: &ClaimSpec<()>, proof: ClaimReference) {
-        let (id, wait) = (wish.id.as_deref().map(Box::from), client.rng.millis(0..=600));
+    async fn give_back(&self, client: &Client, spec: &ClaimSpec<()>, proof: ClaimReference) {
+        let (id, wait) = (spec.id.as_deref().map(Box::from), client.rng.millis(0..=600));
         let leave = async move |app, caller| {
             let generation = proof.token.map(|token| token.0);
             let leaving = barrier::leave_claim(NAME.into(), id.clone(), Some(proof.session), generation)?;

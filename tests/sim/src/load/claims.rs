@@ -49,7 +49,7 @@ pub trait ClaimKind {
     fn wish(&self, client: &Client) -> ClaimSpec<Self::Terms>;
 
     /// Serves one request on a node.
-    async fn serve(wish: ClaimSpec<Self::Terms>, serving: ServedRequest) -> Result<(), ApiError>;
+    async fn serve(spec: ClaimSpec<Self::Terms>, serving: ServedRequest) -> Result<(), ApiError>;
 
     /// Runs the client's work while it holds the grant.
     async fn work(&self, client: &Client, _: &ClaimSpec<Self::Terms>, _: ClaimReference) {
@@ -57,7 +57,7 @@ pub trait ClaimKind {
     }
 
     /// Retries the release of the claim, granted or not, until the outcome is known.
-    async fn give_back(&self, client: &Client, wish: &ClaimSpec<Self::Terms>, proof: ClaimReference);
+    async fn give_back(&self, client: &Client, spec: &ClaimSpec<Self::Terms>, proof: ClaimReference);
 }
 
 /// What a client wants to claim.
@@ -91,39 +91,44 @@ impl fmt::Display for ClaimReference {
 
 /// Runs the clients and waits until their abandoned claims are gone.
 pub async fn visits<K: ClaimKind>(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     kind: &K,
 ) -> Result<Vec<ClaimAttempt<K::Terms>>, Violation> {
     let ClaimRules { subject, prompt, .. } = kind.rules();
     let caller = async |client| {
-        let mut visits = Vec::new();
-        while scene.is_running() {
-            visits.extend(program(scene, kind, &client).await);
+        let mut claim_attempts = Vec::new();
+        while load_context.is_running() {
+            claim_attempts.extend(program(load_context, kind, &client).await);
         }
-        visits
+        claim_attempts
     };
-    let visits = scene.callers(subject, 3..=5, caller).await;
+    let claim_attempts = load_context.callers(subject, 3..=5, caller).await;
     let deadline = trace::now() + Duration::from_millis(TTL + 3000);
     loop {
-        let left = logged_claims(&scene.ledger(), subject)
+        let left = logged_claims(&load_context.ledger(), subject)
             .iter()
             .find(|it| it.ended.is_none())
             .map(LoggedClaim::to_string);
-        let Some(stay) = left else { return Ok(visits.into_iter().flatten().collect()) };
-        ensure!(trace::now() < deadline, prompt, subject, "{stay} outlived its client by the ttl plus 3 s");
+        let Some(logged_claim) = left else { return Ok(claim_attempts.into_iter().flatten().collect()) };
+        ensure!(
+            trace::now() < deadline,
+            prompt,
+            subject,
+            "{logged_claim} outlived its client by the ttl plus 3 s"
+        );
         sleep(Duration::from_millis(500)).await;
     }
 }
 
 /// Runs a client once: one attempt without a session, or several in a session that it keeps renewing.
 async fn program<K: ClaimKind>(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     kind: &K,
     client: &Client,
 ) -> Vec<ClaimAttempt<K::Terms>> {
     let (rng, subject) = (&client.rng, kind.rules().subject);
     if rng.chance(0.75) {
-        return vec![ClaimAttempt::perform(scene, kind, client, None).await];
+        return vec![ClaimAttempt::perform(load_context, kind, client, None).await];
     }
     let ttl = rng.draw(1000..=TTL);
     let open = async move |app: App, caller| {
@@ -142,23 +147,26 @@ async fn program<K: ClaimKind>(
     // A release without a name or a token that arrives late would end the next hold of its session.
     let strays = client.stray_requests.get();
     let task = async |_| {
-        let mut visits = Vec::new();
-        while scene.is_running() && visits.len() < 3 && (has_names || client.stray_requests.get() == strays) {
+        let mut claim_attempts = Vec::new();
+        while load_context.is_running()
+            && claim_attempts.len() < 3
+            && (has_names || client.stray_requests.get() == strays)
+        {
             let claim = if has_names { ClaimId(rng.any()) } else { ClaimId::UNNAMED };
-            visits.push(ClaimAttempt::perform(scene, kind, client, Some((id, claim))).await);
+            claim_attempts.push(ClaimAttempt::perform(load_context, kind, client, Some((id, claim))).await);
         }
-        visits
+        claim_attempts
     };
-    let visits = tokio::select! {
+    let claim_attempts = tokio::select! {
         biased;
-        visits = join_all((0..=u8::from(has_names)).map(task)) => visits,
+        claim_attempts = join_all((0..=u8::from(has_names)).map(task)) => claim_attempts,
         never = renew(client, subject, id, ttl) => never,
     };
     if rng.chance(0.6) {
         let close = async move |app, caller| session::close(&app, caller, id).await.map(drop);
         client.call(subject, format!("close {id}"), CALL_TIMEOUT, close).await;
     }
-    visits.into_iter().flatten().collect()
+    claim_attempts.into_iter().flatten().collect()
 }
 
 async fn renew(client: &Client, subject: &str, id: SessionId, ttl: u64) -> ! {

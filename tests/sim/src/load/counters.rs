@@ -25,12 +25,13 @@ struct Addition {
     calls: Vec<Call<AppReply<CounterUpdate>>>,
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let adders = scene.checking_callers("adder", 1..=4, async |client| add(&scene, &client).await);
-    let (additions, reads) = try_join(adders, read(&scene)).await?;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let adders =
+        load_context.checking_callers("adder", 1..=4, async |client| add(&load_context, &client).await);
+    let (additions, reads) = try_join(adders, read(&load_context)).await?;
     let mut undone: BTreeMap<_, _> = additions.iter().flatten().map(|it| (&it.key.key, it)).collect();
     let (mut sum, mut sums) = (0, BTreeMap::new());
-    for entry in &scene.ledger().entries {
+    for entry in &load_context.ledger().entries {
         let key = entry.command.as_ref().and_then(|command| command.idempotency.as_ref());
         let Some(Addition { key, delta, calls }) = key.and_then(|it| undone.remove(&it.key)) else {
             continue;
@@ -52,27 +53,31 @@ pub async fn run(scene: LoadContext) -> Verdict {
                 NAME,
                 "{key} changed the counter from {previous} to {sum} at revision {at}, but the response was {done:?}"
             );
-            scene.count(if done.replayed { "counters: responses replayed" } else { "counters: added" });
+            load_context.count(if done.replayed {
+                "counters: responses replayed"
+            } else {
+                "counters: added"
+            });
         }
     }
     for (key, addition) in undone {
         ensure!(!addition.is_done(), "C1", NAME, "{key} was acknowledged, but is not in the log");
     }
-    for (told, at) in reads {
+    for (observed, at) in reads {
         let sum = sums.range(..=at).next_back().map_or(0, |(_, sum)| *sum);
         ensure!(
-            told == sum,
+            observed == sum,
             "C10",
             NAME,
-            "the counter is {told} at revision {at}, but applying each key once gives {sum}"
+            "the counter is {observed} at revision {at}, but applying each key once gives {sum}"
         );
     }
     Ok(())
 }
 
-async fn add(scene: &LoadContext, client: &Client) -> Result<Vec<Addition>, Violation> {
+async fn add(load_context: &LoadContext, client: &Client) -> Result<Vec<Addition>, Violation> {
     let (rng, mut all) = (&client.rng, Vec::<Addition>::new());
-    while scene.is_running() {
+    while load_context.is_running() {
         rest_or_rush(rng, 500).await;
         let which = match all.last() {
             Some(last) if !last.is_done() && rng.chance(0.7) => all.len() - 1,
@@ -93,7 +98,7 @@ async fn add(scene: &LoadContext, client: &Client) -> Result<Vec<Addition>, Viol
                 addition.key.key
             );
             if call.failure().is_some_and(|fault| fault.code == Code::IdempotencyKeyReused) {
-                scene.count("counters: reused key rejected");
+                load_context.count("counters: reused key rejected");
             }
         } else {
             addition.calls.push(ask(client, addition.key.clone(), addition.delta).await);
@@ -116,9 +121,9 @@ async fn ask(client: &Client, key: IdempotencyKey, delta: i64) -> Call<AppReply<
     client.call(NAME, what, random_timeout(&client.rng), request).await
 }
 
-async fn read(scene: &LoadContext) -> Result<Vec<(i64, Revision)>, Violation> {
-    let (reader, mut reads) = (Reader::new(scene, scene.client("auditor"), NAME), Vec::new());
-    while scene.is_running() {
+async fn read(load_context: &LoadContext) -> Result<Vec<(i64, Revision)>, Violation> {
+    let (reader, mut reads) = (Reader::new(load_context, load_context.client("auditor"), NAME), Vec::new());
+    while load_context.is_running() {
         rest_or_rush(&reader.client.rng, 500).await;
         let found = reader.read("read", async |app| counter::read(&app, NAME)).await?;
         reads.extend(found.map(|(counter, at)| (counter.value, at)));

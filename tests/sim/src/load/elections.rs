@@ -28,36 +28,38 @@ struct LeaderUpdate {
     is_snapshot: bool,
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
+pub async fn run(load_context: LoadContext) -> Verdict {
     let rules = ClaimRules { subject: NAME, lasts: true, told: "E1", sure: "E1", prompt: "E3" };
     let (elected, observed) = futures::join!(
-        wait_queues::run(&scene, rules, &[&[NAME]], &[Priority(0), Priority(0), Priority(1)]),
-        scene.callers("observer", 1..=2, async |client| observe(&scene, &client).await),
+        wait_queues::run(&load_context, rules, &[&[NAME]], &[Priority(0), Priority(0), Priority(1)]),
+        load_context.callers("observer", 1..=2, async |client| observe(&load_context, &client).await),
     );
     elected.and(observed.into_iter().collect())
 }
 
 /// Watches on one node after another, and checks that every leader and every vacancy is reported in order.
-async fn observe(scene: &LoadContext, client: &Client) -> Verdict {
-    let mut heard: Vec<LeaderUpdate> = Vec::new();
-    while scene.is_running() {
-        let after = heard.last().map(|news| news.revision);
+async fn observe(load_context: &LoadContext, client: &Client) -> Verdict {
+    let mut updates: Vec<LeaderUpdate> = Vec::new();
+    while load_context.is_running() {
+        let after = updates.last().map(|news| news.revision);
         let request = async move |app, caller, out| follow(&app, &caller, after, &out).await;
         let mut stream = client.stream(NAME, format_args!("watch after {after:?}"), request);
         let end = Instant::now() + client.rng.millis(100..=4000);
         while let Ok(Some(Ok(news))) = timeout_at(end, stream.next()).await {
-            heard.push(news);
+            updates.push(news);
         }
         drop(stream);
         client.rng.sleep_millis(10..=500).await;
     }
 
-    let (ledger, who) = (scene.ledger(), &client.name);
-    let terms: Vec<_> =
-        logged_claims(&ledger, NAME).into_iter().filter(|stay| stay.granted.is_some()).collect();
+    let (ledger, who) = (load_context.ledger(), &client.name);
+    let terms: Vec<_> = logged_claims(&ledger, NAME)
+        .into_iter()
+        .filter(|logged_claim| logged_claim.granted.is_some())
+        .collect();
     let changes: BTreeSet<_> = terms.iter().flat_map(|term| term.turns().skip(1)).collect();
     let mut after = Revision(0);
-    for news @ LeaderUpdate { revision, leader, is_snapshot } in &heard {
+    for news @ LeaderUpdate { revision, leader, is_snapshot } in &updates {
         let real = terms.iter().find(|term| term.holds(*revision)).map(|term| term.token);
         ensure!(*leader == real, "E2", NAME, "{who} received {news:?}, but the leader's token was {real:?}");
         let next = changes.range(after.next()..).next();
@@ -69,7 +71,7 @@ async fn observe(scene: &LoadContext, client: &Client) -> Verdict {
             "{who} received {news:?} after revision {after}, but the next change was {next:?}"
         );
         after = *revision;
-        scene.count("elections: leaders and vacancies observed");
+        load_context.count("elections: leaders and vacancies observed");
     }
     Ok(())
 }
@@ -93,8 +95,9 @@ async fn follow(
             }
             WatchFrame::Changes(changes) => {
                 for change in changes {
-                    let mut told = change.events.iter().filter_map(describe);
-                    if let Some(it) = told.find(|it| it.name == NAME && matches!(it.op, "elected" | "vacant"))
+                    let mut described = change.events.iter().filter_map(describe);
+                    if let Some(it) =
+                        described.find(|it| it.name == NAME && matches!(it.op, "elected" | "vacant"))
                     {
                         out.respond(LeaderUpdate {
                             revision: change.revision,

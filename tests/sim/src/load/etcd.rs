@@ -35,21 +35,23 @@ fn all() -> EtcdKeyRange {
     EtcdKeyRange::Range(Key::new(ResourceType::KV, b"etcd/"), Some(Key::new(ResourceType::KV, b"etcd0")))
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let owners = scene.checking_callers("tenant", 2..=4, async |client| own(&scene, &client).await);
-    let readers = scene.checking_callers("ranger", 1..=2, async |client| read(&scene, &client).await);
-    let watchers =
-        scene.checking_callers("informer", 1..=2, async |client| watching::watch(&scene, &client).await);
-    let (owned, ..) = try_join4(owners, readers, watchers, compact(&scene)).await?;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let owners =
+        load_context.checking_callers("tenant", 2..=4, async |client| own(&load_context, &client).await);
+    let readers =
+        load_context.checking_callers("ranger", 1..=2, async |client| read(&load_context, &client).await);
+    let watchers = load_context
+        .checking_callers("informer", 1..=2, async |client| watching::watch(&load_context, &client).await);
+    let (owned, ..) = try_join4(owners, readers, watchers, compact(&load_context)).await?;
     for lease in owned.iter().flatten() {
         lease.ends_in_time().await?;
     }
-    leases_have_their_keys(&scene)
+    leases_have_their_keys(&load_context)
 }
 
 /// Checks that granting a lease creates no revision (C4), and that no key outlives its lease (S3).
-fn leases_have_their_keys(scene: &LoadContext) -> Verdict {
-    let ledger = scene.ledger();
+fn leases_have_their_keys(load_context: &LoadContext) -> Verdict {
+    let ledger = load_context.ledger();
     for pair in ledger.entries.windows(2).filter(|pair| pair[0].leases != pair[1].leases) {
         let (before, entry) = (&pair[0], &pair[1]);
         if matches!(entry.command.as_ref().map(|it| &it.action), Some(Action::Etcd(EtcdCommand::Grant(..)))) {
@@ -65,15 +67,15 @@ fn leases_have_their_keys(scene: &LoadContext) -> Verdict {
             let lives = record.session.is_none_or(|id| entry.leases.contains(&id));
             ensure!(lives, "S3", SUBJECT, "{key:?} outlives its lease: {entry:?}");
         }
-        scene.count("etcd: a lease ended");
+        load_context.count("etcd: a lease ended");
     }
     Ok(())
 }
 
 /// Creates and uses one lease after another.
-async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (rng, mut leases) = (&client.rng, Vec::new());
-    while scene.is_running() {
+    while load_context.is_running() {
         rng.sleep_millis(0..=300).await;
         let (id, ttl) = (SessionId(rng.any().max(1)), Millis(rng.pick(&[2000, 3000])));
         let grant = async move |app, caller| lease::grant(&app, caller, Some(id), ttl).await;
@@ -82,8 +84,8 @@ async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a
             continue;
         }
         let mut lease =
-            Lease::new(scene, RULES, SUBJECT, id, ttl, call.sent_at + Duration::from_millis(ttl.0));
-        while scene.is_running() && !lease.is_over && rng.chance(0.92) {
+            Lease::new(load_context, RULES, SUBJECT, id, ttl, call.sent_at + Duration::from_millis(ttl.0));
+        while load_context.is_running() && !lease.is_over && rng.chance(0.92) {
             rng.sleep_millis(0..=200).await;
             match rng.draw(0..16) {
                 0 => {
@@ -123,16 +125,16 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
             kv::transact(&app, caller.clone(), EtcdTxn::single(EtcdOp::Put(put)), false).await?;
         Ok((
             written,
-            kv::range(&app, &caller, &RangeQuery::all(all()), true).await.ok().map(|(_, shown)| shown),
+            kv::range(&app, &caller, &RangeQuery::all(all()), true).await.ok().map(|(_, observed)| observed),
         ))
     };
     let call = client.call(SUBJECT, what, random_timeout(&client.rng), request).await;
-    if let Some((written, Some(shown))) = call.success() {
+    if let Some((written, Some(observed))) = call.success() {
         ensure!(
-            shown >= written,
+            observed >= written,
             "C11",
             SUBJECT,
-            "a node wrote revision {written}, then read revision {shown}"
+            "a node wrote revision {written}, then read revision {observed}"
         );
     }
     lease.answered(&call)
@@ -140,9 +142,9 @@ async fn put(client: &Client, lease: &mut Lease<'_>) -> Verdict {
 
 /// Checks that the lock is granted only to the oldest waiter (L1), and that this waiter is notified (L8).
 async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (scene, id, rng) = (lease.scene, lease.session, &client.rng);
+    let (load_context, id, rng) = (lease.scene, lease.session, &client.rng);
     let oldest = |at| {
-        let line = scene.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
+        let line = load_context.ledger().records(&Selection::Prefix(format!("k{LOCK}/").into()), at);
         line.into_iter().min_by_key(|(_, record)| record.create_revision)
     };
     let wait =
@@ -151,12 +153,12 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
     let Some(concurrency::EtcdGrant { key: place, granted_at: at, .. }) = call.success().cloned() else {
         let since = call.answered_at.saturating_sub(PROMPT);
         let had_turn = |time| {
-            let at = scene.ledger().revision_before(time);
+            let at = load_context.ledger().revision_before(time);
             oldest(at).is_some_and(|(_, record)| record.session == Some(id))
         };
         let is_late = matches!(call.result, CallResult::Unknown)
             && since > call.sent_at
-            && scene.was_quiet(call.sent_at, call.answered_at);
+            && load_context.was_quiet(call.sent_at, call.answered_at);
         ensure!(
             !(is_late && had_turn(since) && had_turn(call.answered_at)),
             "L8",
@@ -172,7 +174,7 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         SUBJECT,
         "{place:?} was granted the lock at revision {at}, but the oldest waiter was {first:?}"
     );
-    scene.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
+    load_context.count(if at > place.created { "etcd: locked after a wait" } else { "etcd: locked" });
     rng.sleep_millis(0..=300).await;
     let unlock = async move |app, caller| concurrency::change(&app, caller, &place, None).await;
     client.call(SUBJECT, format!("unlock as {id}"), random_timeout(rng), unlock).await;
@@ -180,10 +182,10 @@ async fn lock(client: &Client, lease: &mut Lease<'_>) -> Verdict {
 }
 
 /// Checks that a range reflects all earlier writes (C3) and matches the keys at its revision (C4).
-async fn read(scene: &LoadContext, client: &Client) -> Verdict {
-    while scene.is_running() {
+async fn read(load_context: &LoadContext, client: &Client) -> Verdict {
+    while load_context.is_running() {
         rest_or_rush(&client.rng, 500).await;
-        let newest = scene.ledger().revision_before(crate::trace::now());
+        let newest = load_context.ledger().revision_before(crate::trace::now());
         let at =
             client.rng.chance(0.3).then(|| Revision(newest.0.saturating_sub(client.rng.draw(0..20)).max(1)));
         let query = RangeQuery { at, ..RangeQuery::all(all()) };
@@ -196,19 +198,19 @@ async fn read(scene: &LoadContext, client: &Client) -> Verdict {
             SUBJECT,
             "a range returned revision {revision}, expected at least {newest}"
         );
-        let real = scene.ledger().records(&all().selection(), at.unwrap_or(*revision));
+        let real = load_context.ledger().records(&all().selection(), at.unwrap_or(*revision));
         let real: Vec<_> = real.into_iter().map(|(key, record)| (key, Record::clone(&record))).collect();
         ensure!(found.items == real, "C4", SUBJECT, "a range returned {found:?}, expected {real:?}");
-        scene.count("etcd: ranges");
+        load_context.count("etcd: ranges");
     }
     Ok(())
 }
 
-async fn compact(scene: &LoadContext) -> Verdict {
-    let client = scene.client("kube");
-    while scene.is_running() {
+async fn compact(load_context: &LoadContext) -> Verdict {
+    let client = load_context.client("kube");
+    while load_context.is_running() {
         client.rng.sleep_millis(500..=5000).await;
-        let floor = Revision(scene.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
+        let floor = Revision(load_context.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
         let compact = async move |app, caller| kv::compact(&app, caller, floor).await;
         if client
             .call(SUBJECT, format!("compact {floor}"), random_timeout(&client.rng), compact)
@@ -216,7 +218,7 @@ async fn compact(scene: &LoadContext) -> Verdict {
             .success()
             .is_some()
         {
-            scene.count("etcd: compacted");
+            load_context.count("etcd: compacted");
         }
     }
     Ok(())

@@ -29,18 +29,24 @@ struct GroupObservation {
     slots: Vec<(u64, String)>,
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let (visits, read) = futures::join!(claims::visits(&scene, &Group), read(&scene));
-    let ledger = scene.ledger();
-    claims::check_guarantees(&scene, Group.rules(), &visits?, &claims::logged_claims(&ledger, NAME)).and(read)
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let (claim_attempts, read) = futures::join!(claims::visits(&load_context, &Group), read(&load_context));
+    let ledger = load_context.ledger();
+    claims::check_guarantees(
+        &load_context,
+        Group.rules(),
+        &claim_attempts?,
+        &claims::logged_claims(&ledger, NAME),
+    )
+    .and(read)
 }
 
 /// Repeatedly waits for members and checks each response.
-async fn read(scene: &LoadContext) -> Verdict {
-    let (client, mut all) = (scene.client("onlooker"), Vec::new());
-    while scene.is_running() {
+async fn read(load_context: &LoadContext) -> Verdict {
+    let (client, mut all) = (load_context.client("onlooker"), Vec::new());
+    while load_context.is_running() {
         let (least, wait, newest) =
-            (client.rng.draw(1..=3), client.rng.millis(0..=1000), scene.ledger().revision());
+            (client.rng.draw(1..=3), client.rng.millis(0..=1000), load_context.ledger().revision());
         let request = async move |app, caller| {
             let (found, _) =
                 awaited(group::wait(&app, &caller, NAME, least, wait.into(), Some(SLOTS)).await?).await?;
@@ -48,17 +54,22 @@ async fn read(scene: &LoadContext) -> Verdict {
         };
         let call =
             client.call(NAME, format!("wait {wait:?} for {least}"), wait + CALL_TIMEOUT, request).await;
-        if let CallResult::Success(Some(shown)) = call.result {
-            ensure!(newest <= shown.revision, "C3", NAME, "{shown:?} is older than revision {newest}");
-            ensure!(least <= shown.seen.size, "G1", NAME, "a wait for {least} members returned {shown:?}");
-            scene.count("groups: slot assignments read");
-            all.push(shown);
+        if let CallResult::Success(Some(observed)) = call.result {
+            ensure!(newest <= observed.revision, "C3", NAME, "{observed:?} is older than revision {newest}");
+            ensure!(
+                least <= observed.seen.size,
+                "G1",
+                NAME,
+                "a wait for {least} members returned {observed:?}"
+            );
+            load_context.count("groups: slot assignments read");
+            all.push(observed);
         }
         client.rng.sleep_millis(10..=400).await;
     }
-    let ledger = scene.ledger();
-    let stays = claims::logged_claims(&ledger, NAME);
-    all.iter().try_for_each(|shown| shown.is_true(&stays))?;
+    let ledger = load_context.ledger();
+    let logged_claims = claims::logged_claims(&ledger, NAME);
+    all.iter().try_for_each(|observed| observed.is_true(&logged_claims))?;
     for (before, after) in all.iter().zip(all.iter().skip(1)) {
         for ((slot, from), (_, to)) in before.slots.iter().zip(&after.slots).filter(|(was, is)| was != is) {
             let has_to = !after.members.contains_key(from) || !before.members.contains_key(to);
@@ -89,11 +100,12 @@ impl GroupObservation {
         }
     }
 
-    fn is_true(&self, stays: &[LoggedClaim]) -> Verdict {
-        let there = stays.iter().filter(|stay| stay.is_there(self.revision));
+    fn is_true(&self, logged_claims: &[LoggedClaim]) -> Verdict {
+        let there = logged_claims.iter().filter(|logged_claim| logged_claim.is_there(self.revision));
         let members: BTreeMap<_, _> =
-            there.filter_map(|stay| Some((stay.id.clone()?, stay.session))).collect();
-        let view = stays.iter().flat_map(LoggedClaim::turns).filter(|turn| *turn <= self.revision).max();
+            there.filter_map(|logged_claim| Some((logged_claim.id.clone()?, logged_claim.session))).collect();
+        let view =
+            logged_claims.iter().flat_map(LoggedClaim::turns).filter(|turn| *turn <= self.revision).max();
         let seen = GroupSummary { size: members.len() as u64, view: view.unwrap_or_default() };
         ensure!(
             (&members, seen) == (&self.members, self.seen),
@@ -120,20 +132,20 @@ impl ClaimKind for Group {
         ClaimSpec { names: &[NAME], id: Some(client.name.clone()), terms: () }
     }
 
-    async fn serve(wish: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
+    async fn serve(spec: ClaimSpec<()>, serving: ServedRequest) -> Result<(), ApiError> {
         let ServedRequest { app, caller, patience: time_limit, received, .. } = &serving;
         let join = Join {
             group: NAME.into(),
-            id: wish.id.unwrap_or_default().into(),
+            id: spec.id.unwrap_or_default().into(),
             attach: time_limit.attach.clone(),
             payload: b"here"[..].into(),
             content_type: ContentType::Text,
             progress: None,
         };
-        let (done, mut untold) = group::join(app, caller.clone(), join).await?;
+        let (done, mut undo_guard) = group::join(app, caller.clone(), join).await?;
         let session = done.outcome.session;
         let valid_for = app.initial_ttl(time_limit.private, session, caller.received).await;
-        untold.disarm();
+        undo_guard.disarm();
         serving.report(session, Some(Revision(0)), *received + valid_for.as_duration());
         Ok(())
     }

@@ -45,47 +45,48 @@ impl Folder {
     }
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let read = async |client| reads::read(Reader::new(&scene, client, FOLDER.0)).await;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let read = async |client| reads::read(Reader::new(&load_context, client, FOLDER.0)).await;
     try_join3(
-        write(&scene, FOLDER),
-        scene.checking_callers("reader", 3..=7, read),
-        compact(&scene, FOLDER.0),
+        write(&load_context, FOLDER),
+        load_context.checking_callers("reader", 3..=7, read),
+        compact(&load_context, FOLDER.0),
     )
     .await?;
     Ok(())
 }
 
 /// Compacts history periodically, and checks that exactly the requested revisions are removed (C9).
-pub async fn compact(scene: &LoadContext, subject: &str) -> Verdict {
-    let client = scene.client("compactor");
+pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
+    let client = load_context.client("compactor");
     let pace = client.rng.pick(&[500, 3000]);
-    while scene.is_running() {
+    while load_context.is_running() {
         client.rng.sleep_millis(0..=pace).await;
-        let target = Revision(scene.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
+        let target =
+            Revision(load_context.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
         let request =
             async move |app, caller| cluster::compact(&app, caller, CompactionTarget::UpTo(target)).await;
         let call =
             client.call(subject, format!("compact to {target}"), random_timeout(&client.rng), request).await;
         if let Some(done) = call.success() {
-            let (told, real) = (done.outcome, scene.ledger().compacted());
+            let (reported, real) = (done.outcome, load_context.ledger().compacted());
             ensure!(
-                (target..=real).contains(&told),
+                (target..=real).contains(&reported),
                 "C9",
                 subject,
-                "compaction to {target} reported {told}, and history is compacted to {real}"
+                "compaction to {target} reported {reported}, and history is compacted to {real}"
             );
-            scene.count("keys: compacted by a client");
+            load_context.count("keys: compacted by a client");
         }
     }
-    let (mut before, mut asked) = (Revision(0), Revision(0));
-    for entry in &scene.ledger().entries {
+    let (mut before, mut requested) = (Revision(0), Revision(0));
+    for entry in &load_context.ledger().entries {
         if let Some(Action::Compact(target)) = entry.command.as_ref().map(|command| &command.action) {
-            asked = asked.max(*target);
+            requested = requested.max(*target);
         }
         let now = entry.compacted;
         ensure!(
-            (before..=asked).contains(&now),
+            (before..=requested).contains(&now),
             "C9",
             subject,
             "the compacted revision moved from {before} to {now}, backwards or past the request, in {entry:?}"

@@ -24,10 +24,10 @@ type CountHistory<'a> = Vec<(&'a Entry, u64)>;
 /// A call that reports the remaining count at a revision.
 type LatchCall = (String, Call<(u64, Revision)>);
 
-pub async fn run(scene: LoadContext) -> Verdict {
+pub async fn run(load_context: LoadContext) -> Verdict {
     let repeat = async |client: Client, waits| {
         let mut calls = Vec::new();
-        while scene.is_running() {
+        while load_context.is_running() {
             // Every three seconds there is a new latch.
             let name = client.rng.pick(&[GATE.into(), format!("latch-{}", trace::now().as_secs() / 3)]);
             calls.push(if waits { wait(&client, name).await } else { change(&client, name).await });
@@ -36,10 +36,10 @@ pub async fn run(scene: LoadContext) -> Verdict {
         calls
     };
     let (changes, waits) = futures::join!(
-        scene.callers("opener", 2..=3, async |client| repeat(client, false).await),
-        scene.callers("awaiter", 1..=3, async |client| repeat(client, true).await),
+        load_context.callers("opener", 2..=3, async |client| repeat(client, false).await),
+        load_context.callers("awaiter", 1..=3, async |client| repeat(client, true).await),
     );
-    let ledger = scene.ledger();
+    let ledger = load_context.ledger();
     let mut courses = count_histories(&ledger);
     for (name, call) in changes.iter().flatten() {
         let Some((left, revision)) = call.success() else { continue };
@@ -51,7 +51,10 @@ pub async fn run(scene: LoadContext) -> Verdict {
             "the count at revision {revision} was reported as {left}, expected {real:?}"
         );
     }
-    waits.iter().flatten().try_for_each(|it| check_call(&scene, it, courses.entry(it.0.clone()).or_default()))
+    waits
+        .iter()
+        .flatten()
+        .try_for_each(|it| check_call(&load_context, it, courses.entry(it.0.clone()).or_default()))
 }
 
 async fn change(client: &Client, name: String) -> LatchCall {
@@ -84,9 +87,9 @@ async fn wait(client: &Client, name: String) -> LatchCall {
                 awaited(barrier::wait(&app, &caller, GATE, None, wait.into(), true).await?).await?;
             return Ok((u64::from(!is_open), revision));
         }
-        let (shown, revision) =
+        let (snapshot, revision) =
             awaited(latch::wait(&app, &caller, &awaits, wait.into(), true).await?).await?;
-        Ok((shown.latch.left, revision))
+        Ok((snapshot.latch.left, revision))
     };
     let call = client.call(&name, format!("await {wait:?}"), wait + CALL_TIMEOUT, request).await;
     (name, call)
@@ -116,26 +119,26 @@ fn left_at(course: &CountHistory, revision: Revision) -> Option<u64> {
     course.iter().rfind(|(entry, _)| entry.revision <= revision).map(|(_, left)| *left)
 }
 
-fn check_call(scene: &LoadContext, (name, call): &LatchCall, course: &CountHistory) -> Verdict {
-    let Call { sent_at: asked, answered_at: answered, .. } = *call;
+fn check_call(load_context: &LoadContext, (name, call): &LatchCall, course: &CountHistory) -> Verdict {
+    let Call { sent_at: request_time, answered_at: answered, .. } = *call;
     let since =
         |time: Time| &course[course.partition_point(|(entry, _)| entry.at < time).saturating_sub(1)..];
-    if let Some((told, _)) = call.success() {
-        let was_so = since(asked).iter().any(|(entry, left)| entry.at <= answered && left == told);
-        let rule = if *told == 0 { "B1" } else { "B2" };
+    if let Some((returned, _)) = call.success() {
+        let was_so = since(request_time).iter().any(|(entry, left)| entry.at <= answered && left == returned);
+        let rule = if *returned == 0 { "B1" } else { "B2" };
         ensure!(
             was_so,
             rule,
             name,
-            "the count was reported as {told}, but never had that value between {asked:?} and {answered:?}"
+            "the count was reported as {returned}, but never had that value between {request_time:?} and {answered:?}"
         );
-        scene.count(if *told == 0 { "latches: found open" } else { "latches: found closed" });
+        load_context.count(if *returned == 0 { "latches: found open" } else { "latches: found closed" });
     }
     // By then the request is waiting at its node and cannot miss even a brief opening.
-    let settled = asked + PROMPT / 2;
+    let settled = request_time + PROMPT / 2;
     if let Some((opening, _)) = since(settled).iter().find(|(_, left)| *left == 0) {
-        let (at, due) = (opening.at, opening.at.max(asked) + PROMPT);
-        let is_late = due < answered && scene.was_quiet(asked, due);
+        let (at, due) = (opening.at, opening.at.max(request_time) + PROMPT);
+        let is_late = due < answered && load_context.was_quiet(request_time, due);
         ensure!(!is_late, "B2", name, "it opened at {at:?}, but a client waited until {answered:?}");
     }
     Ok(())

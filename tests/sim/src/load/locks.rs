@@ -11,7 +11,7 @@ use crate::verdict::Verdict;
 pub const RULES: ClaimRules =
     ClaimRules { subject: "lock", lasts: true, told: "L4", sure: "L3", prompt: "L8" };
 
-pub async fn run(scene: LoadContext) -> Verdict {
+pub async fn run(load_context: LoadContext) -> Verdict {
     let names: &[&[_]] = &[&["lock-a"], &["lock-a"], &["lock-b"], &["lock-a", "lock-b"]];
-    wait_queues::run(&scene, RULES, names, &[Lock(Mode::Exclusive), Lock(Mode::Shared)]).await
+    wait_queues::run(&load_context, RULES, names, &[Lock(Mode::Exclusive), Lock(Mode::Shared)]).await
 }

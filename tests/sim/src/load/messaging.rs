@@ -82,17 +82,17 @@ pub type Sending = (Value, Call<Revision>);
 
 /// Checks that a successful send is in the log once, a rejected send never, and any other at most once.
 pub fn sent_once(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     (rule, subject): (&'static str, &str),
     sends: &[Sending],
     first_body: impl Fn(&Entry) -> Option<Value>,
 ) -> Verdict {
-    let ledger = scene.ledger();
+    let ledger = load_context.ledger();
     let logged: Vec<_> =
         ledger.entries.iter().filter_map(|it| Some((first_body(it)?, it.revision))).collect();
-    for (body, Call { result: told, .. }) in sends {
+    for (body, Call { result: send_result, .. }) in sends {
         let found: Vec<_> = logged.iter().filter(|it| it.0 == *body).map(|it| it.1).collect();
-        let agrees = match told {
+        let agrees = match send_result {
             CallResult::Success(revision) => found == [*revision],
             CallResult::Failure(_) => found.is_empty(),
             CallResult::Unknown => found.len() <= 1,
@@ -101,7 +101,7 @@ pub fn sent_once(
             agrees,
             rule,
             subject,
-            "the send of {body:?} returned {told:?}, but the log has it at revisions {found:?}"
+            "the send of {body:?} returned {send_result:?}, but the log has it at revisions {found:?}"
         );
     }
     Ok(())
@@ -119,10 +119,10 @@ pub fn recipe_call(entry: &Entry) -> Option<(recipes::Operation, Option<recipes:
 }
 
 /// Whether a node must have requeued, by `until`, what an entry delivered to a disconnected client.
-pub fn is_taken_back(scene: &LoadContext, entry: &Entry, until: Time) -> bool {
+pub fn is_taken_back(load_context: &LoadContext, entry: &Entry, until: Time) -> bool {
     // A retry cannot know whether the first attempt's response arrived, so it requeues nothing.
     let repeats = |it: &Entry| it.reply.replayed && it.reply.revision == entry.revision;
-    scene.was_quiet(entry.at, until) && !scene.ledger().entries.iter().any(repeats)
+    load_context.was_quiet(entry.at, until) && !load_context.ledger().entries.iter().any(repeats)
 }
 
 /// Whether an entry runs the timers that are due at its log time.

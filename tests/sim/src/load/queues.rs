@@ -19,8 +19,8 @@ use replay::{Counts, Replay};
 
 const NAME: &str = "jobs";
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let rng = &scene.rng;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let rng = &load_context.rng;
     let config = Config {
         kind: rng.pick(&[Kind::Fifo, Kind::Priority]),
         visibility: Millis(rng.draw(1000..=2000)),
@@ -32,15 +32,17 @@ pub async fn run(scene: LoadContext) -> Verdict {
         single_active: rng.chance(0.2),
         ..Config::default()
     };
-    let queue = Queue::configure(&scene, NAME, config.clone()).await;
-    let (workers, operator) = (Workers::new(&scene, queue), scene.client("operator"));
-    let senders = scene.callers("sender", 1..=2, async |client| send(&scene, &client, config.kind).await);
-    let (sends, looks, ()) = join3(senders, operate(&scene, &operator, queue), workers.run()).await;
+    let queue = Queue::configure(&load_context, NAME, config.clone()).await;
+    let (workers, operator) = (Workers::new(&load_context, queue), load_context.client("operator"));
+    let senders =
+        load_context.callers("sender", 1..=2, async |client| send(&load_context, &client, config.kind).await);
+    let (sends, observations, ()) =
+        join3(senders, operate(&load_context, &operator, queue), workers.run()).await;
     let drained = workers.drain("Q9").await;
     let dead = call_until_success(&operator, NAME, "read the dead letters", read_dead).await;
 
-    let model = Replay::run(&scene, queue, config, &looks)?;
-    queue.sent_once(&scene, &sends.concat())?;
+    let model = Replay::run(&load_context, queue, config, &observations)?;
+    queue.sent_once(&load_context, &sends.concat())?;
     workers.check()?;
     drained?;
     ensure!(
@@ -50,15 +52,16 @@ pub async fn run(scene: LoadContext) -> Verdict {
         "the queue is empty, but {:?} were never finished",
         model.messages.keys()
     );
-    let expected: Vec<_> = model.dead.into_iter().inspect(|_| scene.count("queues: dead letters")).collect();
+    let expected: Vec<_> =
+        model.dead.into_iter().inspect(|_| load_context.count("queues: dead letters")).collect();
     ensure!(dead == expected, "Q5", NAME, "the dead letters are {dead:?}, not {expected:?}");
     Ok(())
 }
 
-async fn send(scene: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> {
+async fn send(load_context: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> {
     let (rng, mut sends) = (&client.rng, Vec::new());
     let slowest = rng.pick(&[400, 1200]);
-    while scene.is_running() {
+    while load_context.is_running() {
         let draw = |part| Message {
             priority: if kind == Kind::Priority { rng.pick(&[0, 5, 9]) } else { 0 },
             group: rng.pick(&[None, None, Some("ann"), Some("ann"), Some("bob")]).map(Into::into),
@@ -80,13 +83,14 @@ async fn send(scene: &LoadContext, client: &Client, kind: Kind) -> Vec<Sending> 
 }
 
 /// Reads the statistics repeatedly, and occasionally pauses or purges the queue.
-async fn operate(scene: &LoadContext, client: &Client, queue: Queue) -> Vec<Counts> {
-    let (rng, mut looks) = (&client.rng, Vec::new());
-    while scene.is_running() {
-        let look = async move |app, caller| {
+async fn operate(load_context: &LoadContext, client: &Client, queue: Queue) -> Vec<Counts> {
+    let (rng, mut observations) = (&client.rng, Vec::new());
+    while load_context.is_running() {
+        let read_fn = async move |app, caller| {
             queue.read_statistics(&app, &caller).await.map(|(at, it)| Counts::shown(at, &it))
         };
-        looks.extend(client.call(NAME, "read the statistics", CALL_TIMEOUT, look).await.success().copied());
+        observations
+            .extend(client.call(NAME, "read the statistics", CALL_TIMEOUT, read_fn).await.success().copied());
         if rng.chance(0.04) {
             for paused in [true, false] {
                 let pause = async move |app, caller| app::pause(&app, caller, NAME, paused).await;
@@ -100,7 +104,7 @@ async fn operate(scene: &LoadContext, client: &Client, queue: Queue) -> Vec<Coun
         }
         rng.sleep_millis(100..=1000).await;
     }
-    looks
+    observations
 }
 
 /// Reads the original ID, the body and the delivery count of each dead letter.

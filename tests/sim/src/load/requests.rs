@@ -77,7 +77,7 @@ impl<'a> Reader<'a> {
     pub async fn read<T: Debug + 'static>(
         &self,
         what: impl Display,
-        look: impl AsyncFnOnce(App) -> (T, Revision) + 'static,
+        read_fn: impl AsyncFnOnce(App) -> (T, Revision) + 'static,
     ) -> Result<Option<(T, Revision)>, Violation> {
         let Self { scene, client, subject, seen } = self;
         let (subject, age) = (*subject, client.rng.millis(0..=1000));
@@ -104,7 +104,7 @@ impl<'a> Reader<'a> {
                 app.prepare_read(&caller, &Selection::All, freshness).await
             })
             .await?;
-            Ok(look(app).await)
+            Ok(read_fn(app).await)
         };
         let call =
             client.call(subject, format!("{what} ({how})"), random_timeout(&client.rng), request).await;
@@ -185,10 +185,10 @@ impl<T: Debug + 'static> Write<T> {
                 subject,
                 "a rejected write was applied at {made:?}: {call:?}"
             );
-            let mut refusals =
+            let mut rejections =
                 own().filter_map(|it| Some(rejection_to_error(it.reply.result.as_ref().err()?, it.revision)));
             let is_true = fault.revision.is_none()
-                || refusals.any(|it| (it.revision, &it.fields) == (fault.revision, &fault.fields));
+                || rejections.any(|it| (it.revision, &it.fields) == (fault.revision, &fault.fields));
             ensure!(is_true, "C5", subject, "the log has no such rejection: {call:?}");
         }
         Ok(effect)

@@ -9,7 +9,7 @@ use crate::verdict::Verdict;
 
 const NAME: &str = "semaphore";
 
-pub async fn run(scene: LoadContext) -> Verdict {
+pub async fn run(load_context: LoadContext) -> Verdict {
     let terms = &[Permits(1), Permits(1), Permits(2), Permits(PERMITS)];
-    wait_queues::run(&scene, ClaimRules { subject: NAME, ..RULES }, &[&[NAME]], terms).await
+    wait_queues::run(&load_context, ClaimRules { subject: NAME, ..RULES }, &[&[NAME]], terms).await
 }

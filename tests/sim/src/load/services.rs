@@ -33,31 +33,33 @@ fn keys() -> Selection {
     Selection::Prefix(prefix(NAME))
 }
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let balancer = scene.client("balancer");
-    let settings = Settings { deregister_after: Millis(scene.rng.pick(&[0, 700])), ..Settings::default() };
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let balancer = load_context.client("balancer");
+    let settings =
+        Settings { deregister_after: Millis(load_context.rng.pick(&[0, 700])), ..Settings::default() };
     let configure = async move |app, caller| service::configure(&app, caller, NAME, settings.clone()).await;
     balancer.call_until_decided(NAME, "configure", random_timeout(&balancer.rng), configure).await;
 
-    let servers = scene.checking_callers("server", 2..=4, async |client| serve(&scene, &client).await);
-    let seekers = scene.checking_callers("seeker", 1..=3, async |client| {
-        reads::seek(Reader::new(&scene, client, NAME)).await
+    let servers =
+        load_context.checking_callers("server", 2..=4, async |client| serve(&load_context, &client).await);
+    let seekers = load_context.checking_callers("seeker", 1..=3, async |client| {
+        reads::seek(Reader::new(&load_context, client, NAME)).await
     });
-    let watcher = watch(&balancer, Position::new(&scene, &balancer, NAME, keys()));
-    let (leases, ..) = try_join4(servers, seekers, watcher, compact(&scene, NAME)).await?;
+    let watcher = watch(&balancer, Position::new(&load_context, &balancer, NAME, keys()));
+    let (leases, ..) = try_join4(servers, seekers, watcher, compact(&load_context, NAME)).await?;
     for lease in leases.iter().flatten() {
         lease.ends_in_time().await?;
     }
-    model::check(&scene)
+    model::check(&load_context)
 }
 
 /// Registers repeatedly, with IDs that other clients also use.
-async fn serve<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+async fn serve<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (rng, mut leases) = (&client.rng, Vec::new());
-    while scene.is_running() {
+    while load_context.is_running() {
         rng.sleep_millis(0..=500).await;
-        let Some((named, mut lease)) = register(scene, client).await else { continue };
-        while scene.is_running() && !lease.is_over && rng.chance(0.9) {
+        let Some((named, mut lease)) = register(load_context, client).await else { continue };
+        while load_context.is_running() && !lease.is_over && rng.chance(0.9) {
             sleep(if rng.chance(0.1) { lease.last_moment(rng) } else { rng.millis(0..=500) }).await;
             renew(client, named.clone(), &mut lease).await?;
         }
@@ -74,7 +76,7 @@ async fn serve<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<
     Ok(leases)
 }
 
-async fn register<'a>(scene: &'a LoadContext, client: &Client) -> Option<(InstanceRef, Lease<'a>)> {
+async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<(InstanceRef, Lease<'a>)> {
     let rng = &client.rng;
     let (id, ttl, status) = (rng.pick(&IDS), Millis(rng.pick(&[1000, 2500])), rng.pick(&STATUSES));
     let named = move |generation| InstanceRef { service: NAME.into(), id: id.into(), generation };
@@ -84,18 +86,18 @@ async fn register<'a>(scene: &'a LoadContext, client: &Client) -> Option<(Instan
     let request = async move |app, caller| {
         let attach = Attach::Private(OpenSession::new(generate_session_id(Epoch::FIRST), ttl));
         let register = Register { named: named(None), description: description.clone(), status, attach };
-        let (done, mut untold) = service::register(&app, caller, register).await?;
-        untold.disarm();
-        let shown = done.outcome.snapshot;
+        let (done, mut undo_guard) = service::register(&app, caller, register).await?;
+        undo_guard.disarm();
+        let snapshot = done.outcome.snapshot;
         let (session, valid_for) =
-            shown.instance.session().zip(shown.valid_for).expect("the instance has a ttl");
-        Ok((shown.instance.generation, session, valid_for.as_duration()))
+            snapshot.instance.session().zip(snapshot.valid_for).expect("the instance has a ttl");
+        Ok((snapshot.instance.generation, session, valid_for.as_duration()))
     };
     let call = client
         .call_until_decided(NAME, format!("register {id} for {}ms", ttl.0), random_timeout(rng), request)
         .await;
     let (generation, session, valid_for) = *call.success()?;
-    let mut lease = Lease::new(scene, RULES, NAME, session, ttl, call.sent_at + valid_for);
+    let mut lease = Lease::new(load_context, RULES, NAME, session, ttl, call.sent_at + valid_for);
     // The model checks whether it was really replaced.
     lease.may_be_ended = true;
     Some((named(Some(generation)), lease))

@@ -29,23 +29,25 @@ pub use lease::{ExpiryRules, Lease};
 const FOLDER: Folder = Folder("attached/");
 const RULES: ExpiryRules = ExpiryRules { early: "S1", late: "S2", over: "S4" };
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let owners = scene.checking_callers("owner", 1..=4, async |client| own(&scene, &client).await);
-    let visitors = scene.checking_callers("visitor", 2..=5, async |client| visit(&scene, &client).await);
-    let (owned, visited) = try_join(owners, visitors).await?;
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let owners =
+        load_context.checking_callers("owner", 1..=4, async |client| own(&load_context, &client).await);
+    let callers =
+        load_context.checking_callers("visitor", 2..=5, async |client| visit(&load_context, &client).await);
+    let (owned, visited) = try_join(owners, callers).await?;
     for lease in owned.iter().chain(&visited).flatten() {
         lease.ends_in_time().await?;
     }
-    model::check(&scene)
+    model::check(&load_context)
 }
 
 /// Opens and uses one session after another.
-async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+async fn own<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let (rng, mut leases) = (&client.rng, Vec::new());
-    while scene.is_running() {
+    while load_context.is_running() {
         rng.sleep_millis(0..=300).await;
-        let Some(mut lease) = open(scene, client).await else { continue };
-        while scene.is_running() && !lease.is_over {
+        let Some(mut lease) = open(load_context, client).await else { continue };
+        while load_context.is_running() && !lease.is_over {
             rng.sleep_millis(0..=300).await;
             match rng.draw(0..20) {
                 0..=2 => break,
@@ -69,11 +71,11 @@ async fn own<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a
 }
 
 /// Renews new sessions on one node after another, waiting long enough for a node that missed their creation.
-async fn visit<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
+async fn visit<'a>(load_context: &'a LoadContext, client: &Client) -> Result<Vec<Lease<'a>>, Violation> {
     let mut leases = Vec::new();
-    while scene.is_running() {
+    while load_context.is_running() {
         client.rng.sleep_millis(0..=2000).await;
-        let Some(mut lease) = open(scene, client).await else { continue };
+        let Some(mut lease) = open(load_context, client).await else { continue };
         for _ in 0..3 {
             client.rng.sleep_millis(0..=50).await;
             client.switch_node();
@@ -84,7 +86,7 @@ async fn visit<'a>(scene: &'a LoadContext, client: &Client) -> Result<Vec<Lease<
     Ok(leases)
 }
 
-async fn open<'a>(scene: &'a LoadContext, client: &Client) -> Option<Lease<'a>> {
+async fn open<'a>(load_context: &'a LoadContext, client: &Client) -> Option<Lease<'a>> {
     let ttl = Millis(client.rng.pick(&[1000, 1000, 1500, 2500]));
     let on_expire = client.rng.pick(&[OnExpire::Delete, OnExpire::Delete, OnExpire::Release]);
     let name: Box<str> = client.name.as_str().into();
@@ -105,7 +107,7 @@ async fn open<'a>(scene: &'a LoadContext, client: &Client) -> Option<Lease<'a>> 
         )
         .await;
     let (id, valid_for) = call.success()?.outcome;
-    Some(Lease::new(scene, RULES, &client.name, id, ttl, call.sent_at + valid_for.as_duration()))
+    Some(Lease::new(load_context, RULES, &client.name, id, ttl, call.sent_at + valid_for.as_duration()))
 }
 
 /// Renews a session. A renewal that reports progress goes through the log; with a guard it does that first.
@@ -177,7 +179,7 @@ enum Held {
 
 /// Lets a node renew the session for a while, then disconnects.
 async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
-    let (id, closes, asked) = (lease.session, client.rng.chance(0.2), trace::now());
+    let (id, closes, sent_at) = (lease.session, client.rng.chance(0.2), trace::now());
     let request = async move |app: App, caller, out: ResponseSender<Held>| {
         let mut stream = session::hold(&app, caller, id, None, closes, app.admit_stream()?).await?.outcome;
         while let Some(frames) = stream.next().await {
@@ -196,16 +198,16 @@ async fn hold(client: &Client, lease: &mut Lease<'_>) -> Verdict {
         Ok(())
     };
     let mut stream = client.stream(&client.name, format_args!("hold {id} closes={closes}"), request);
-    let end = asked + client.rng.millis(0..=4000);
-    while let Ok(Some(told)) = timeout(end.saturating_sub(trace::now()), stream.next()).await {
-        match told {
+    let end = sent_at + client.rng.millis(0..=4000);
+    while let Ok(Some(update)) = timeout(end.saturating_sub(trace::now()), stream.next()).await {
+        match update {
             Ok(Held::Until(until)) => {
-                lease.told_alive(asked)?;
+                lease.told_alive(sent_at)?;
                 lease.until = lease.until.max(until);
                 lease.scene.count("sessions: renewed by a stream");
             }
             Ok(Held::Lost(reason)) => {
-                let has_cause = lease.may_be_ended || !lease.scene.was_quiet(asked, trace::now());
+                let has_cause = lease.may_be_ended || !lease.scene.was_quiet(sent_at, trace::now());
                 ensure!(
                     has_cause,
                     "S1",

@@ -25,8 +25,8 @@ const TOPICS: [&str; 2] = ["news.home", "news.abroad"];
 /// The topic and the pattern that clients read and subscribe to.
 const SUBJECTS: [&str; 2] = ["news.home", "news.*"];
 
-pub async fn run(scene: LoadContext) -> Verdict {
-    let (rng, owner) = (&scene.rng, scene.client("editor"));
+pub async fn run(load_context: LoadContext) -> Verdict {
+    let (rng, owner) = (&load_context.rng, load_context.client("editor"));
     for topic in TOPICS {
         let max_age = rng.chance(0.3).then(|| Millis(rng.draw(300..=3000)));
         let retention = Retention {
@@ -46,26 +46,28 @@ pub async fn run(scene: LoadContext) -> Verdict {
         call_until_success(&owner, NAME, what, request).await;
     }
     let subscription = Subscription::make(&owner).await;
-    let workers = Workers::new(&scene, subscription);
-    let publishers = scene.callers("publisher", 1..=2, async |client| publish(&scene, &client).await);
-    let readers = scene.callers("follower", 1..=3, async |client| Reader::run(&scene, &client).await);
+    let workers = Workers::new(&load_context, subscription);
+    let publishers =
+        load_context.callers("publisher", 1..=2, async |client| publish(&load_context, &client).await);
+    let readers =
+        load_context.callers("follower", 1..=3, async |client| Reader::run(&load_context, &client).await);
     let (sends, readers, ()) = join3(publishers, readers, workers.run()).await;
     let drained = workers.drain("P2").await;
 
-    let model = Model::replay(&scene)?;
-    sent_once(&scene, ("P1", NAME), &sends.concat(), |entry| match on_topics(entry)? {
+    let model = Model::replay(&load_context)?;
+    sent_once(&load_context, ("P1", NAME), &sends.concat(), |entry| match on_topics(entry)? {
         (Operation::Publish(publish), Some(_)) => Some(publish.messages[0].body.clone()),
         _ => None,
     })?;
-    readers.iter().try_for_each(|reader| reader.check(&scene, &model))?;
-    cursor::replay(&scene, &model, subscription, &workers.empty_waits.take())?;
+    readers.iter().try_for_each(|reader| reader.check(&load_context, &model))?;
+    cursor::replay(&load_context, &model, subscription, &workers.empty_waits.take())?;
     workers.check()?;
     drained
 }
 
-async fn publish(scene: &LoadContext, client: &Client) -> Vec<Sending> {
+async fn publish(load_context: &LoadContext, client: &Client) -> Vec<Sending> {
     let (rng, mut sends) = (&client.rng, Vec::new());
-    while scene.is_running() {
+    while load_context.is_running() {
         let draft = |part| NewTopicMessage {
             key: rng.pick(&[None, Some("sport"), Some("weather")]).filter(|_| part == 0).map(Into::into),
             ttl: None,

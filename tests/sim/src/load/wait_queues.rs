@@ -43,25 +43,26 @@ struct WaitQueueLoad {
 
 /// Runs clients that each request one of the sets of names with one of the terms.
 pub async fn run(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     rules: ClaimRules,
     names: &'static [&'static [&'static str]],
     terms: &'static [Terms],
 ) -> Verdict {
     let line = WaitQueueLoad { rules, names, terms, known: RefCell::default(), renewed: RefCell::default() };
-    let visits = claims::visits(scene, &line).await?;
-    let (ledger, rules) = (scene.ledger(), &line.rules);
-    let mut stays = claims::logged_claims(&ledger, rules.subject);
-    for stay in &mut stays {
-        stay.is_transferred = model::giver(stay.came).is_some();
+    let claim_attempts = claims::visits(load_context, &line).await?;
+    let (ledger, rules) = (load_context.ledger(), &line.rules);
+    let mut logged_claims = claims::logged_claims(&ledger, rules.subject);
+    for logged_claim in &mut logged_claims {
+        logged_claim.is_transferred = model::giver(logged_claim.came).is_some();
     }
-    model::check(scene, rules, &stays, &visits)?;
-    for (name, proof, asked) in line.renewed.take() {
-        let mut holds = stays.iter().filter(|it| it.name == name && it.session == proof.session);
-        let was_held = holds.any(|stay| Some(stay.token) == proof.token && asked <= stay.end());
-        ensure!(was_held, "L6", rules.subject, "{proof} was renewed at {asked:?} without holding {name}");
+    model::check(load_context, rules, &logged_claims, &claim_attempts)?;
+    for (name, proof, sent_at) in line.renewed.take() {
+        let mut holds = logged_claims.iter().filter(|it| it.name == name && it.session == proof.session);
+        let was_held = holds
+            .any(|logged_claim| Some(logged_claim.token) == proof.token && sent_at <= logged_claim.end());
+        ensure!(was_held, "L6", rules.subject, "{proof} was renewed at {sent_at:?} without holding {name}");
     }
-    claims::check_guarantees(scene, rules, &visits, &stays)
+    claims::check_guarantees(load_context, rules, &claim_attempts, &logged_claims)
 }
 
 impl WaitQueueLoad {
@@ -70,14 +71,20 @@ impl WaitQueueLoad {
         self.known.borrow().iter().rev().filter(|it| it.token < than).nth(client.rng.draw(0..3)).copied()
     }
 
-    async fn insist(&self, client: &Client, deed: HolderAction, name: &'static str, proof: ClaimReference) {
+    async fn insist(
+        &self,
+        client: &Client,
+        holder_action: HolderAction,
+        name: &'static str,
+        proof: ClaimReference,
+    ) {
         let terms = self.terms[0];
         let request = async move |app, caller| {
-            deed.serve(&app, Caller { claim: proof.claim, ..caller }, terms, name, proof).await
+            holder_action.serve(&app, Caller { claim: proof.claim, ..caller }, terms, name, proof).await
         };
-        let what = format!("{deed:?} {name} with {proof}");
+        let what = format!("{holder_action:?} {name} with {proof}");
         let call = client.call_until_decided(self.rules.subject, what, CALL_TIMEOUT, request).await;
-        if matches!(deed, HolderAction::Renew) && call.success().is_some() {
+        if matches!(holder_action, HolderAction::Renew) && call.success().is_some() {
             self.renewed.borrow_mut().push((name, proof, call.sent_at));
         }
     }
@@ -94,35 +101,35 @@ impl ClaimKind for WaitQueueLoad {
         ClaimSpec { names: client.rng.pick(self.names), id: None, terms: client.rng.pick(self.terms) }
     }
 
-    async fn serve(wish: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
-        calls::acquire(wish, serving).await
+    async fn serve(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
+        calls::acquire(spec, serving).await
     }
 
-    async fn work(&self, client: &Client, wish: &ClaimSpec<Terms>, proof: ClaimReference) {
-        let (rng, name) = (&client.rng, wish.names[0]);
+    async fn work(&self, client: &Client, spec: &ClaimSpec<Terms>, proof: ClaimReference) {
+        let (rng, name) = (&client.rng, spec.names[0]);
         self.known.borrow_mut().push(proof);
         // Occasionally the holder stalls, possibly beyond its ttl.
         rng.sleep_millis(0..=if rng.chance(0.05) { 2500 } else { 200 }).await;
-        let deed = rng.pick(&[
+        let holder_action = rng.pick(&[
             HolderAction::Write,
             HolderAction::Write,
             HolderAction::PassFence,
             HolderAction::Renew,
             HolderAction::Proclaim,
         ]);
-        let (deed, proof) = match (rng.draw(0..20), self.older(client, proof.token)) {
+        let (holder_action, proof) = match (rng.draw(0..20), self.older(client, proof.token)) {
             (0, _) => (HolderAction::Break, proof),
             (1..=2, Some(ClaimReference { token, .. })) => {
                 (HolderAction::Release, ClaimReference { token, claim: ClaimId::UNNAMED, ..proof })
             }
-            (3..=7, Some(older)) => (deed, older),
-            _ => (deed, proof),
+            (3..=7, Some(older)) => (holder_action, older),
+            _ => (holder_action, proof),
         };
-        self.insist(client, deed, name, proof).await;
+        self.insist(client, holder_action, name, proof).await;
     }
 
-    async fn give_back(&self, client: &Client, wish: &ClaimSpec<Terms>, mut proof: ClaimReference) {
-        for name in wish.names {
+    async fn give_back(&self, client: &Client, spec: &ClaimSpec<Terms>, mut proof: ClaimReference) {
+        for name in spec.names {
             // A transfer takes the hold from all claims of the session.
             let hands_on = proof.claim == ClaimId::UNNAMED && client.rng.chance(0.1);
             if let Some(heir) = self.older(client, proof.token).filter(|_| hands_on) {

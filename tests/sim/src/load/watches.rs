@@ -26,17 +26,18 @@ use position::{Frame, PROMPT};
 
 const FOLDER: Folder = Folder("watched/");
 
-pub async fn run(scene: LoadContext) -> Verdict {
+pub async fn run(load_context: LoadContext) -> Verdict {
     let position = |client: &Client| {
         let rng = &client.rng;
         let keys = rng.pick(&[Selection::Key(FOLDER.any_key(rng)), FOLDER.some_keys(rng).selection()]);
-        Position::new(&scene, client, FOLDER.0, keys)
+        Position::new(&load_context, client, FOLDER.0, keys)
     };
-    let watchers =
-        scene.checking_callers("watcher", 1..=4, async |client| watch(&client, position(&client)).await);
+    let watchers = load_context
+        .checking_callers("watcher", 1..=4, async |client| watch(&client, position(&client)).await);
     let pollers =
-        scene.checking_callers("poller", 1..=2, async |client| poll(&client, position(&client)).await);
-    try_join4(keys::write(&scene, FOLDER), keys::compact(&scene, FOLDER.0), watchers, pollers).await?;
+        load_context.checking_callers("poller", 1..=2, async |client| poll(&client, position(&client)).await);
+    try_join4(keys::write(&load_context, FOLDER), keys::compact(&load_context, FOLDER.0), watchers, pollers)
+        .await?;
     Ok(())
 }
 
@@ -67,7 +68,7 @@ fn freshness(rng: &SeededRng) -> Freshness {
 
 /// Reads one stream until it ends or the watcher disconnects.
 async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart) -> Verdict {
-    let (scene, subject, rng) = (position.scene, position.subject, &client.rng);
+    let (load_context, subject, rng) = (position.scene, position.subject, &client.rng);
     let scope = WatchScope { selection: position.keys.clone(), snapshot: WatchSnapshotKind::Records };
     let (freshness, heartbeat) = (freshness(rng), Duration::from_millis(rng.pick(&[200, 5000])));
     let slowness = rng.chance(0.2).then(|| rng.millis(100..=1500));
@@ -80,18 +81,25 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
         Ok(())
     };
     let mut stream = client.stream(subject, format_args!("watch {begin:?}"), request);
-    let (opened, mut heard) = (trace::now(), trace::now());
+    let (opened, mut last_received) = (trace::now(), trace::now());
     let end = opened + rng.millis(0..=8000);
-    while trace::now() < end && scene.is_running() {
+    while trace::now() < end && load_context.is_running() {
         let next = timeout(PROMPT / 4, stream.next()).await;
         if slowness.is_none() {
             position.is_not_behind(opened)?;
-            let is_mute = trace::now() > heard + heartbeat + PROMPT && scene.was_quiet(heard, trace::now());
-            ensure!(!is_mute, "W11", subject, "{} has received no frame since {heard:?}", client.name);
+            let is_mute = trace::now() > last_received + heartbeat + PROMPT
+                && load_context.was_quiet(last_received, trace::now());
+            ensure!(
+                !is_mute,
+                "W11",
+                subject,
+                "{} has received no frame since {last_received:?}",
+                client.name
+            );
         }
         match next {
             Ok(Some(Ok(frame))) => {
-                heard = trace::now();
+                last_received = trace::now();
                 position.take(&frame)?;
             }
             Ok(Some(Err(fault))) if fault.code == Code::Compacted => return position.is_compacted(),
@@ -104,8 +112,8 @@ async fn listen(client: &Client, position: &mut Position<'_>, begin: WatchStart)
 
 /// Runs long polls. A poll may report a change spuriously, but must never miss one.
 async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
-    let (scene, rng) = (position.scene, &client.rng);
-    while scene.is_running() {
+    let (load_context, rng) = (position.scene, &client.rng);
+    while load_context.is_running() {
         let (wait, keys, freshness) =
             (rng.millis(10..=rng.pick(&[300, 3000])), position.keys.clone(), freshness(rng));
         let poll = LongPoll { wait: wait.into(), after: Some(position.after) };
@@ -121,10 +129,10 @@ async fn poll(client: &Client, mut position: Position<'_>) -> Verdict {
             let revision = revision.max(position.after);
             if has_changed {
                 position.after = revision;
-                scene.count("watches: polls with a change");
+                load_context.count("watches: polls with a change");
             } else {
                 position.pass("W4", revision)?;
-                scene.count("watches: polls without a change");
+                load_context.count("watches: polls without a change");
             }
         }
         rng.sleep_millis(0..=300).await;

@@ -83,7 +83,7 @@ fn registration_is_removed_if_client_disconnects_before_response() {
                 let id = SessionId(polls as u64);
                 let named =
                     InstanceRef { service: "web".into(), id: id.to_string().into(), generation: None };
-                let stake = claimed_resource("web", &named.id, id);
+                let resource = claimed_resource("web", &named.id, id);
                 let description = InstanceDescription {
                     address: "here".into(),
                     weight: 1,
@@ -91,10 +91,10 @@ fn registration_is_removed_if_client_disconnects_before_response() {
                 };
                 let register =
                     Register { named, description, status: Status::Passing, attach: Attach::Session(id) };
-                let told =
+                let reported =
                     async { service::register(&app, ann(&app), register).await.map(|mut it| it.1.disarm()) };
-                let is_gone = is_given_up(polls, told).await?;
-                assert_eq!(node.read(|store| store.has_resource(&stake)), !is_gone, "after {polls} polls");
+                let is_gone = is_given_up(polls, reported).await?;
+                assert_eq!(node.read(|store| store.has_resource(&resource)), !is_gone, "after {polls} polls");
             }
             Ok::<_, ApiError>(())
         });

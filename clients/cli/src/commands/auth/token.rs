@@ -266,8 +266,8 @@ async fn rescue(data: &Path, file: &Path, timeout: Duration) -> Result<(), Failu
         saved.iter().for_each(TokenFile::discard);
         return Err(Failure::Other(why));
     }
-    let shown = if saved.is_some() { file.display().to_string() } else { token.0 };
-    crate::support::output::value(format!("{shown}\n").as_bytes())?;
+    let token_text = if saved.is_some() { file.display().to_string() } else { token.0 };
+    crate::support::output::value(format!("{token_text}\n").as_bytes())?;
     let end = Instant::now() + timeout;
     while coracle_server::is_admin_token_pending(data) {
         if Instant::now() >= end {

@@ -78,8 +78,8 @@ pub fn create(dir: &Path, days: u32) -> Result<Vec<PathBuf>, Failure> {
 
 /// Returns the CA that has signed the certificate in this file, and the certificate's serial number.
 pub fn identify(dir: &Path, certificate: &Path) -> Result<(CaKind, Vec<u8>), Failure> {
-    let shown = certificates(certificate, Role::Client)?;
-    let facts = Facts::of(&shown[0]).filter(|facts| !facts.is_authority());
+    let chain = certificates(certificate, Role::Client)?;
+    let facts = Facts::of(&chain[0]).filter(|facts| !facts.is_authority());
     let facts = facts.ok_or_else(|| {
         path_error(certificate, "a CA cannot be revoked: remove it from the nodes' CA files instead")
     })?;

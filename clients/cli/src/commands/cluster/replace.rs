@@ -73,12 +73,12 @@ async fn replace(
     *so_far = format!("the new member will join and become a voter once you run this on its machine: {line}");
     let new = wait_for_new_voter(connection, client, &rest, &line).await?;
     let field = |of: fn(&Member) -> &String| new.as_ref().map_or("", |new| of(new).as_str()).to_owned();
-    let shown = [
+    let fields = [
         ("added", field(|new| &new.id)),
         ("name", field(|new| &new.name)),
         ("clients", field(|new| &new.client_url)),
     ];
-    connection.output().item(&json!({"removed": old, "added": new}), &shown)
+    connection.output().item(&json!({"removed": old, "added": new}), &fields)
 }
 
 /// Whether a replacement seems to be unfinished: a member is still joining, or the number of voters is even, which
@@ -132,7 +132,7 @@ async fn wait_for_new_voter(
     let before: BTreeSet<&str> = settled.map(|member| member.id.as_str()).collect();
     let (mut since, mut last_message) = (Instant::now(), String::new());
     loop {
-        let said = match members_from_leader(connection, client).await {
+        let member_list = match members_from_leader(connection, client).await {
             Ok(members) => match members.iter().find(|member| !before.contains(member.id.as_str())) {
                 Some(new) if new.role == Role::Voter => return Ok(Some(new.clone())),
                 Some(new) => {
@@ -158,9 +158,9 @@ async fn wait_for_new_voter(
             Err(error) if exit_code(&error) == UNAVAILABLE => format!("retrying: {error}"),
             Err(error) => return Err(error.into()),
         };
-        if said != last_message {
-            report!("{said}");
-            (last_message, since) = (said, Instant::now());
+        if member_list != last_message {
+            report!("{member_list}");
+            (last_message, since) = (member_list, Instant::now());
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }

@@ -168,7 +168,7 @@ impl GatewayClient {
 
     /// Converts an error into a message that names the server (etcd or Coracle) and the failed operation.
     fn failure(&self, error: &Error, call: &str) -> Failure {
-        let said = match error {
+        let error_text = match error {
             Error::Problem(problem)
                 if problem.status == 404 && !message(problem).starts_with("etcdserver") =>
             {
@@ -193,7 +193,7 @@ impl GatewayClient {
             other => other.to_string(),
         };
         let who = if self.is_etcd { "etcd" } else { "Coracle" };
-        Failure::Coded(exit_code(error), format!("{who}: {said} ({call})"))
+        Failure::Coded(exit_code(error), format!("{who}: {error_text} ({call})"))
     }
 }
 
@@ -223,12 +223,14 @@ impl RangePages<'_> {
 
 /// Formats a client error for a connection to etcd, with hints that name etcd's port and the `--etcd-*` flags.
 pub fn of_etcd(error: &Error) -> String {
-    HINT_REPLACEMENTS.iter().fold(error.to_string(), |said, (ours, theirs)| said.replace(ours, theirs))
+    HINT_REPLACEMENTS
+        .iter()
+        .fold(error.to_string(), |error_text, (ours, theirs)| error_text.replace(ours, theirs))
 }
 
 fn needs_authentication(problem: &Problem) -> bool {
-    let is_said = |words: &&str| message(problem).ends_with(words);
-    ["user name is empty", "invalid auth token", "revision of auth store is old"].iter().any(is_said)
+    let has_suffix = |words: &&str| message(problem).ends_with(words);
+    ["user name is empty", "invalid auth token", "revision of auth store is old"].iter().any(has_suffix)
 }
 
 fn message(problem: &Problem) -> &str {

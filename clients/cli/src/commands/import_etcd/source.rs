@@ -170,8 +170,8 @@ async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<Snap
         ids.extend(gateway.leases().await?);
     }
     let lease = |id| async move { Ok::<_, Failure>(gateway.ttl(id).await?.map(|ttl| Lease { id, ttl })) };
-    let asked = futures::stream::iter(ids).map(lease).buffered(LEASE_CONCURRENCY);
-    let leases = asked.try_filter_map(futures::future::ok).try_collect().await?;
+    let lookups = futures::stream::iter(ids).map(lease).buffered(LEASE_CONCURRENCY);
+    let leases = lookups.try_filter_map(futures::future::ok).try_collect().await?;
     Ok(SnapshotContents {
         revision: pages.revision,
         keys,

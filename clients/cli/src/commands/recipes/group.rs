@@ -109,18 +109,18 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
         }
         GroupCommand::Show { group, min, wait, slots } => {
             let group = connection.client()?.group(&group);
-            let shown = match (min, wait, slots) {
+            let group_info = match (min, wait, slots) {
                 (Some(min), Some(wait), _) => {
-                    let Some(shown) = group.wait_for(min, wait.into()).await? else {
+                    let Some(group_info) = group.wait_for(min, wait.into()).await? else {
                         report!("coracle: timed out waiting for enough group members min={min}");
                         return Err(Failure::Exit(WAIT_TIMED_OUT));
                     };
-                    shown
+                    group_info
                 }
                 (.., Some(slots)) => group.shares(slots).await?,
                 _ => group.show().await?,
             };
-            print_group(connection, &shown)
+            print_group(connection, &group_info)
         }
         GroupCommand::Delete { group, id } => {
             let left = connection.client()?.group(&group).remove(&id).await?;

@@ -301,13 +301,13 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         QueueCommand::Ls(prefix) => list(connection, prefix.text()?).await,
         QueueCommand::Show { queue } => show(connection, &queue).await,
         QueueCommand::Config { queue, json: None } => {
-            let shown = named(&queue)?.show().await?;
-            output.item(&shown.config, &[("config", serde_json::to_string(&shown.config)?)])
+            let queue_info = named(&queue)?.show().await?;
+            output.item(&queue_info.config, &[("config", serde_json::to_string(&queue_info.config)?)])
         }
         QueueCommand::Config { queue, json: Some(json) } => {
             let config: QueueConfig = input::json(&input::value(&json)?.bytes, "a configuration")?;
-            let shown = named(&queue)?.configure(&config).await?;
-            output.item(&shown, &[("config", serde_json::to_string(&shown.config)?)])
+            let queue_info = named(&queue)?.configure(&config).await?;
+            output.item(&queue_info, &[("config", serde_json::to_string(&queue_info.config)?)])
         }
         QueueCommand::Delete { queue } => {
             let done = named(&queue)?.delete().await?;

@@ -224,17 +224,17 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
         }
         ServiceCommand::Ls(prefix) => list(connection, &prefix).await,
         ServiceCommand::Show { name } => {
-            let shown = connection.client()?.service(name).show().await?;
-            if shown.degraded {
+            let service_info = connection.client()?.service(name).show().await?;
+            if service_info.degraded {
                 report!(
                     "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
-                    shown.healthy
+                    service_info.healthy
                 );
             }
-            if shown.items.iter().any(|it| it.liveness == api::Liveness::Permanent) {
+            if service_info.items.iter().any(|it| it.liveness == api::Liveness::Permanent) {
                 report!("coracle: {PERMANENT}");
             }
-            connection.output().list(&shown.items, &HEADER, row)
+            connection.output().list(&service_info.items, &HEADER, row)
         }
         ServiceCommand::Pick(args) => pick(connection, args).await,
         ServiceCommand::Watch(args) => {
@@ -364,7 +364,7 @@ async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(
         eject_for: args.eject_for,
     };
     let service = connection.client()?.service(args.name);
-    let shown = match (config == api::ServiceConfig::default(), args.reset) {
+    let service_info = match (config == api::ServiceConfig::default(), args.reset) {
         (true, true) => return show_config(connection, &service.reset().await?, None),
         (true, false) => {
             let config = service.show().await?.config;
@@ -373,20 +373,20 @@ async fn configure(connection: &Connection, args: ServiceConfigArgs) -> Result<(
         (false, true) => service.configure(&config).await?,
         (false, false) => service.amend(&config).await?,
     };
-    show_config(connection, &shown, shown.config.as_ref())
+    show_config(connection, &service_info, service_info.config.as_ref())
 }
 
 fn show_config(
     connection: &Connection,
-    shown: &impl serde::Serialize,
+    service_info: &impl serde::Serialize,
     config: Option<&api::ServiceConfig>,
 ) -> Result<(), Failure> {
     let Some(config) = config else {
-        return connection.output().item(shown, &[("settings", "default".to_owned())]);
+        return connection.output().item(service_info, &[("settings", "default".to_owned())]);
     };
     let text = |span: Option<Span>| span.map(|span| span.to_string()).unwrap_or_default();
     connection.output().item(
-        shown,
+        service_info,
         &[
             ("protect", config.protect.unwrap_or_default().to_string()),
             ("deregister after", text(config.deregister_after)),

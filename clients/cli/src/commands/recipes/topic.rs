@@ -186,14 +186,14 @@ async fn configure(connection: &Connection, args: TopicConfigArgs) -> Result<(),
             .or(args.drop_oldest.then_some(Overflow::DropOldest)),
     };
     let topic = connection.client()?.topic(args.topic);
-    let shown = if args.reset {
+    let topic_info = if args.reset {
         topic.configure(&config).await?
     } else if config == TopicConfig::default() {
         topic.show().await?
     } else {
         topic.amend(&config).await?
     };
-    print_topic(connection, &shown)
+    print_topic(connection, &topic_info)
 }
 
 async fn publish(connection: &Connection, args: TopicPubArgs) -> Result<(), Failure> {

@@ -224,7 +224,7 @@ fn print_summary(
     let (data, written) = (data.display().to_string(), last_write_time(&restored.cluster));
     let advanced: serde_json::Map<_, _> =
         restored.advanced.iter().map(|(name, _, now)| (name.clone(), json!(now))).collect();
-    let shown = json!({
+    let summary = json!({
         "name": name, "revision": revision.0, "term": term, "index": index, "written_at": written, "data": data, "epoch": epoch.0,
         "sessions_ended": ended.sessions, "keys_deleted": ended.keys, "counters_advanced": advanced,
     });
@@ -249,7 +249,7 @@ fn print_summary(
         "start command",
         if initial_members == 1 { start } else { format!("{start} (add its address flags)") },
     ));
-    connection.output().item(&shown, &fields)
+    connection.output().item(&summary, &fields)
 }
 
 /// Prints the consequences of the restore that the operator has to act on.

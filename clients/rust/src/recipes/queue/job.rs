@@ -209,7 +209,7 @@ async fn renew_loop(
     mut visibility: Duration,
     since: BootInstant,
     renewed: watch::Sender<BootInstant>,
-    refusal: watch::Sender<Option<LossReason>>,
+    rejection: watch::Sender<Option<LossReason>>,
 ) -> LossReason {
     let (mut due, mut until) = (since + visibility / 3, since + visibility);
     let (inbox, mut backoff) = (queue.delivery_source(), Backoff::default());
@@ -222,14 +222,14 @@ async fn renew_loop(
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
                 (due, until) = (requested_at + visibility / 3, requested_at + visibility);
                 renewed.send_replace(until);
-                refusal.send_replace(None);
+                rejection.send_replace(None);
                 backoff.reset();
             }
             Some(Ok(_)) => return LossReason::Expired,
             Some(Err(error)) if error.is_stale_receipt() => return LossReason::Expired,
             Some(Err(error)) => {
                 if let Some(reason) = error.auth_rejection() {
-                    refusal.send_replace(Some(reason));
+                    rejection.send_replace(Some(reason));
                     let may_be_replaced =
                         reason == LossReason::Unauthenticated && transport.has_replaceable_identity();
                     if may_be_replaced || transport.rotation.generation() != generation {
@@ -241,7 +241,7 @@ async fn renew_loop(
                 }
                 due = BootInstant::now() + error.retry_delay(backoff.next().min(visibility / 12));
             }
-            None => return refusal.borrow().unwrap_or(LossReason::OutOfTime),
+            None => return rejection.borrow().unwrap_or(LossReason::OutOfTime),
         }
     }
 }

@@ -20,7 +20,7 @@ impl SlowFsyncThrottle {
         if took < SLOW_THRESHOLD {
             return None;
         }
-        if self.last_logged.is_some_and(|said| began < said + REPEAT_INTERVAL) {
+        if self.last_logged.is_some_and(|logged| began < logged + REPEAT_INTERVAL) {
             self.suppressed += 1;
             return None;
         }
@@ -37,9 +37,9 @@ mod tests {
     fn slow_fsync_is_logged_at_once_then_throttled() {
         let (mut slow, start) = (SlowFsyncThrottle::default(), Instant::now());
         let fsyncs = [(0, 249), (1, 250), (2, 900), (3, 5), (60, 300), (61, 300), (500, 1), (501, 300)];
-        let said = fsyncs.map(|(second, millis)| {
+        let logged = fsyncs.map(|(second, millis)| {
             slow.is_due(start + Duration::from_secs(second), Duration::from_millis(millis))
         });
-        assert_eq!(said, [None, Some(0), None, None, None, Some(2), None, Some(0)]);
+        assert_eq!(logged, [None, Some(0), None, None, None, Some(2), None, Some(0)]);
     }
 }

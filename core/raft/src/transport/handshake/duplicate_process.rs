@@ -79,7 +79,7 @@ impl PeerDialer {
     /// peer does not probe back.
     async fn probe_process(&self, peer_address: &Arc<PeerAddress>, member: NodeId) -> Option<u64> {
         let ways = peer_address.resolve().await.ok()?.into_iter().map(|address| async move {
-            let asked = async {
+            let query = async {
                 let mut reader = self.connect(peer_address, address).await?;
                 let anonymous = || Hello {
                     process: 0,
@@ -87,7 +87,7 @@ impl PeerDialer {
                 };
                 self.exchange_hellos(&mut reader, anonymous).await
             };
-            asked.await.map_err(|e| vec![e])
+            query.await.map_err(|e| vec![e])
         });
         let theirs = first_success(ways).await.ok()?;
         let is_member = theirs.from == member && theirs.cluster == self.local.local_info().cluster;

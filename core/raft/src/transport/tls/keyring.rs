@@ -70,7 +70,7 @@ impl Keyring {
     /// Returns `None` if revocation is impossible, because there is no certificate or no revocation list.
     pub(crate) fn revocation(&self, stream: &Stream) -> Option<Revocation> {
         let Stream::Tls(tls) = stream else { return None };
-        let shown = tls
+        let presented = tls
             .get_ref()
             .1
             .peer_certificates()
@@ -79,7 +79,7 @@ impl Keyring {
         let mut changes = self.0.subscribe();
         Some(Box::pin(async move {
             // The first check covers a list that was loaded during the handshake.
-            while !changes.borrow_and_update().revoked.any(&shown) {
+            while !changes.borrow_and_update().revoked.any(&presented) {
                 if changes.changed().await.is_err() {
                     std::future::pending::<()>().await;
                 }

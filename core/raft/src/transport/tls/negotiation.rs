@@ -122,12 +122,12 @@ async fn accept_tls(
         Ok(start) => start,
         Err(error) => return refused(error, begun.take_io(), None),
     };
-    let asked: Vec<_> = start.client_hello().alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
+    let offered: Vec<_> = start.client_hello().alpn().into_iter().flatten().map(<[u8]>::to_vec).collect();
     let is_of_secret =
         |protocols: &[Vec<u8>]| protocols.iter().any(|it| it.starts_with(Secret::PROTOCOL.as_bytes()));
-    let found = servers.iter().find(|server| server.alpn_protocols.iter().any(|it| asked.contains(it)));
+    let found = servers.iter().find(|server| server.alpn_protocols.iter().any(|it| offered.contains(it)));
     let reason = match found {
-        None if is_of_secret(&asked) => {
+        None if is_of_secret(&offered) => {
             Some("the other node uses a peer secret that this node does not have")
         }
         None if is_of_secret(&servers[0].alpn_protocols) => {

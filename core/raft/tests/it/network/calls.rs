@@ -82,13 +82,13 @@ async fn a_dropped_request_is_answered_all_the_same() {
 #[tokio::test]
 async fn answers_may_come_from_any_thread() {
     let pair = pair().await;
-    let ask = pair.ask("hold");
+    let send_request = pair.ask("hold");
     let answer = async {
         pair.node.until(|node| node.held.lock().unwrap().len() == 1).await;
         let reply = pair.node.held.lock().unwrap().pop().unwrap();
         std::thread::spawn(move || reply.send_with(|out| out.extend(b"from afar"))).join().unwrap();
     };
-    assert_eq!(tokio::join!(ask, answer).0.unwrap(), "from afar");
+    assert_eq!(tokio::join!(send_request, answer).0.unwrap(), "from afar");
 }
 
 #[tokio::test]
@@ -134,11 +134,12 @@ async fn what_expired_while_connecting_is_never_sent() {
     let wire = Wire::to(pair.server.address()).await;
     wire.set(Mode::Hold);
     pair.peers.set_member(2, &member(wire.address));
-    let ask = |text: &'static str, millis| {
+    let send_request = |text: &'static str, millis| {
         let deadline = Instant::now() + Duration::from_millis(millis);
         pair.peers.forward_async(2, deadline, move |out| out.extend(text.as_bytes()))
     };
-    let (first, expired, last) = (ask("first", 30_000), ask("expired", 80), ask("last", 30_000));
+    let (first, expired, last) =
+        (send_request("first", 30_000), send_request("expired", 80), send_request("last", 30_000));
     assert_eq!(unreachable(expired.await), "no connection before the deadline");
     wire.set(Mode::Through);
     assert_eq!((first.await.unwrap(), last.await.unwrap()), ("first".into(), "last".into()));

@@ -74,11 +74,11 @@ async fn its_time_host_and_purpose_still_count() {
         (self_signed(&ca, "d", elsewhere), "names 127.0.0.2", None),
         (self_signed(&ca, "e", nameless), "names no host", None),
     ] {
-        let (judge, bad) =
+        let (verifier, bad) =
             (PeerTls { ca: bad.ca.clone(), ..good.clone() }, PeerTls { ca: good.ca.clone(), ..bad });
-        assert_unreachable(&attempt(Some(&judge), Some(&bad)).await, as_server);
+        assert_unreachable(&attempt(Some(&verifier), Some(&bad)).await, as_server);
         if let Some(as_client) = as_client {
-            assert_unreachable(&attempt(Some(&bad), Some(&judge)).await, as_client);
+            assert_unreachable(&attempt(Some(&bad), Some(&verifier)).await, as_client);
         }
     }
     let alike = PeerTls { ca: good.ca.clone(), ..self_signed(&ca, "alike", |_| {}) };
@@ -105,10 +105,10 @@ async fn one_that_is_no_authority_vouches_for_nobody_else() {
         let signed = named("admin", IsCa::NoCa).signed_by(&key, &listed).unwrap();
         fs::write(&file, key.serialize_pem() + &signed.pem()).unwrap();
         let admin = PeerTls { certificate: file.clone(), key: file, ..good.clone() };
-        let judge = PeerTls { ca: folder.path("listed"), ..good.clone() };
-        fs::write(&judge.ca, listed.pem()).unwrap();
-        assert_eq!(attempt(Some(&judge), Some(&admin)).await.is_ok(), may_sign);
-        assert_eq!(attempt(Some(&admin), Some(&judge)).await.is_ok(), may_sign);
+        let verifier = PeerTls { ca: folder.path("listed"), ..good.clone() };
+        fs::write(&verifier.ca, listed.pem()).unwrap();
+        assert_eq!(attempt(Some(&verifier), Some(&admin)).await.is_ok(), may_sign);
+        assert_eq!(attempt(Some(&admin), Some(&verifier)).await.is_ok(), may_sign);
     }
 }
 
@@ -178,8 +178,8 @@ fn what_a_file_holds_instead_is_named() {
         (&tls.certificate, format!("# {certificate}"), "neither PEM nor DER"),
     ] {
         fs::write(file, content).unwrap();
-        let said = TlsCredentials::for_peers(Some(&tls), None, false).err().unwrap().to_string();
-        assert!(said.contains(why), "{said}");
+        let error_text = TlsCredentials::for_peers(Some(&tls), None, false).err().unwrap().to_string();
+        assert!(error_text.contains(why), "{error_text}");
     }
 }
 
@@ -212,9 +212,9 @@ fn damaged_files_cause_no_panic() {
             fs::write(&file, junk).unwrap();
             let _ = Identity::read(&tls.certificate, &file, Role::Client);
             if let Ok(trust) = Trust::read([&file], Role::Client)
-                && let Ok(shown) = Identity::read(&file, &tls.key, Role::Client)
+                && let Ok(presented) = Identity::read(&file, &tls.key, Role::Client)
             {
-                let _ = trust.objection(&shown);
+                let _ = trust.objection(&presented);
             }
         }
     }

@@ -66,10 +66,10 @@ impl Myself {
 
     pub fn judging(
         id: NodeId,
-        judge: impl FnMut(&Hello) -> Result<(), RejectReason> + Send + 'static,
+        check_hello: impl FnMut(&Hello) -> Result<(), RejectReason> + Send + 'static,
     ) -> Arc<Self> {
         let node = Self::new(id);
-        *node.judge.lock().unwrap() = Box::new(judge);
+        *node.judge.lock().unwrap() = Box::new(check_hello);
         node
     }
 

@@ -33,22 +33,22 @@ async fn peers_of_one_cluster_talk() {
 
 #[tokio::test]
 async fn a_foreign_cluster_is_refused_and_told() {
-    let stranger = Myself::of_cluster(1, 7);
-    let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
+    let foreign_node = Myself::of_cluster(1, 7);
+    let pair = pair_of(foreign_node.clone(), Myself::new(2), None, None).await;
     let reject = RejectReason::ForeignCluster { theirs: CLUSTER, initial_members: None };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
-    assert_eq!(stranger.refusals(), [(2, reject)]);
+    assert_eq!(foreign_node.refusals(), [(2, reject)]);
     assert!(pair.node.requests.lock().unwrap().is_empty());
     assert_eq!(pair.peers.reachable(2), Some(false));
 
     // Versions that can parse it also receive the other cluster's `--initial-cluster`.
-    let stranger = Myself::of_cluster(1, 7);
-    stranger.process.store(1, Ordering::SeqCst);
-    let pair = pair_of(stranger.clone(), Myself::new(2), None, None).await;
+    let foreign_node = Myself::of_cluster(1, 7);
+    foreign_node.process.store(1, Ordering::SeqCst);
+    let pair = pair_of(foreign_node.clone(), Myself::new(2), None, None).await;
     let initial_members = Some(format!("initial_members of {CLUSTER}"));
     let reject = RejectReason::ForeignCluster { theirs: CLUSTER, initial_members };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
-    assert_eq!(stranger.refusals(), [(2, reject)]);
+    assert_eq!(foreign_node.refusals(), [(2, reject)]);
 }
 
 #[tokio::test]
@@ -63,8 +63,9 @@ async fn another_node_at_the_address_is_noticed() {
 #[tokio::test]
 async fn a_removed_member_is_told_when_it_dials() {
     let removed = Myself::new(1);
-    let judge = Myself::judging(2, |peer| if peer.from == 1 { Err(RejectReason::Removed) } else { Ok(()) });
-    let pair = pair_of(removed.clone(), judge, None, None).await;
+    let acceptor =
+        Myself::judging(2, |peer| if peer.from == 1 { Err(RejectReason::Removed) } else { Ok(()) });
+    let pair = pair_of(removed.clone(), acceptor, None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
     assert_eq!(removed.refusals(), [(2, RejectReason::Removed)]);
     // During the backoff, calls fail without dialing.
@@ -74,56 +75,56 @@ async fn a_removed_member_is_told_when_it_dials() {
 
 #[tokio::test]
 async fn a_removed_member_is_told_when_it_is_dialled() {
-    let judge = Myself::judging(1, |_| Err(RejectReason::Removed));
+    let acceptor = Myself::judging(1, |_| Err(RejectReason::Removed));
     let removed = Myself::new(2);
-    let pair = pair_of(judge, removed.clone(), None, None).await;
+    let pair = pair_of(acceptor, removed.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(RejectReason::Removed)));
     pair.node.until(|_| !removed.refusals().is_empty()).await;
     assert_eq!(removed.refusals(), [(1, RejectReason::Removed)]);
 }
 
 /// Returns a node that has seen index 5 from its peer, and counts its validations in `judged`.
-fn has_seen_five(id: u64, judged: &Arc<AtomicUsize>) -> Arc<Myself> {
-    let judged = judged.clone();
+fn has_seen_five(id: u64, hello_count: &Arc<AtomicUsize>) -> Arc<Myself> {
+    let hello_count = hello_count.clone();
     Myself::judging(id, move |peer| {
-        judged.fetch_add(1, Ordering::SeqCst);
+        hello_count.fetch_add(1, Ordering::SeqCst);
         if peer.last_log < 5 { Err(RejectReason::RolledBack { seen: 5 }) } else { Ok(()) }
     })
 }
 
 #[tokio::test]
 async fn rolled_back_data_is_refused_on_either_side() {
-    let judged = Arc::default();
-    let (old, seen) = (Myself::new(1), has_seen_five(2, &judged));
+    let hello_count = Arc::default();
+    let (old, seen) = (Myself::new(1), has_seen_five(2, &hello_count));
     let pair = pair_of(old.clone(), seen, None, None).await;
     let reject = RejectReason::RolledBack { seen: 5 };
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     assert_eq!(old.refusals(), [(2, reject.clone())]);
 
-    let (seen, old) = (has_seen_five(1, &judged), Myself::new(2));
+    let (seen, old) = (has_seen_five(1, &hello_count), Myself::new(2));
     let pair = pair_of(seen, old.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await, Err(CallError::Refused(reject.clone())));
     pair.node.until(|_| !old.refusals().is_empty()).await;
     assert_eq!(old.refusals(), [(1, reject)]);
-    assert_eq!(judged.load(Ordering::SeqCst), 2);
+    assert_eq!(hello_count.load(Ordering::SeqCst), 2);
 }
 
 /// A hello reports the log as of when it was sent. A node that stores entries afterwards has not lost them.
 #[tokio::test]
 async fn a_greeting_overtaken_by_events_is_asked_for_again() {
-    let judged = Arc::default();
-    let (growing, seen) = (Myself::new(1), has_seen_five(2, &judged));
+    let hello_count = Arc::default();
+    let (growing, seen) = (Myself::new(1), has_seen_five(2, &hello_count));
     growing.grows.store(5, Ordering::SeqCst);
     let pair = pair_of(growing.clone(), seen, None, None).await;
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");
     assert_eq!(growing.refusals(), []);
 
-    let (seen, growing) = (has_seen_five(1, &judged), Myself::new(2));
+    let (seen, growing) = (has_seen_five(1, &hello_count), Myself::new(2));
     growing.grows.store(5, Ordering::SeqCst);
     let pair = pair_of(seen, growing.clone(), None, None).await;
     assert_eq!(pair.ask("hello").await.unwrap(), "hello");
     assert_eq!(growing.refusals(), []);
-    assert_eq!(judged.load(Ordering::SeqCst), 2);
+    assert_eq!(hello_count.load(Ordering::SeqCst), 2);
 }
 
 #[tokio::test]

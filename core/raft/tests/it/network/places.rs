@@ -48,9 +48,9 @@ async fn a_member_is_found_where_it_was_said_to_be() {
 #[tokio::test]
 async fn a_stranger_in_one_place_is_no_refusal_if_the_member_is_in_another() {
     let (pair, myself) = (pair().await, Myself::new(1));
-    let stranger = pair_of(Myself::new(1), Myself::of_cluster(2, 7), None, None).await;
+    let foreign_node = pair_of(Myself::new(1), Myself::of_cluster(2, 7), None, None).await;
     let peers = PeerClient::new(myself.clone(), Keyring::default());
-    peers.set_member(2, &member(stranger.server.address()));
+    peers.set_member(2, &member(foreign_node.server.address()));
     peers.add_address(2, &pair.server.address().to_string());
     found(&peers).await;
     assert_eq!(myself.refusals(), []);

@@ -232,11 +232,11 @@ async fn votes_and_pre_votes_are_told_apart() {
 async fn a_member_removed_meanwhile_is_told_when_it_campaigns() {
     let removed = Arc::new(std::sync::atomic::AtomicBool::new(false));
     let is_removed = removed.clone();
-    let judge = Myself::judging(2, move |_| {
+    let acceptor = Myself::judging(2, move |_| {
         if is_removed.load(Ordering::SeqCst) { Err(RejectReason::Removed) } else { Ok(()) }
     });
     let candidate = Myself::new(1);
-    let pair = pair_of(candidate.clone(), judge, None, None).await;
+    let pair = pair_of(candidate.clone(), acceptor, None, None).await;
     let mut client = append_client(&pair).await;
     let request = VoteRequest::new(Vote::new(5, 1), None);
     client.pre_vote(request.clone(), option()).await.unwrap();

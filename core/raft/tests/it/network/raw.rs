@@ -38,10 +38,10 @@ async fn conversation(address: SocketAddr, bytes: &[u8]) -> Vec<u8> {
     let mut stream = TcpStream::connect(address).await.unwrap();
     // It may close before it has read everything.
     let _ = stream.write_all(bytes).await;
-    let mut said = Vec::new();
-    let read = stream.read_to_end(&mut said);
+    let mut received = Vec::new();
+    let read = stream.read_to_end(&mut received);
     let _ = tokio::time::timeout(Duration::from_secs(30), read).await.expect("it does not close");
-    said
+    received
 }
 
 async fn read_frame(stream: &mut TcpStream) -> Vec<u8> {
@@ -78,8 +78,8 @@ async fn the_greeting_has_golden_bytes() {
 #[tokio::test]
 async fn a_newer_protocol_is_told_what_is_spoken_here() {
     let pair = pair().await;
-    let said = conversation(pair.server.address(), &hello(4)).await;
-    assert_eq!(said, frame(2, 0, &[5, 3, 0]));
+    let received = conversation(pair.server.address(), &hello(4)).await;
+    assert_eq!(received, frame(2, 0, &[5, 3, 0]));
 }
 
 #[tokio::test]
@@ -101,14 +101,14 @@ async fn oversize_and_malformed_frames_close_only_their_connection() {
         greeted(&frame(32, 1, b"an answer")),
         greeted(&frame(99, 1, b"")),
     ] {
-        let said = conversation(pair.server.address(), &bytes).await;
+        let received = conversation(pair.server.address(), &bytes).await;
         let hellos = usize::from(bytes.starts_with(&hello(1)));
-        assert_eq!(said.len(), hellos * hello(1).len(), "{bytes:?}");
+        assert_eq!(received.len(), hellos * hello(1).len(), "{bytes:?}");
     }
     for bytes in [&b"GET / HTTP/1.1\r\nHost: x\r\n\r\n"[..], b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03"]
     {
-        let said = String::from_utf8(conversation(pair.server.address(), bytes).await).unwrap();
-        assert!(said.starts_with("HTTP/1.1 400") && said.contains("peer port"), "{said}");
+        let received = String::from_utf8(conversation(pair.server.address(), bytes).await).unwrap();
+        assert!(received.starts_with("HTTP/1.1 400") && received.contains("peer port"), "{received}");
     }
     assert_eq!(pair.ask("after").await.unwrap(), "after");
     assert_eq!(*pair.node.requests.lock().unwrap(), ["before", "after"]);

@@ -78,8 +78,8 @@ fn a_revoked_authority_takes_its_certificates_with_it() {
     let root = authority("root", 1, None);
     let [bad, good] = [("bad", 2), ("good", 3)].map(|(name, serial)| authority(name, serial, Some(&root)));
     let der = list(&[2], &root);
-    let shown = read(der.der(), &[&root]).unwrap();
-    assert!(shown.any([&leaf(5, &bad), bad.der()]) && !shown.any([&leaf(5, &good), good.der()]));
+    let parsed = read(der.der(), &[&root]).unwrap();
+    assert!(parsed.any([&leaf(5, &bad), bad.der()]) && !parsed.any([&leaf(5, &good), good.der()]));
     let listed = read(der.der(), &[&root, &bad, &good]).unwrap();
     assert!(listed.any([&leaf(5, &bad)]) && !listed.any([&leaf(5, &good)]));
 }
@@ -94,8 +94,8 @@ fn only_whole_lists_of_trusted_authorities_are_taken() {
         (ours.pem(), "holds CERTIFICATE"),
         (String::new(), "is empty"),
     ] {
-        let said = read(text, &[&ours]).unwrap_err();
-        assert!(said.contains(why), "{said}");
+        let error_text = read(text, &[&ours]).unwrap_err();
+        assert!(error_text.contains(why), "{error_text}");
     }
     let (whole, mut random) = (list(&[7, 8], &ours).der().to_vec(), StdRng::seed_from_u64(1));
     let seven = leaf(7, &ours);

@@ -100,9 +100,9 @@ async fn two_nodes_talk_if_they_have_a_way_in_common() {
         let is_plain = one.2 && other.2 && (is_bare(one) || is_bare(other));
         let [dialler, listener] = [one, other].map(|it| keyring(it.0.then_some(&tls), it.1, it.2));
         let pair = pair(dialler, listener).await;
-        let asked = pair.ask("hello").await;
-        assert_eq!(asked.is_ok(), proves || is_plain, "{one:?} to {other:?}: {asked:?}");
-        assert_eq!(pair.node.requests.lock().unwrap().len(), usize::from(asked.is_ok()));
+        let response = pair.ask("hello").await;
+        assert_eq!(response.is_ok(), proves || is_plain, "{one:?} to {other:?}: {response:?}");
+        assert_eq!(pair.node.requests.lock().unwrap().len(), usize::from(response.is_ok()));
     }
 }
 
@@ -166,8 +166,8 @@ async fn a_node_is_not_taken_in_by_its_own_proof() {
     // Node 2 dials node 1, but the address leads to its own port.
     let own = PeerClient::new(Myself::new(2), keyring(None, &[&secret], false));
     own.set_member(1, &member(pair.server.address()));
-    let asked = own.forward_async(1, soon(), |out| out.push(1)).await;
-    assert_eq!(asked, Err(CallError::Refused(RejectReason::WrongNode { theirs: 2 })));
+    let response = own.forward_async(1, soon(), |out| out.push(1)).await;
+    assert_eq!(response, Err(CallError::Refused(RejectReason::WrongNode { theirs: 2 })));
     assert!(pair.node.requests.lock().unwrap().is_empty());
 }
 
@@ -182,9 +182,9 @@ async fn its_name_and_its_public_key_prove_nothing() {
         config.client_auth_cert_resolver.resolve(&[], &[SignatureScheme::ED25519]).unwrap()
     };
     let (right, wrong) = (key(&client(&secret)), key(&client(&Secret::draw().unwrap())));
-    for shown in [&right, &wrong] {
+    for presented in [&right, &wrong] {
         let mut config = client(&secret);
-        let forged = CertifiedKey::new(shown.cert.clone(), wrong.key.clone());
+        let forged = CertifiedKey::new(presented.cert.clone(), wrong.key.clone());
         config.client_auth_cert_resolver = Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::new(forged)));
         let tcp = TcpStream::connect(pair.server.address()).await.unwrap();
         let mut stream = Connector::tls(Arc::new(config)).connect("a:1", tcp).await.unwrap();
@@ -219,11 +219,15 @@ fn weak_secrets_are_refused_and_not_repeated() {
         (format!("{good} # ours"), "contains spaces"),
         ("# nothing yet\n".to_owned(), "holds no secret"),
     ] {
-        let said = Secret::read(file(&text).path()).err().expect(&text).to_string();
-        assert!(said.contains(why) && said.contains("`coracle cert secret FILE`"), "{said}");
+        let error_text = Secret::read(file(&text).path()).err().expect(&text).to_string();
         assert!(
-            text.lines().all(|line| line.is_empty() || !said.contains(line)) && !said.contains(&good),
-            "{said}"
+            error_text.contains(why) && error_text.contains("`coracle cert secret FILE`"),
+            "{error_text}"
+        );
+        assert!(
+            text.lines().all(|line| line.is_empty() || !error_text.contains(line))
+                && !error_text.contains(&good),
+            "{error_text}"
         );
     }
     assert!(Secret::read(file([&*good; 5].join("\n")).path()).err().unwrap().0.contains("more than 4"));

@@ -59,13 +59,13 @@ impl Authority {
 
 pub async fn attempt(dialler: Option<&PeerTls>, listener: Option<&PeerTls>) -> Result<(), CallError> {
     let pair = pair_of(Myself::new(1), Myself::new(2), dialler, listener).await;
-    let asked = pair.ask("hello").await;
+    let response = pair.ask("hello").await;
     let received = pair.node.requests.lock().unwrap().len();
-    assert_eq!(received, usize::from(asked.is_ok()));
-    if let Err(CallError::Timeout) = asked {
+    assert_eq!(received, usize::from(response.is_ok()));
+    if let Err(CallError::Timeout) = response {
         panic!("nobody should have to wait for this to be known");
     }
-    asked.map(|answer| assert_eq!(answer, "hello"))
+    response.map(|answer| assert_eq!(answer, "hello"))
 }
 
 pub fn assert_unreachable(result: &Result<(), CallError>, reason: &str) {
@@ -85,9 +85,9 @@ async fn both_sides_insist_on_their_authority() {
     let (ours, theirs) = (Authority::new(), Authority::new());
     let good = ours.certify("good", "127.0.0.1");
     // A client that trusts our server, but has no certificate from our CA.
-    let mut stranger = theirs.certify("stranger", "127.0.0.1");
-    stranger.ca = ours.path("ca.pem");
-    let refused = attempt(Some(&stranger), Some(&good)).await;
+    let mut foreign_node = theirs.certify("stranger", "127.0.0.1");
+    foreign_node.ca = ours.path("ca.pem");
+    let refused = attempt(Some(&foreign_node), Some(&good)).await;
     assert!(matches!(refused, Err(CallError::Unreachable(_) | CallError::Lost)), "{refused:?}");
     // A server that trusts our client, but has no certificate from our CA.
     assert_unreachable(
@@ -169,15 +169,15 @@ pub async fn edge(
     };
     let dial = async {
         let tcp = TcpStream::connect(address).await.unwrap();
-        let mut said = String::new();
+        let mut received = String::new();
         if let Ok(mut stream) = connector.connect("127.0.0.1:1", tcp).await {
-            let _ = stream.read_to_string(&mut said).await;
+            let _ = stream.read_to_string(&mut received).await;
         }
-        said
+        received
     };
     let both = async { tokio::join!(serve, dial) };
-    let (outcome, said) = tokio::time::timeout(Duration::from_secs(30), both).await.unwrap();
-    assert_eq!(said == "welcome", outcome.is_ok());
+    let (outcome, received) = tokio::time::timeout(Duration::from_secs(30), both).await.unwrap();
+    assert_eq!(received == "welcome", outcome.is_ok());
     outcome
 }
 
@@ -202,8 +202,8 @@ async fn the_edge_knows_its_clients() {
         assert_eq!(nobody.unwrap_or_default(), None);
         let known = edge(&tls, client(&ca, Some(&ann))).await.unwrap();
         assert_eq!(known.as_deref(), (auth != ClientAuth::None).then_some("ann"), "{auth:?}");
-        let stranger = edge(&tls, client(&ca, Some(&eve))).await;
-        assert_eq!(stranger.is_ok(), auth == ClientAuth::None, "{auth:?} {stranger:?}");
+        let foreign_node = edge(&tls, client(&ca, Some(&eve))).await;
+        assert_eq!(foreign_node.is_ok(), auth == ClientAuth::None, "{auth:?} {foreign_node:?}");
     }
 }
 
@@ -216,9 +216,9 @@ async fn a_plain_acceptor_gives_the_same_stream() {
     assert!(stream.tcp().nodelay().unwrap());
     assert_eq!((stream.common_name(), stream.protocol()), (None, None));
     client.write_all(b"hi").await.unwrap();
-    let mut said = [0; 2];
-    stream.read_exact(&mut said).await.unwrap();
-    assert_eq!(&said, b"hi");
+    let mut received = [0; 2];
+    stream.read_exact(&mut received).await.unwrap();
+    assert_eq!(&received, b"hi");
 }
 
 #[test]
@@ -228,17 +228,17 @@ fn unusable_files_are_named() {
     let missing = ca.path("missing");
     let empty = ca.path("empty");
     fs::write(&empty, "").unwrap();
-    let said = |tls: &PeerTls, names: &Path, why: &str| {
-        let said = TlsCredentials::for_peers(Some(tls), None, false).err().unwrap().to_string();
-        assert!(said.contains(&names.display().to_string()) && said.contains(why), "{said}");
+    let received = |tls: &PeerTls, names: &Path, why: &str| {
+        let received = TlsCredentials::for_peers(Some(tls), None, false).err().unwrap().to_string();
+        assert!(received.contains(&names.display().to_string()) && received.contains(why), "{received}");
     };
-    said(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
-    said(&PeerTls { key: missing.clone(), ..one.clone() }, &missing, "No such file");
-    said(&PeerTls { ca: missing.clone(), ..one.clone() }, &missing, "No such file");
-    said(&PeerTls { certificate: empty.clone(), ..one.clone() }, &empty, "is empty");
-    said(&PeerTls { key: one.certificate.clone(), ..one.clone() }, &one.certificate, "holds CERTIFICATE");
-    said(&PeerTls { ca: empty.clone(), ..one.clone() }, &empty, "is empty");
-    said(
+    received(&PeerTls { certificate: missing.clone(), ..one.clone() }, &missing, "No such file");
+    received(&PeerTls { key: missing.clone(), ..one.clone() }, &missing, "No such file");
+    received(&PeerTls { ca: missing.clone(), ..one.clone() }, &missing, "No such file");
+    received(&PeerTls { certificate: empty.clone(), ..one.clone() }, &empty, "is empty");
+    received(&PeerTls { key: one.certificate.clone(), ..one.clone() }, &one.certificate, "holds CERTIFICATE");
+    received(&PeerTls { ca: empty.clone(), ..one.clone() }, &empty, "is empty");
+    received(
         &PeerTls { key: two.key.clone(), ..one.clone() },
         &one.certificate,
         "does not match the private key",

@@ -38,7 +38,7 @@ impl Process {
 
     /// Retries a request until it gets a response or a rejection.
     async fn insist(&self, text: &'static str) -> Result<Bytes, CallError> {
-        let asking = async {
+        let querying = async {
             loop {
                 match self.ask(text).await {
                     Err(CallError::Lost | CallError::Unreachable(_)) => {}
@@ -47,7 +47,7 @@ impl Process {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), asking).await.expect("neither answer nor refusal")
+        tokio::time::timeout(Duration::from_secs(30), querying).await.expect("neither answer nor refusal")
     }
 }
 
@@ -75,7 +75,7 @@ async fn a_copy_is_refused_before_it_is_heard() {
         assert_eq!(copy.ask("copy").await, Err(CallError::Refused(twin_of(&original))));
         assert_eq!(copy.myself.refusals(), [(2, twin_of(&original))]);
         assert_eq!(original.ask("original").await.unwrap(), "original");
-        assert!(two.node.requests.lock().unwrap().iter().all(|heard| heard == "original"));
+        assert!(two.node.requests.lock().unwrap().iter().all(|received| received == "original"));
         assert_eq!(original.myself.refusals(), []);
     }
 }
@@ -87,8 +87,8 @@ async fn who_was_restarted_or_has_moved_is_greeted() {
     assert_eq!(one.ask("first").await.unwrap(), "first");
     for number in 11..15 {
         // A power failure does not close its connections.
-        let former = one;
-        former.server.close();
+        let previous = one;
+        previous.server.close();
         let again = async {
             loop {
                 match TcpListener::bind(address).await {

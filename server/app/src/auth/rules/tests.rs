@@ -2,7 +2,7 @@ use super::*;
 
 #[test]
 fn rules_are_parsed_and_normalized() {
-    for (typed, shown) in [
+    for (typed, canonical) in [
         ("write locks/team-a.*", "read,write locks/team-a.*"),
         (" write,  read\tkv/app/* ", "read,write kv/app/*"),
         ("write kv//app/", "write kv//app/"),
@@ -23,13 +23,13 @@ fn rules_are_parsed_and_normalized() {
         ("write v2//service/*", "read,write v2/service/*"),
         ("break sessions/token:ci*", "read,break sessions/token:ci*"),
     ] {
-        assert_eq!(parse(typed).map(|rule| text(&rule)).as_deref(), Ok(shown), "{typed}");
+        assert_eq!(parse(typed).map(|rule| text(&rule)).as_deref(), Ok(canonical), "{typed}");
     }
 }
 
 #[test]
 fn invalid_rules_get_specific_errors() {
-    for (typed, says) in [
+    for (typed, expected_text) in [
         ("", "verbs and names"),
         ("kv/*", "verbs and names"),
         ("read", "verbs and names"),
@@ -56,7 +56,7 @@ fn invalid_rules_get_specific_errors() {
         ("read,write access", "`read access`"),
         ("join", "`write join`"),
     ] {
-        assert!(parse(typed).is_err_and(|why| why.contains(says)), "{typed}: {:?}", parse(typed));
+        assert!(parse(typed).is_err_and(|why| why.contains(expected_text)), "{typed}: {:?}", parse(typed));
     }
 }
 

@@ -72,10 +72,10 @@ impl ReadOnlyTxn<'_> {
 
     async fn holds(&mut self, compare: &EtcdCompare) -> Result<bool, ApiError> {
         let mut of_all = None;
-        let judge = |_: &Key, record: &Arc<Record>| {
+        let check_record = |_: &Key, record: &Arc<Record>| {
             of_all = Some(of_all.unwrap_or(true) && compare.matches(Some(record)));
         };
-        self.scan(&compare.keys, None, judge).await?;
+        self.scan(&compare.keys, None, check_record).await?;
         Ok(of_all.unwrap_or_else(|| compare.matches(None)))
     }
 

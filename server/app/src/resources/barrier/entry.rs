@@ -77,8 +77,8 @@ impl BarrierClaim {
 
     /// The entry as the state machine knows it. A retry may have the ID of the first request instead of its own.
     fn entry(&self, session: SessionId) -> barrier::PartyRef {
-        let told = self.last_position.as_ref().filter(|_| session != self.session());
-        let id = told.map_or(&self.enter.id, |place| &place.id).clone();
+        let known_position = self.last_position.as_ref().filter(|_| session != self.session());
+        let id = known_position.map_or(&self.enter.id, |place| &place.id).clone();
         let session = (session != NO_SESSION).then_some(session);
         barrier::PartyRef { barrier: self.enter.barrier.clone(), id, session, generation: None }
     }
@@ -186,8 +186,8 @@ impl Claim for BarrierClaim {
     }
 
     fn current_status(&mut self, store: &Store, _: SessionId, _: Option<&Key>) -> ClaimStatusOf<Self> {
-        let Some(told) = &self.last_position else { return ClaimState::Gone };
-        let status = barrier::poll(store.view(), &self.enter.barrier, &told.id, told);
+        let Some(known_position) = &self.last_position else { return ClaimState::Gone };
+        let status = barrier::poll(store.view(), &self.enter.barrier, &known_position.id, known_position);
         self.record_status(status)
     }
 
@@ -262,20 +262,25 @@ pub async fn leave(
 ) -> Result<Deferred<AppReply<BarrierLeft>>, ApiError> {
     let (name, id, session) = (claim.barrier.clone(), claim.id.clone(), claim.session);
     let end = caller.received + wait.as_duration();
-    let (resource, asked) = (barrier::claimed_resource(&name, &id, session), claim.generation);
-    let done = match (app.release_claim(caller, resource, Operation::Leave(claim)).await, asked) {
-        // The party has already left, and is checking again whether the others have.
-        (Err(error), Some(generation)) if error.code == Code::ClaimEnded => {
-            app.read_barrier(app.deadline()).await?;
-            let now = app.node.read(|store| barrier::read(store.view(), &name));
-            let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
-            if inside > 0 && app.node.read(|store| store.get(&barrier::exit_key(&name, &id)).is_none()) {
-                return Err(error);
+    let (resource, requested_generation) = (barrier::claimed_resource(&name, &id, session), claim.generation);
+    let done =
+        match (app.release_claim(caller, resource, Operation::Leave(claim)).await, requested_generation) {
+            // The party has already left, and is checking again whether the others have.
+            (Err(error), Some(generation)) if error.code == Code::ClaimEnded => {
+                app.read_barrier(app.deadline()).await?;
+                let now = app.node.read(|store| barrier::read(store.view(), &name));
+                let inside = now.filter(|it| it.generation == generation).map_or(0, |it| it.inside);
+                if inside > 0 && app.node.read(|store| store.get(&barrier::exit_key(&name, &id)).is_none()) {
+                    return Err(error);
+                }
+                AppReply {
+                    revision: app.revision(),
+                    replayed: false,
+                    outcome: Outcome::Left(generation, inside),
+                }
             }
-            AppReply { revision: app.revision(), replayed: false, outcome: Outcome::Left(generation, inside) }
-        }
-        (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
-    };
+            (done, _) => done?.map(|outcome| outcome.unwrap_or(Outcome::Withdrawn)),
+        };
     let left = |generation, inside| BarrierLeft { generation, inside, all_left: inside == 0 };
     let generation = match done.outcome {
         Outcome::Withdrawn => return Ok(Deferred::Ready(done.map(|_| left(None, 0)))),
@@ -287,8 +292,8 @@ pub async fn leave(
     app.catch_up(done.revision).await.map_err(ApiError::with_unknown_effect)?;
     let (app, replayed, way_out) = (app.clone(), done.replayed, barrier::exit_key(&name, &id));
     let (selection, watched) = (Selection::Key(way_out.clone()), way_out.clone());
-    let look = move |store: &Store| store.get(&watched).is_none().then_some(());
-    let waited = app.wait_until(selection, end, look).await.with_unknown_effect();
+    let read_fn = move |store: &Store| store.get(&watched).is_none().then_some(());
+    let waited = app.wait_until(selection, end, read_fn).await.with_unknown_effect();
     waited.and_then(move |(_, revision)| {
         let (now, is_gone) =
             app.node.read(|store| (barrier::read(store.view(), &name), store.get(&way_out).is_none()));

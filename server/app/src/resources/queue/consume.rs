@@ -72,7 +72,7 @@ pub async fn consume(
             app.run_recipe(alone.clone(), requeue_uncounted(queue.clone(), receipts.to_vec())).await?;
         }
     }
-    let told = PositionCache::default();
+    let position_cache = PositionCache::default();
     let consuming = QueueConsumer {
         app: app.clone(),
         queue,
@@ -81,7 +81,7 @@ pub async fn consume(
         revision,
         ticket: None,
         place: None,
-        position: told,
+        position: position_cache,
     };
     let stream =
         HoldStream::open(app, &alone, hold, HoldSession { session, replayed, wait }, place, consuming)

@@ -78,14 +78,14 @@ impl MatchingInstances {
 pub async fn read(app: &App, name: &str, filter: Filter) -> ObjectAtRevision<Option<MatchingInstances>> {
     let taken = read_rows(&app.node, name).await;
     let (revision, is_large) = (taken.revision, taken.rows.len() > BATCH_SIZE);
-    let shown = if taken.rows.is_empty() && taken.settings.is_none() {
+    let snapshot = if taken.rows.is_empty() && taken.settings.is_none() {
         None
     } else if is_large {
         Some(run_blocking(move || MatchingInstances::of(taken, &filter)).await)
     } else {
         Some(MatchingInstances::of(taken, &filter))
     };
-    ObjectAtRevision { value: shown, revision, is_large }
+    ObjectAtRevision { value: snapshot, revision, is_large }
 }
 
 /// Like [`read`], for all services whose names start with `prefix`. Each result is at least as new as the returned
@@ -163,16 +163,16 @@ pub async fn wait(
         // The state already has the count for an empty filter.
         let name = name.to_owned();
         let enough = move |store: &Store| {
-            let census = service::read(store.view(), &name);
-            (census.up - census.ejected >= min).then_some(())
+            let service_state = service::read(store.view(), &name);
+            (service_state.up - service_state.ejected >= min).then_some(())
         };
         return Ok(app.wait_until(selection, end, enough).await);
     }
-    let asked = Arc::new((app.clone(), name.to_owned(), filter.clone()));
+    let query = Arc::new((app.clone(), name.to_owned(), filter.clone()));
     let enough = move || {
-        let asked = asked.clone();
+        let query = query.clone();
         async move {
-            let (app, name, filter) = &*asked;
+            let (app, name, filter) = &*query;
             let (healthy, revision) = app.pools.healthy(&app.node, name, filter).await;
             ((healthy >= min).then_some(()), revision)
         }
@@ -188,11 +188,11 @@ pub async fn pick(
     app: &App,
     name: &str,
     filter: &Filter,
-    wish: PickRequest,
+    pick_request: PickRequest,
     end: Option<Instant>,
 ) -> Result<Deferred<(PickResult, Revision)>, ApiError> {
-    let wish = Arc::new(wish);
-    let picked = app.pools.pick(&app.node, name, filter, &wish).await;
+    let pick_request = Arc::new(pick_request);
+    let picked = app.pools.pick(&app.node, name, filter, &pick_request).await;
     let Some(end) = end.filter(|_| picked.0.candidates.is_empty()) else {
         return Ok(Deferred::Ready(require_candidate(name, picked)?));
     };
@@ -202,7 +202,7 @@ pub async fn pick(
         if let Deferred::Pending(waited) = waited {
             waited.await?;
         }
-        require_candidate(&name, app.pools.pick(&app.node, &name, &filter, &wish).await)
+        require_candidate(&name, app.pools.pick(&app.node, &name, &filter, &pick_request).await)
     };
     Ok(Deferred::Pending(Box::pin(again)))
 }

@@ -158,11 +158,11 @@ impl SubscriptionConsumer {
         }
         holding.set_granted(false);
         // Other receivers come and go, so report only changes and a periodic reminder.
-        let (behind, soon) = (consumer.map(|(_, since, _)| since), holding.ttl().as_duration() / 6);
-        if self
-            .reported_blocker
-            .is_some_and(|(told, at)| told == behind && at.elapsed() < soon.min(HEARTBEAT_INTERVAL))
-        {
+        let (behind, refresh_interval) =
+            (consumer.map(|(_, since, _)| since), holding.ttl().as_duration() / 6);
+        if self.reported_blocker.is_some_and(|(reported, at)| {
+            reported == behind && at.elapsed() < refresh_interval.min(HEARTBEAT_INTERVAL)
+        }) {
             return;
         }
         self.reported_blocker = Some((behind, Instant::now()));

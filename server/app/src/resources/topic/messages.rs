@@ -112,8 +112,8 @@ fn kept_before(store: &Store, subject: &str, position: u64) -> Option<u64> {
 async fn last(app: &App, subject: &str) -> MessagePosition {
     let mut before = None;
     loop {
-        let look = |store: &Store| topic::before_last(store.view(), subject, before, SCAN_LIMIT);
-        match app.node.read(look) {
+        let read_fn = |store: &Store| topic::before_last(store.view(), subject, before, SCAN_LIMIT);
+        match app.node.read(read_fn) {
             Ok(place) => return place,
             Err(further) => before = Some(further),
         }

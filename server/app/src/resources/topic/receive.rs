@@ -63,11 +63,12 @@ pub async fn receive(
     }
     // The request may already have had an effect: acknowledgments, or a session as the exclusive consumer.
     let is_changed = !receiving.settled.is_empty() || !matches!(receiving.receive.attach, Attach::None);
-    let told = move |error: ApiError| if is_changed { error.with_unknown_effect() } else { error };
-    let (slot, end) = (app.admit_waiter().map_err(told)?, received + wait.as_duration());
+    let mark_unknown_effect =
+        move |error: ApiError| if is_changed { error.with_unknown_effect() } else { error };
+    let (slot, end) = (app.admit_waiter().map_err(mark_unknown_effect)?, received + wait.as_duration());
     Ok(Deferred::Pending(Box::pin(async move {
         let _place = slot;
-        receiving.wait(answered, end).await.map_err(told)
+        receiving.wait(answered, end).await.map_err(mark_unknown_effect)
     })))
 }
 

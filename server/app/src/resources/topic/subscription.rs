@@ -79,11 +79,11 @@ pub async fn count_lag(
     let parts = |ListedSubscription { name, subscription, consumer }| ((name, subscription), consumer);
     let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
     let mut lags = LagCounter::of(subject, revision, subscriptions);
-    let look = |store: &Store, lags: &LagCounter| match past {
+    let read_fn = |store: &Store, lags: &LagCounter| match past {
         Some(past) => Ok(lags.scan(store.view_at(past)?, true)),
         None => Ok(lags.scan(store.view(), false)),
     };
-    while lags.count(app.node.read(|store| look(store, &lags))?) {
+    while lags.count(app.node.read(|store| read_fn(store, &lags))?) {
         tokio::task::yield_now().await;
     }
     let read =

@@ -46,7 +46,7 @@ pub async fn watch_messages(
     let what = topic::message_selection(&subject);
     let watch = app.node.watch(what.clone());
     app.prepare_read(caller, &what, freshness).await?;
-    let (heard, bounds, revision) = app.node.read(|store| {
+    let (last_loss_seen, bounds, revision) = app.node.read(|store| {
         let view = store.view();
         (newest_loss_number(store), topic::bounds(view, &subject), view.revision())
     });
@@ -56,14 +56,15 @@ pub async fn watch_messages(
     let (at, gap) = begin.resolve(app, caller, &subject).await?;
     // If losses are not numbered, their position distinguishes those that predate the stream.
     let before = || app.node.read(|store| topic::find_gap(store.view(), &subject, None, at, 0));
-    let told = (heard == 0 && !begin.may_miss()).then(before).flatten().map_or(0, |(_, to)| to);
+    let reported_upto =
+        (last_loss_seen == 0 && !begin.may_miss()).then(before).flatten().map_or(0, |(_, to)| to);
     let messages = TopicSource {
         at,
         gap,
         is_pattern: topic::is_pattern(&subject),
         subject,
-        reported_loss: told,
-        last_loss_number: if begin.may_miss() { 0 } else { heard },
+        reported_loss: reported_upto,
+        last_loss_number: if begin.may_miss() { 0 } else { last_loss_seen },
         backlog: false,
     };
     Ok((revision, WatchStream::new(app, messages, watch, slot, freshness)))
@@ -88,7 +89,7 @@ impl WatchSource for TopicSource {
         let (subject, at) = (&*self.subject, self.at);
         let reach =
             ScanLimits { messages: BATCH, bytes: BATCH_BYTES, scanned: SCAN_LIMIT, whole_revisions: true };
-        let (heard, lost, ahead, revision) = app.node.read(|store| {
+        let (last_loss_seen, lost, ahead, revision) = app.node.read(|store| {
             let view = store.view();
             let is_new = topic::latest_loss_number(view) > self.last_loss_number;
             let lost =
@@ -96,7 +97,7 @@ impl WatchSource for TopicSource {
             let lost = lost.filter(|(_, to)| self.last_loss_number > 0 || *to > self.reported_loss);
             (newest_loss_number(store), lost, topic::read_after(view, subject, at, reach), view.revision())
         });
-        self.last_loss_number = heard;
+        self.last_loss_number = last_loss_seen;
         if let Some((from, to)) = lost {
             if is_live && self.backlog {
                 return SourceStep::Lost(self.resume_position());

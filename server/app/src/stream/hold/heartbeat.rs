@@ -33,7 +33,7 @@ impl HoldHeartbeat {
     /// When to renew next, given that the session's TTL requires a renewal at `due`.
     pub fn next_renewal(&self, due: Instant) -> Instant {
         let next = due.min(self.last_frame + HEARTBEAT_INTERVAL);
-        self.last_probe.map_or(next, |looked| next.max(looked + PROBE_INTERVAL))
+        self.last_probe.map_or(next, |probed_at| next.max(probed_at + PROBE_INTERVAL))
     }
 
     /// Whether the client is responsive, so that its session should be renewed.

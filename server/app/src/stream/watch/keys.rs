@@ -152,19 +152,22 @@ impl WatchStream<KeySource> {
 impl KeySource {
     fn new(store: &Store, scope: WatchScope, begin: WatchStart, is_foreign: bool) -> Result<Self, ApiError> {
         let now = store.revision();
-        let (asked, oldest) = (begin.after.unwrap_or(now), store.compact_revision());
+        let (requested, oldest) = (begin.after.unwrap_or(now), store.compact_revision());
         // A future revision has no changes after it yet.
-        let missing =
-            if is_foreign { Some(HistoryError::Compacted(oldest)) } else { store.changes_after(asked).err() };
+        let missing = if is_foreign {
+            Some(HistoryError::Compacted(oldest))
+        } else {
+            store.changes_after(requested).err()
+        };
         // A client that has the key's current revision has seen nothing that a restore undid.
-        let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == asked));
+        let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == requested));
         let (after, gap) = match (missing, begin.on_gap) {
-            (None, _) => (asked, None),
+            (None, _) => (requested, None),
             (Some(error), OnGap::Fail) => return Err(error.into()),
             (Some(error @ HistoryError::BeforeRestore(_)), OnGap::ReportWithinEpoch) if !is_current => {
                 return Err(error.into());
             }
-            (Some(_), _) => (oldest, Some((asked, oldest))),
+            (Some(_), _) => (oldest, Some((requested, oldest))),
         };
         let gap = gap.filter(|_| !InjectedBug::SilentGap.is_on());
         let lease = lease(store, &scope.selection).cloned();
@@ -215,11 +218,11 @@ impl WatchSource for KeySource {
         }
         if let KeyCursor::Changes(after) = self.at {
             let selection = &self.scope.selection;
-            let (look, lease) =
+            let (scan, lease) =
                 app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
-            let Ok(look) = look else { return SourceStep::Lost(after.0) };
-            self.at = KeyCursor::Changes(look.upto);
-            return match look {
+            let Ok(scan) = scan else { return SourceStep::Lost(after.0) };
+            self.at = KeyCursor::Changes(scan.upto);
+            return match scan {
                 HistoryScan { changes, .. } if !changes.is_empty() => {
                     SourceStep::Frame(WatchFrame::Changes(changes))
                 }
@@ -275,26 +278,26 @@ struct HistoryScan {
 /// The next changes of a selection after a revision.
 fn changes(store: &Store, selection: &Selection, after: Revision) -> Result<HistoryScan, HistoryError> {
     let newest = store.revision();
-    let mut look = HistoryScan { changes: Vec::new(), upto: after, end: Some(newest) };
+    let mut scan = HistoryScan { changes: Vec::new(), upto: after, end: Some(newest) };
     if after >= newest {
-        return Ok(look);
+        return Ok(scan);
     }
     let mut bytes = 0;
     for (seen, change) in store.changes_after(after)?.enumerate() {
-        let is_told = change.events.iter().any(|event| selection.matches(event));
-        bytes += if is_told { change.bytes() } else { 0 };
-        let is_full = look.changes.len() == BATCH || (bytes > BATCH_BYTES && !look.changes.is_empty());
+        let is_matched = change.events.iter().any(|event| selection.matches(event));
+        bytes += if is_matched { change.bytes() } else { 0 };
+        let is_full = scan.changes.len() == BATCH || (bytes > BATCH_BYTES && !scan.changes.is_empty());
         if seen == SCAN_LIMIT || is_full {
-            look.end = None;
-            return Ok(look);
+            scan.end = None;
+            return Ok(scan);
         }
-        if is_told {
-            look.changes.push(change.clone());
+        if is_matched {
+            scan.changes.push(change.clone());
         }
-        look.upto = change.revision;
+        scan.upto = change.revision;
     }
-    look.upto = newest;
-    Ok(look)
+    scan.upto = newest;
+    Ok(scan)
 }
 
 /// Reads a page of the records after a key, as of a revision.

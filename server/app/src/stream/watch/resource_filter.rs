@@ -52,7 +52,7 @@ impl ResourceFilter {
                 None => return false,
             },
         };
-        within && self.family.is_none_or(|asked| asked == family)
+        within && self.family.is_none_or(|wanted| wanted == family)
     }
 }
 

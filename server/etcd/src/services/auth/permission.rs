@@ -76,8 +76,8 @@ mod tests {
                 let granted = Permission { kind, key: key.clone(), range_end: range_end.clone() };
                 let has_keys = range_end.is_empty() || range_end == ZERO || key < range_end;
                 let text = to_rule(&granted).map(|rule| rules::text(&rule));
-                let shown = text.as_ref().and_then(|text| from_rule(&rules::parse(text).unwrap()));
-                assert_eq!(shown, has_keys.then_some(granted), "{text:?}");
+                let converted = text.as_ref().and_then(|text| from_rule(&rules::parse(text).unwrap()));
+                assert_eq!(converted, has_keys.then_some(granted), "{text:?}");
             }
         }
     }

@@ -71,8 +71,9 @@ fn attribute_to_user(call: &HttpCall, user: &str, answer: HandlerResult) -> Resp
     // An error that is not an auth failure says nothing about the user, so it is not attributed to one.
     let is_of_user =
         response.extensions().get().is_none_or(|PendingProblem(it)| denial_index(it.code).is_some());
-    let who = is_of_user
-        .then(|| call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, "")));
+    let who = is_of_user.then(|| {
+        call.state.claimed_principal(&call.client.identity, &RequestCredentials::password(user, ""))
+    });
     response.extensions_mut().insert(AuditNote(String::new(), who));
     response
 }

@@ -16,8 +16,8 @@ use crate::response::frame::FrameBuffer;
 use crate::response::problem::HttpError;
 use crate::response::{respond, wire};
 
-pub fn barrier(name: &str, shown: BarrierSnapshot) -> api::Barrier {
-    let BarrierSnapshot { barrier: it, present, missing, ttl } = shown;
+pub fn barrier(name: &str, snapshot: BarrierSnapshot) -> api::Barrier {
+    let BarrierSnapshot { barrier: it, present, missing, ttl } = snapshot;
     let Config { kind, parties, exact, timeout } = it.config;
     api::Barrier {
         name: name.to_owned(),

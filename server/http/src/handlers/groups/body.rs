@@ -17,8 +17,8 @@ pub fn group(name: &str, group: GroupSnapshot) -> api::Group {
 }
 
 pub fn member(member: GroupMemberInfo) -> api::GroupMember {
-    let GroupMemberInfo { id, session, data: said, slots } = member;
-    let group::Member { payload, content_type, progress, since } = said;
+    let GroupMemberInfo { id, session, data: member_data, slots } = member;
+    let group::Member { payload, content_type, progress, since } = member_data;
     api::GroupMember {
         id,
         session: wire::session(session),

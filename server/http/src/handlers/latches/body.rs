@@ -7,8 +7,8 @@ use coracle_recipes::latch::Latch;
 
 use crate::response::wire;
 
-pub fn latch(name: &str, shown: LatchSnapshot) -> api::Latch {
-    let LatchSnapshot { latch: Latch { count, left }, missing, ttl } = shown;
+pub fn latch(name: &str, snapshot: LatchSnapshot) -> api::Latch {
+    let LatchSnapshot { latch: Latch { count, left }, missing, ttl } = snapshot;
     api::Latch { name: name.to_owned(), count, left, open: left == 0, missing, ttl: ttl.map(wire::span) }
 }
 

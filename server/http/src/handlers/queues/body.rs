@@ -226,8 +226,8 @@ fn age(at: Timestamp) -> Span {
     span(Timestamp(now).since(at))
 }
 
-pub fn queue(name: &str, shown: QueueSnapshot) -> wire::Queue {
-    let QueueSnapshot { statistics: seen, progress, consumers } = shown;
+pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::Queue {
+    let QueueSnapshot { statistics: seen, progress, consumers } = snapshot;
     let consumer = |it: &WaitingReceiver| wire::Consumer {
         session: ids::session(it.session),
         since: instant(it.since),

@@ -139,7 +139,9 @@ pub fn from_json(app: &App, name: &str, mut wanted: wire::QueueConfig) -> Handle
         paused: wanted.paused,
         implied: None,
         barrier: match (wanted.kind, wanted.barrier) {
-            (wire::QueueKind::Barrier, asked) => Some(barrier_from_json(app, asked.unwrap_or_default())?),
+            (wire::QueueKind::Barrier, requested) => {
+                Some(barrier_from_json(app, requested.unwrap_or_default())?)
+            }
             (_, None) => None,
             (_, Some(_)) => return Err(bad_body("barrier: requires kind=barrier")),
         },

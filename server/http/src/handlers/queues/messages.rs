@@ -35,12 +35,12 @@ const STATES: [(&str, Option<MessageStateKind>); 6] = [
 pub async fn messages(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
     let words = STATES.map(|(word, state)| (word, (word, state)));
-    let asked = call.query.one_of("state", &words)?;
+    let requested = call.query.one_of("state", &words)?;
     let generation = call.query.number("generation", 1..=u64::MAX)?;
-    if asked.is_some() && generation.is_some() {
+    if requested.is_some() && generation.is_some() {
         return Err(bad_query("generation", "cannot be combined with state"));
     }
-    let (word, state) = asked.unwrap_or_default();
+    let (word, state) = requested.unwrap_or_default();
     let watch_params = watch::parse_if_requested(&mut call)?;
     let queue = if word == "dead" {
         app::dead_letters(&call.state, &call.plain_caller(), &name).await?
@@ -52,12 +52,12 @@ pub async fn messages(mut call: HttpCall) -> HandlerResult {
     let selection = QUEUES.selection(&wanted.queue)?;
     if let Some(watch_params) = watch_params {
         wanted.check_watchable(&call.state, &call.plain_caller()).await?;
-        let told: watch::EventWriter = if word == "dead" {
+        let event_writer: watch::EventWriter = if word == "dead" {
             Box::new(write_dead_letter_event)
         } else {
             Box::new(move |out, event| write_event(out, event, state))
         };
-        let scope = watch::HttpWatchScope::objects(selection, wanted.lister(LazyMessage), told);
+        let scope = watch::HttpWatchScope::objects(selection, wanted.lister(LazyMessage), event_writer);
         return watch::open(call, watch_params, scope).await;
     }
     let number = generation.map(u64::to_be_bytes).unwrap_or_default();
@@ -103,10 +103,10 @@ fn message_scope(selection: Selection, name: String, id: MessageId) -> watch::Ht
     let show = move |view: View<'_>, _: &str| queue::find(view, &name, id).map(LazyMessage);
     let item = id.to_string();
     let message = ObjectLister { names: objects::only(item.clone()), read: show, scanned_recipe: None };
-    let told = move |out: &mut Vec<u8>, event: &Event| {
+    let event_writer = move |out: &mut Vec<u8>, event: &Event| {
         describe(event).is_some_and(|it| it.item.as_ref() == Some(&item)) && write_event(out, event, None)
     };
-    watch::HttpWatchScope::objects(selection, message, Box::new(told))
+    watch::HttpWatchScope::objects(selection, message, Box::new(event_writer))
 }
 
 /// A message that is decoded only during serialization, after the state lock has been released.

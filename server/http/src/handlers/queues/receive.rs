@@ -60,11 +60,11 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
         let stream =
             Box::pin(app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
         let session = stream.outcome.session();
-        let told = move |frames: &mut FrameBuffer, received: QueueReceived| {
+        let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
             let (session, items) = (wire::session(session), Deliveries::OfQueue(body::deliveries(&received)));
             frames.object("delivered", &HoldFrame::Delivered { session, items, gap: None });
         };
-        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, told));
+        return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames));
     }
     let wait_options = WaitOptions { attach, private, wait, keep: false };
     let deferred = match app::receive(&call.state, caller, wait_options, queue, terms, acks.clone()).await {

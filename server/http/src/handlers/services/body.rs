@@ -69,8 +69,8 @@ pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api
     api::Instance { warning: warns.then(|| PERMANENT_WARNING.to_owned()), ..instance_with_validity(id, it) }
 }
 
-pub fn instance_with_validity(id: &str, shown: &InstanceSnapshot) -> api::Instance {
-    api::Instance { valid_for: shown.valid_for, ..instance(id, &shown.instance) }
+pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::Instance {
+    api::Instance { valid_for: snapshot.valid_for, ..instance(id, &snapshot.instance) }
 }
 
 /// Converts an instance, without `valid_for`, which only the leader knows.

@@ -29,7 +29,7 @@ const STRATEGIES: [(&str, Strategy); 5] = [
 /// `GET /v1/services/{name}/pick`
 pub async fn pick(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
-    let wish = parse_pick_params(&mut call)?;
+    let pick_request = parse_pick_params(&mut call)?;
     let filter = filter(&mut call, false)?;
     let end = call.wait()?.map(|wait| call.received + wait.as_duration());
     let raw = call.format(&[("json", ResponseFormat::Json), ("raw", ResponseFormat::Raw)])?
@@ -37,7 +37,7 @@ pub async fn pick(mut call: HttpCall) -> HandlerResult {
     let freshness = call.freshness()?;
     call.query.finish()?;
     call.await_freshness(&SERVICES.selection(&name)?, freshness).await?;
-    let deferred = app::pick(&call.state, &name, &filter, wish, end).await?;
+    let deferred = app::pick(&call.state, &name, &filter, pick_request, end).await?;
     Ok(respond::from_deferred(deferred, move |(picked, revision): (PickResult, Revision)| {
         let items = picked.candidates.iter().map(|it| body::instance(&it.id, &it.instance));
         if raw {

@@ -90,11 +90,12 @@ async fn wait_response(
 
 async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult {
     let ServiceReadParams { name, filter, for_prometheus } = params;
-    let ObjectAtRevision { value: shown, revision, is_large: is_crowd } = app::read(app, &name, filter).await;
-    let json = move || match shown {
+    let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } =
+        app::read(app, &name, filter).await;
+    let json = move || match snapshot {
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         _ if for_prometheus => {
-            let service = shown.map(|instances| (name, instances));
+            let service = snapshot.map(|instances| (name, instances));
             Ok(respond::json(StatusCode::OK, revision, &super::prometheus::groups(service.as_slice())))
         }
         Some(instances) => {
@@ -130,8 +131,8 @@ pub async fn instance(mut call: HttpCall) -> HandlerResult {
     if let Some(revision) = call.prepare_read(selection).await? {
         return Ok(respond::not_modified(revision));
     }
-    let (shown, revision) = app::instance(&call.state, &name, &id).await?;
-    Ok(respond::json(StatusCode::OK, revision, &body::instance_with_validity(&id, &shown)))
+    let (snapshot, revision) = app::instance(&call.state, &name, &id).await?;
+    Ok(respond::json(StatusCode::OK, revision, &body::instance_with_validity(&id, &snapshot)))
 }
 
 /// Builds the watch scope for the instances of a service, or for one of them. An event with a `value` gives the

@@ -18,8 +18,8 @@ use crate::message::Response;
 use crate::response::frame::FrameBuffer;
 use crate::response::{json, respond, wire};
 
-pub fn session(shown: SessionSnapshot) -> api::Session {
-    let SessionSnapshot { session, create_revision, attached, valid_for } = shown;
+pub fn session(snapshot: SessionSnapshot) -> api::Session {
+    let SessionSnapshot { session, create_revision, attached, valid_for } = snapshot;
     let SessionAttachments { holds, waits, items, keys } = attached;
     api::Session {
         id: wire::session(session.id),

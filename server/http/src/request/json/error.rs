@@ -26,11 +26,11 @@ pub fn explain(
         return syntax_error(&error);
     }
     let (path, error) = (error.path(), error.inner());
-    let said = error.to_string();
-    let said = said.rsplit_once(" at line ").map_or(&*said, |(said, _)| said);
+    let error_text = error.to_string();
+    let error_text = error_text.rsplit_once(" at line ").map_or(&*error_text, |(error_text, _)| error_text);
     // The text is valid JSON, but `serde_json` reports a number in place of an enum string as a syntax error.
-    let is_of_type = (error.is_syntax() && !said.contains("escape"))
-        || TYPE_ERROR_PREFIXES.iter().any(|it| said.starts_with(it));
+    let is_of_type = (error.is_syntax() && !error_text.contains("escape"))
+        || TYPE_ERROR_PREFIXES.iter().any(|it| error_text.starts_with(it));
     let what = if is_of_type {
         let settings = SchemaSettings::default().with(|settings| settings.inline_subschemas = true);
         let root = schema(settings.into_generator()).to_value();
@@ -38,7 +38,7 @@ pub fn explain(
         let found = std::iter::successors(Some(&root), |schema| child_schema(schema, steps.next()?)).last();
         expected(found.unwrap_or(&root))
     } else {
-        said.to_owned()
+        error_text.to_owned()
     };
     if path.iter().next().is_none() { what } else { format!("{path}: {what}") }
 }

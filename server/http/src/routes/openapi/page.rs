@@ -195,8 +195,8 @@ fn parameters(params: &[&Value], out: &mut String) {
             let _ = write!(out, " <small>With <code>{}</code>.</small>", escaped(with));
         }
         if let Some(header) = twin(name) {
-            let shown = format!("{}: {}", text(&header["name"]), example(header));
-            let _ = write!(out, " <small>As a header: <code>{}</code></small>", escaped(&shown));
+            let header_line = format!("{}: {}", text(&header["name"]), example(header));
+            let _ = write!(out, " <small>As a header: <code>{}</code></small>", escaped(&header_line));
         }
     }
     out.push_str("</table>");

@@ -129,12 +129,12 @@ impl JoinClient<'_> {
             .map_err(|error| JoinFailure::Permanent(error.to_string()))?;
         let stream = handshake(connector, url, tcp).await?;
         let late = |_| JoinFailure::Temporary(format!("timed out waiting for a response from {address}"));
-        let patience = if method == Method::GET {
+        let time_limit = if method == Method::GET {
             self.0.timing().with_round_trips(READ_TIMEOUT, 4)
         } else {
             MEMBERSHIP_CHANGE_TIMEOUT
         };
-        let (status, body) = timeout(patience, exchange(stream, request)).await.map_err(late)??;
+        let (status, body) = timeout(time_limit, exchange(stream, request)).await.map_err(late)??;
         if (200..300).contains(&status) {
             Ok(body)
         } else {

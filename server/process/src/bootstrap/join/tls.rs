@@ -17,8 +17,8 @@ pub fn connectors(config: &Config) -> Result<Vec<Connector>, TlsError> {
         let files = [&config.tls_cert, &config.peer_tls_ca, &config.tls_client_ca];
         Trust::read(files.into_iter().flatten(), Role::Server)?.and_the_system()
     };
-    let connector = |shown: &Option<Identity>| {
-        let mut client = trust.client(shown.as_ref(), rustls::DEFAULT_VERSIONS)?;
+    let connector = |presented: &Option<Identity>| {
+        let mut client = trust.client(presented.as_ref(), rustls::DEFAULT_VERSIONS)?;
         client.alpn_protocols = vec![b"http/1.1".to_vec()];
         Ok(Connector::tls(Arc::new(client)))
     };
@@ -36,7 +36,7 @@ fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
     let mut all: Vec<_> = own.into_iter().flatten().flatten().map(Some).chain([None]).collect();
     // The other members most likely verify client certificates in the same way as this node.
     let client_trust = Trust::read(&config.tls_client_ca, Role::Client)?;
-    all.sort_by_cached_key(|shown| match shown {
+    all.sort_by_cached_key(|presented| match presented {
         Some(identity) => client_trust.objection(identity).is_some(),
         None => config.tls_client_auth == ClientAuth::Required,
     });
@@ -45,15 +45,15 @@ fn identities(config: &Config) -> Result<Vec<Option<Identity>>, TlsError> {
 
 /// Classifies a TLS error. Returns `None` for other errors.
 pub fn classify_error(error: &(dyn std::error::Error + 'static)) -> Option<JoinFailure> {
-    let refusal = Refusal::of(error)?;
-    Some(match refusal {
+    let tls_rejection = Refusal::of(error)?;
+    Some(match tls_rejection {
         Refusal::NoTls => JoinFailure::Permanent("this port does not use TLS: write http://".to_owned()),
         Refusal::Foreign => JoinFailure::Permanent(format!(
-            "{refusal}: pass its CA, or the certificate itself, with --join-ca"
+            "{tls_rejection}: pass its CA, or the certificate itself, with --join-ca"
         )),
         Refusal::Ours(_) => JoinFailure::CertificateRejected(format!(
-            "{refusal}: pass a client certificate with --join-cert and --join-key"
+            "{tls_rejection}: pass a client certificate with --join-cert and --join-key"
         )),
-        Refusal::PeerPort | Refusal::Theirs(_) => JoinFailure::Permanent(refusal.to_string()),
+        Refusal::PeerPort | Refusal::Theirs(_) => JoinFailure::Permanent(tls_rejection.to_string()),
     })
 }

@@ -99,10 +99,10 @@ fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(Str
         ("hold=true&wait=1ms", takes("keep") && takes("hold")),
     ];
     let ways = ways.into_iter().filter(|(_, is_taken)| *is_taken).map(|(way, _)| {
-        let asked =
+        let request =
             example(&parts.join("/"), operation, None, &format!("{named}&{needs}&{way}"), "7000000000000001");
-        let target = asked.target.replace("key=x", &named).replace("key=jobs/", &named);
-        (format!("{method} {target}"), asked.body)
+        let target = request.target.replace("key=x", &named).replace("key=jobs/", &named);
+        (format!("{method} {target}"), request.body)
     });
     ways.collect()
 }

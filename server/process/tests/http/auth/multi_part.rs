@@ -243,15 +243,15 @@ async fn a_write_only_response_is_independent_of_previous_state() {
         admin.expect_ok("PUT /v1/kv/box/there", "v").await;
         admin.expect_ok("POST /v1/topics/box.there/messages", "v").await;
         admin.expect_ok("DELETE /v1/kv/box/absent", "").await;
-        let told = async |name| {
+        let fetch = async |name| {
             let answer = blind.call(&line.replace("NAME", name), &body.replace("NAME", name)).await;
             let mut json = answer.json();
             (json["revision"], json["key"]) = (Value::Null, Value::Null);
             (answer.status, json)
         };
-        let there = told("there").await;
+        let there = fetch("there").await;
         assert!(there.0 < 300, "{line}: {there:?}");
-        assert_eq!(there, told("absent").await, "{line} {body}");
+        assert_eq!(there, fetch("absent").await, "{line} {body}");
     }
     assert_eq!(blind.expect_ok("PUT /v1/kv/own", "v").await["version"], 1);
 

@@ -82,7 +82,7 @@ async fn all_end(
 async fn removing_a_rule_ends_waits_and_streams() {
     let (_running, admin) = start_with_auth().await;
     let team = admin.token_with_rules("team", &["admin */a.*", "read kv/stays"]).await;
-    let mut stays = team.stream("GET /v1/kv/stays?watch=true&initial=false").await;
+    let mut surviving = team.stream("GET /v1/kv/stays?watch=true&initial=false").await;
     let end = async || {
         admin.allow("team", &["read kv/stays"]).await;
         admin.clone()
@@ -90,7 +90,7 @@ async fn removing_a_rule_ends_waits_and_streams() {
     all_end(&team, &admin, "permission_denied", end).await;
     admin.expect_ok("PUT /v1/kv/stays", "v").await;
     assert_eq!(
-        [&stays.next_non_progress().await["type"], &stays.next_non_progress().await["type"]],
+        [&surviving.next_non_progress().await["type"], &surviving.next_non_progress().await["type"]],
         ["synced", "change"]
     );
 }
@@ -111,13 +111,13 @@ async fn enabling_authentication_ends_waits_and_streams() {
     let running = start(|_| {}).await;
     let nobody = TestPrincipal::anonymous(&running);
     let early = nobody.token_with_rules("early", &["read kv/stays"]).await;
-    let mut stays = early.stream("GET /v1/kv/stays?watch=true&initial=false").await;
+    let mut surviving = early.stream("GET /v1/kv/stays?watch=true&initial=false").await;
     let beyond = early.stream("GET /v1/kv/other?watch=true").await;
     all_end(&nobody, &nobody, "unauthenticated", async || nobody.enable_auth().await).await;
     assert_eq!(end_of(beyond).await["missing"], "read kv/other");
     nobody.with_bearer(super::ADMIN).expect_ok("PUT /v1/kv/stays", "v").await;
     assert_eq!(
-        [&stays.next_non_progress().await["type"], &stays.next_non_progress().await["type"]],
+        [&surviving.next_non_progress().await["type"], &surviving.next_non_progress().await["type"]],
         ["synced", "change"]
     );
 }

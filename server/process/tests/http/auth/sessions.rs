@@ -103,9 +103,9 @@ async fn waiting_on_another_session_does_not_reveal_its_holds() {
     ann.expect_ok(&format!("POST /v1/locks/PLANTED/acquire?session={id}"), "").await;
     assert_eq!(wait.response(false).await.code(), "session_not_found");
     admin.expect_ok("DELETE /v1/locks/PLANTED", "").await;
-    for (who, is_told) in [(ann, true), (monitor, false)] {
+    for (who, is_visible) in [(ann, true), (monitor, false)] {
         let renewed = who.expect_ok(&format!("POST /v1/sessions/{id}/renew"), "").await;
-        assert_eq!(renewed.to_string().contains("PLANTED"), is_told, "{renewed}");
+        assert_eq!(renewed.to_string().contains("PLANTED"), is_visible, "{renewed}");
     }
 }
 

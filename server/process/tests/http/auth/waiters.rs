@@ -51,8 +51,8 @@ async fn is_passed_over(
     for object in
         ["locks/a.lock", "locks/a.free", "locks/a.set", "semaphores/a.permits", "elections/a.leader"]
     {
-        let shown = admin.expect_ok(&format!("GET /v1/{object}"), "").await.to_string();
-        assert!(shown.contains(&next) && !shown.contains(&revoked), "{object}: {shown}");
+        let state_json = admin.expect_ok(&format!("GET /v1/{object}"), "").await.to_string();
+        assert!(state_json.contains(&next) && !state_json.contains(&revoked), "{object}: {state_json}");
     }
     keep(&admin, "POST /v1/barriers/a.meeting/enter?id=third&ttl=1h", "").await;
     assert_eq!(admin.expect_ok("GET /v1/locks/a.kept", "").await["holders"][0]["session"], *revoked);
@@ -116,8 +116,8 @@ async fn enabling_authentication_removes_only_anonymous_waiters() {
 }
 
 async fn sessions(admin: &TestPrincipal, lock: &str, list: &str) -> Vec<Value> {
-    let shown = admin.expect_ok(&format!("GET /v1/locks/{lock}"), "").await;
-    shown[list].as_array().unwrap().iter().map(|it| it["session"].clone()).collect()
+    let state_json = admin.expect_ok(&format!("GET /v1/locks/{lock}"), "").await;
+    state_json[list].as_array().unwrap().iter().map(|it| it["session"].clone()).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -222,8 +222,8 @@ fn every_get_route_is_covered() {
         .filter(|(_, methods)| methods.get("get").is_some())
         .map(|(path, _)| path.as_str())
         .collect();
-    let looked: BTreeSet<_> = LOOKS.iter().map(|(_, row, _)| *row).collect();
-    assert_eq!(looked, all);
+    let covered: BTreeSet<_> = LOOKS.iter().map(|(_, row, _)| *row).collect();
+    assert_eq!(covered, all);
 }
 
 macro_rules! families {
@@ -263,16 +263,16 @@ async fn fill(crowd: &Dataset, family: &str) {
 
 /// Runs all reads of one resource type.
 async fn beside(family: &str) {
-    let asked = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
-    let many = asked.unwrap_or(MANY);
+    let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
+    let many = requested.unwrap_or(MANY);
     let running = start(|_| {}).await;
     let node = running.server.node().clone();
-    let crowd = Dataset { node, many, backlog: if asked.is_some() { 64 } else { 3 } };
+    let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;
     let old = crowd.node.status().revision.0 / 2;
     let queue = Client::connect(running.address).await.get("/v1/queues/heavy/messages?limit=1").await;
     let message = queue.json()["items"][0]["id"].as_str().unwrap_or_default().to_owned();
-    let alone = if asked.is_some() {
+    let alone = if requested.is_some() {
         Some(PutLatencies::during(running.address, put_latency::nothing()).await)
     } else {
         None
@@ -280,12 +280,14 @@ async fn beside(family: &str) {
     let mut wrong = Vec::new();
     for url in LOOKS.iter().filter(|(of, ..)| *of == family).flat_map(|(.., urls)| urls.iter()) {
         let message = format!("/v1/queues/heavy/messages/{message}");
-        let asked = url.replace("{old}", &old.to_string()).replace("{message}", &message);
-        let LongestRead { rows, took } = look(&running, &crowd, &asked).await;
+        let requested = url.replace("{old}", &old.to_string()).replace("{message}", &message);
+        let LongestRead { rows, took } = look(&running, &crowd, &requested).await;
         if let Some(alone) = &alone {
-            let beside =
-                PutLatencies::during(running.address, put_latency::looking(running.address, asked.clone()))
-                    .await;
+            let beside = PutLatencies::during(
+                running.address,
+                put_latency::looking(running.address, requested.clone()),
+            )
+            .await;
             println!("{url:60} {rows:>8} rows {took:>9.1?} held · {}", beside.beside(alone));
         }
         if rows > ROWS {

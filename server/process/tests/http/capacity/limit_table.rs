@@ -282,9 +282,9 @@ fn every_published_limit_is_tested() {
     let document = crate::openapi::committed();
     let properties = document["components"]["schemas"]["Limits"]["properties"].as_object().unwrap();
     let published: BTreeSet<&str> = properties.keys().map(String::as_str).collect();
-    let shown: BTreeSet<&str> = ROWS.iter().map(|(name, _)| *name).collect();
-    assert_eq!(shown, published, "the rows beside the limits of the document");
-    assert_eq!(shown.len(), ROWS.len(), "each has one row");
+    let documented: BTreeSet<&str> = ROWS.iter().map(|(name, _)| *name).collect();
+    assert_eq!(documented, published, "the rows beside the limits of the document");
+    assert_eq!(documented.len(), ROWS.len(), "each has one row");
     for (name, row) in ROWS {
         if let Elsewhere(file, words) = row {
             let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(file);
@@ -307,9 +307,9 @@ async fn every_limit_is_enforced_exactly() {
     ] {
         assert!(client.call(method, &path, &[], &body).await.status < 300, "{path}");
     }
-    for (name, shown) in ROWS {
+    for (name, documented) in ROWS {
         let limit = number(name, &limits[name]);
-        let (made, refused, code) = match shown {
+        let (made, refused, code) = match documented {
             Max(made, code) => (made, limit + 1, code),
             Min(made, code) => (made, limit - 1, code),
             Scenario(story) => {
@@ -330,9 +330,13 @@ async fn every_limit_is_enforced_exactly() {
 }
 
 /// Checks that a `too_large` error names the limit as the published list does.
-fn names_the_limit(refusal: &RawResponse, name: &str) {
-    let told = refusal.json();
-    assert_eq!(told["limit"].as_str().map(|limit| format!("{limit}_max")).as_deref(), Some(name), "{told}");
+fn names_the_limit(error_response: &RawResponse, name: &str) {
+    let problem = error_response.json();
+    assert_eq!(
+        problem["limit"].as_str().map(|limit| format!("{limit}_max")).as_deref(),
+        Some(name),
+        "{problem}"
+    );
 }
 
 /// Returns a limit as a number. Durations are in milliseconds.
@@ -353,9 +357,9 @@ async fn sent(
 }
 
 /// Pipelines many requests on one connection and returns their responses in order.
-async fn all(client: &mut Client, asks: impl Iterator<Item = LimitRequest>) -> Vec<RawResponse> {
+async fn all(client: &mut Client, requests: impl Iterator<Item = LimitRequest>) -> Vec<RawResponse> {
     let mut count = 0;
-    for LimitRequest { method, path, body, .. } in asks {
+    for LimitRequest { method, path, body, .. } in requests {
         client.send(&request(method, &path, &[], &body)).await;
         count += 1;
     }

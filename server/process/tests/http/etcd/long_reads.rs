@@ -20,8 +20,8 @@ use crate::support::server::{TestServer, start};
 
 const KEYS: u64 = 4_500;
 
-fn caller(patience: Duration) -> Caller {
-    Caller::new(Principal("test".into()), Instant::now(), Instant::now() + patience)
+fn caller(time_limit: Duration) -> Caller {
+    Caller::new(Principal("test".into()), Instant::now(), Instant::now() + time_limit)
 }
 
 fn all() -> EtcdKeyRange {
@@ -102,12 +102,12 @@ async fn a_read_only_transaction_has_time_and_size_limits() {
 #[tokio::test]
 async fn a_read_that_compaction_always_overtakes_ends() {
     let (running, app) = filled().await;
-    let (mut config, soon) = (Config::default(), Duration::from_millis(200));
-    config.request_timeout = soon.into();
+    let (mut config, short_timeout) = (Config::default(), Duration::from_millis(200));
+    config.request_timeout = short_timeout.into();
     let (hurried, query) = (App::new(running.server.node().clone(), config), RangeQuery::all(all()));
     let (range, _) = disturbed(&app, true, kv::range(&hurried, &caller(PATIENCE), &query, true)).await;
     assert_eq!(range.unwrap_err().code, Code::CommitTimeout);
-    let (read, _) = disturbed(&app, true, kv::transact(&app, caller(soon), counts(1), true)).await;
+    let (read, _) = disturbed(&app, true, kv::transact(&app, caller(short_timeout), counts(1), true)).await;
     assert_eq!(read.unwrap_err().code, Code::CommitTimeout);
 }
 

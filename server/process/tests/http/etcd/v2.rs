@@ -60,9 +60,9 @@ async fn chunked_forms_and_requests_pipelined_behind_a_wait_are_served() {
                Transfer-Encoding: chunked\r\n\r\n9\r\nvalue=a%2\r\n2\r\n0b\r\n0\r\n\r\n";
     other.send(put.as_bytes()).await;
     assert_eq!(other.response(false).await.status, 201);
-    let (told, read) = (client.read_body(head, false).await.json(), client.response(false).await.json());
-    assert_eq!((&told["action"], &told["node"]["value"]), (&json!("set"), &json!("a b")));
-    assert_eq!((&read["action"], &read["node"]), (&json!("get"), &told["node"]));
+    let (notified, read) = (client.read_body(head, false).await.json(), client.response(false).await.json());
+    assert_eq!((&notified["action"], &notified["node"]["value"]), (&json!("set"), &json!("a b")));
+    assert_eq!((&read["action"], &read["node"]), (&json!("get"), &notified["node"]));
 }
 
 #[tokio::test]
@@ -143,9 +143,9 @@ async fn calls_are_counted_and_changes_appear_in_the_event_stream() {
     }
     client.get("/v2/keys/none").await;
     for op in ["set", "compareAndSwap"] {
-        let told = events.next_non_progress().await["events"].clone();
+        let notified = events.next_non_progress().await["events"].clone();
         assert_eq!(
-            (told.as_array().unwrap().len(), &told[0]["op"], &told[0]["name"]),
+            (notified.as_array().unwrap().len(), &notified[0]["op"], &notified[0]["name"]),
             (1, &json!(op), &json!("/d/k"))
         );
     }

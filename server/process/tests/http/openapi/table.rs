@@ -50,8 +50,8 @@ fn endpoint_tables_match_the_routes() {
 
 /// Renders the description of a resource type and its requests.
 fn made(family: &Value) -> String {
-    let says = family["description"].as_str().unwrap();
-    let mut text = format!("{says}\n\n| request | does | takes |\n|---|---|---|\n");
+    let description = family["description"].as_str().unwrap();
+    let mut text = format!("{description}\n\n| request | does | takes |\n|---|---|---|\n");
     for (method, path, operation) in operations() {
         if operation["tags"][0] == family["name"] {
             let does = operation["summary"].as_str().unwrap().trim_end_matches('.');

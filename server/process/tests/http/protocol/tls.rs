@@ -201,7 +201,7 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
                 .await
                 .starts_with("HTTP/1.1 201")
         );
-        for (connector, says) in [
+        for (connector, expected_text) in [
             (client("ann", &[host("other"), host("web.example")]), "\"user:web.example\""),
             (
                 client("x", &[SanType::Rfc822Name("bob@example.org".try_into().unwrap())]),
@@ -216,7 +216,7 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
             (nobody, "HTTP/1.1 401"),
         ] {
             let answer = ask(running.address, &connector, "GET", "/v1/auth/me", b"").await;
-            assert!(answer.contains(says), "{says}: {answer}");
+            assert!(answer.contains(expected_text), "{expected_text}: {answer}");
         }
     }
 }

@@ -45,12 +45,14 @@ async fn requested_progress_is_immediate_and_follows_earlier_changes() {
     assert!(matches!(stream.next(Instant::now()).await, Some(WatchFrame::Synced { .. })));
     for wait in 0..50 {
         // Whoever stops waiting misses nothing.
-        let patience = Duration::from_micros(wait * 10);
-        let soon = stream.next(Instant::now() + Duration::from_mins(1));
-        assert!(tokio::time::timeout(patience, soon).await.is_err());
+        let time_limit = Duration::from_micros(wait * 10);
+        let pending = stream.next(Instant::now() + Duration::from_mins(1));
+        assert!(tokio::time::timeout(time_limit, pending).await.is_err());
         let changed = put(&mut client, "app/color").await;
-        let Some(WatchFrame::Changes(told)) = stream.next(Instant::now()).await else { panic!("a change") };
-        assert_eq!(told.iter().map(|change| change.revision.0).collect::<Vec<_>>(), [changed]);
+        let Some(WatchFrame::Changes(received)) = stream.next(Instant::now()).await else {
+            panic!("a change")
+        };
+        assert_eq!(received.iter().map(|change| change.revision.0).collect::<Vec<_>>(), [changed]);
         let other = put(&mut client, "other").await;
         let Some(WatchFrame::Progress { revision, .. }) = stream.next(Instant::now()).await else {
             panic!("nothing happened")
@@ -69,14 +71,14 @@ async fn a_resumed_stream_sends_the_same_frames() {
     let begin = WatchStart { snapshot: true, ..WatchStart::default() };
     let (at, mut stream) = follow(&running, WatchSnapshotKind::Records, begin).await;
     put(&mut client, "app/000").await;
-    let mut told = Vec::new();
-    while told.len() < 4 {
+    let mut received = Vec::new();
+    while received.len() < 4 {
         let before = stream.position().expect("keys can be told again");
         let first = format!("{:?}", stream.next(Instant::now()).await);
         stream.rewind(before);
         let frame = stream.next(Instant::now()).await.unwrap();
         assert_eq!(format!("{:?}", Some(&frame)), first);
-        told.push(match frame {
+        received.push(match frame {
             WatchFrame::Snapshot { revision, items: SnapshotItems::Records(records), more }
                 if revision == at =>
             {
@@ -86,11 +88,11 @@ async fn a_resumed_stream_sends_the_same_frames() {
             WatchFrame::Synced { .. } => "synced".to_owned(),
             frame => panic!("{frame:?}"),
         });
-        if told.last().is_some_and(|last| last == "synced") {
+        if received.last().is_some_and(|last| last == "synced") {
             break;
         }
     }
-    assert_eq!(told, ["256 true", "44 false", "1", "synced"]);
+    assert_eq!(received, ["256 true", "44 false", "1", "synced"]);
 }
 
 #[tokio::test]

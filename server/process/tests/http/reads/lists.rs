@@ -61,7 +61,7 @@ async fn locks_and_sessions_page_at_one_revision_while_they_change() {
         // Between the pages a hold ends, the next in line gets it, and objects appear before and behind.
         let path = format!("/v1/{family}?limit=3");
         let shift = if family == "locks" { 0 } else { 5 };
-        let shown = pages(&mut client, &path, &mut |n| {
+        let listed = pages(&mut client, &path, &mut |n| {
             let i = usize::try_from(n).unwrap() - 1 + shift;
             if i >= 5 + shift {
                 return Vec::new();
@@ -73,14 +73,14 @@ async fn locks_and_sessions_page_at_one_revision_while_they_change() {
             ]
         })
         .await;
-        assert_eq!(shown[0]["revision"], revision);
-        assert!(shown.len() > 3);
-        assert_eq!(timeless(items(&shown)), timeless(whole["items"].as_array().unwrap().clone()));
+        assert_eq!(listed[0]["revision"], revision);
+        assert!(listed.len() > 3);
+        assert_eq!(timeless(items(&listed)), timeless(whole["items"].as_array().unwrap().clone()));
         // The same list, asked for by its revision; and the present is another.
         let past = client.get(&format!("/v1/{family}?limit=1000&revision={revision}")).await.json();
-        assert_eq!(timeless(items(&[past])), timeless(items(&shown)));
+        assert_eq!(timeless(items(&[past])), timeless(items(&listed)));
         let now = client.get(&format!("/v1/{family}?limit=1000")).await.json();
-        assert_ne!(timeless(items(&[now])), timeless(items(&shown)));
+        assert_ne!(timeless(items(&[now])), timeless(items(&listed)));
     }
 }
 

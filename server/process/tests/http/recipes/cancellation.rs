@@ -60,12 +60,12 @@ type PendingReceive = Pin<Box<dyn Future<Output = Result<usize, ApiError>> + std
 async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) -> PendingReceive {
     let open = private();
     let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));
-    let patience = WaitOptions { attach, private, wait: Some(TTL), keep: false };
+    let wait_options = WaitOptions { attach, private, wait: Some(TTL), keep: false };
     let terms =
         QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: false, node: None };
-    let soon = receive(app, caller(app, key), patience, queue.into(), terms, acks).await.unwrap();
+    let deferred = receive(app, caller(app, key), wait_options, queue.into(), terms, acks).await.unwrap();
     let count = |done: AppReply<QueueReceived>| done.outcome.delivered.messages.len();
-    match soon.map(count) {
+    match deferred.map(count) {
         Deferred::Ready(count) => Box::pin(async move { Ok(count) }),
         Deferred::Pending(answer) => answer,
     }
@@ -122,7 +122,7 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
         let held = client.post(&format!("{path}/acquire?ttl=1m"), b"").await.json();
         let open = private();
         let (private, attach) = (Some((open.id, TTL)), Attach::Private(open));
-        let patience = WaitOptions { attach: attach.clone(), private, wait: Some(TTL), keep: false };
+        let wait_options = WaitOptions { attach: attach.clone(), private, wait: Some(TTL), keep: false };
         let claim = LockClaim(lock::Acquire {
             lock: format!("door{count}").into(),
             mode: lock::Mode::Exclusive,
@@ -133,7 +133,7 @@ async fn a_canceled_acquire_does_not_hold_the_lock() {
             reentrant: false,
             convert: false,
         });
-        let Deferred::Pending(mut answer) = app.claim(caller(&app, None), patience, claim).await.unwrap()
+        let Deferred::Pending(mut answer) = app.claim(caller(&app, None), wait_options, claim).await.unwrap()
         else {
             panic!("another has it")
         };
@@ -202,6 +202,7 @@ async fn an_item_released_between_reads_is_reported() {
     let HoldItemResult::Held(mut stream) = answer.outcome else { panic!("it lives with the stream") };
     assert!(matches!(stream.next().await.as_deref(), Some([HoldStreamFrame::Acquired { .. }])));
     assert_eq!(client.post("/v1/queues/parts/messages", b"another").await.status, 201);
-    let told = tokio::time::timeout(Duration::from_secs(10), stream.next()).await.expect("it is released");
-    assert!(matches!(told.as_deref(), Some([HoldStreamFrame::Resource(released)]) if released.size == 2));
+    let received =
+        tokio::time::timeout(Duration::from_secs(10), stream.next()).await.expect("it is released");
+    assert!(matches!(received.as_deref(), Some([HoldStreamFrame::Resource(released)]) if released.size == 2));
 }

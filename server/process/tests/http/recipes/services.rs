@@ -44,14 +44,14 @@ async fn a_canceled_pick_leaves_no_stale_pool() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let (app, filter) = (App::new(running.server.node().clone(), Config::default()), Filter::default());
-    let wish = PickRequest {
+    let pick_request = PickRequest {
         strategy: Strategy::Random,
         key: "".into(),
         zone: None,
         count: 1,
         exclude: BTreeSet::new(),
     };
-    let pick = || service::pick(&app, "web", &filter, wish.clone(), None);
+    let pick = || service::pick(&app, "web", &filter, pick_request.clone(), None);
     for port in 1..=20 {
         let instance = format!(r#"{{"address":"10.0.0.7","port":{port}}}"#);
         client.put("/v1/services/web/instances/a", instance.as_bytes()).await;
@@ -73,8 +73,8 @@ async fn instance_addresses_must_be_connectable() {
         ("10.0.0.255 127.0.0.1 ::1 web web.1 my_web.example. 10.0.0.1.example 482915730664", true),
     ] {
         for address in addresses.split(' ') {
-            let said = format!(r#"{{"address":"{address}"}}"#);
-            let answer = client.post("/v1/services/web/instances", said.as_bytes()).await;
+            let payload = format!(r#"{{"address":"{address}"}}"#);
+            let answer = client.post("/v1/services/web/instances", payload.as_bytes()).await;
             assert_eq!(answer.status, if is_taken { 201 } else { 400 }, "{address}");
         }
     }

@@ -16,7 +16,7 @@ async fn a_list_reports_each_subscriptions_lag() {
         let body = format!(r#"{{"filter":"{filter}"}}"#);
         client.put(&format!("/v1/topics/t/subscriptions/s{number}"), body.as_bytes()).await;
     }
-    let lag = |shown: &serde_json::Value| shown["lag"].as_u64().unwrap();
+    let lag = |info: &serde_json::Value| info["lag"].as_u64().unwrap();
     let expected = |number: u64| if number.is_multiple_of(2) { (7 - number) * 300 } else { 0 };
     let first = client.get("/v1/topics/t/subscriptions?limit=3").await.json();
     // What is published between two pages is on none of them.

@@ -172,11 +172,11 @@ async fn a_disconnected_receiver_consumes_nothing() {
         running.until_parked(1).await;
         drop(leaves);
     }
-    let mut stays = Client::connect(running.address).await;
-    stays.send(&crate::support::client::request("POST", path, &[], b"")).await;
+    let mut surviving = Client::connect(running.address).await;
+    surviving.send(&crate::support::client::request("POST", path, &[], b"")).await;
     running.until_parked(1).await;
     client.post("/v1/topics/t/messages", b"one").await;
-    let got = stays.response(false).await.json();
+    let got = surviving.response(false).await.json();
     assert_eq!((&got["items"][0]["value"], &got["items"][0]["deliveries"]), (&"one".into(), &1.into()));
 }
 

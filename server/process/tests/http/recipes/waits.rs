@@ -210,10 +210,10 @@ async fn instance_waiters_return_once_instances_exist() {
         waiting.push(one);
     }
     running.until_parked(300).await;
-    let said = br#"{"address":"10.0.0.1","port":80,"tags":["fast"]}"#;
+    let payload = br#"{"address":"10.0.0.1","port":80,"tags":["fast"]}"#;
     for id in ["one", "two"] {
         let path = format!("/v1/services/api/instances/{id}?permanent=true");
-        assert_eq!(client.put(&path, said).await.status, 201);
+        assert_eq!(client.put(&path, payload).await.status, 201);
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
     for mut one in waiting {
@@ -273,13 +273,14 @@ async fn a_single_lock_retry_does_not_keep_a_multi_lock_claim_waiting() {
 /// Starts a wait for the lock `door` that advances only when it is polled.
 async fn at_the_door(
     app: &App,
-    patience: WaitOptions,
+    wait_options: WaitOptions,
 ) -> impl Future<Output = Result<AppReply<ClaimResult<lock::LockClaim>>, ApiError>> + Unpin {
     let caller = Caller::new(Principal("anonymous".into()), Instant::now().into(), app.deadline());
     let (lock, mode, owner, meta) = ("door".into(), Mode::Exclusive, "".into(), "".into());
-    let attach = patience.attach.clone();
+    let attach = wait_options.attach.clone();
     let acquire = Acquire { lock, mode, attach, owner, meta, wait: true, reentrant: false, convert: false };
-    let Ok(Deferred::Pending(answer)) = app.claim(caller, patience, lock::LockClaim(acquire)).await else {
+    let Ok(Deferred::Pending(answer)) = app.claim(caller, wait_options, lock::LockClaim(acquire)).await
+    else {
         panic!("it has to wait")
     };
     answer
@@ -318,8 +319,8 @@ async fn a_grant_reported_during_shutdown_is_kept() {
 
     let (app, minute) = (App::new(running.server.node().clone(), Config::default()), "1m".parse().unwrap());
     let (attach, private) = session::private(Epoch::FIRST, minute);
-    let patience = WaitOptions { attach, private: Some(private), wait: Some(minute), keep: false };
-    let mut answer = at_the_door(&app, patience).await;
+    let wait_options = WaitOptions { attach, private: Some(private), wait: Some(minute), keep: false };
+    let mut answer = at_the_door(&app, wait_options).await;
     assert!(futures::poll!(&mut answer).is_pending());
 
     client.post(&format!("/v1/locks/door/release?session={}", held["session"].as_str().unwrap()), b"").await;

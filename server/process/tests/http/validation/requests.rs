@@ -56,7 +56,7 @@ async fn a_wrong_value_error_names_the_expected_type() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let long = "é".repeat(500_000);
-    for (body, said) in [
+    for (body, expected_text) in [
         (
             json!({"barrier":{"finalizer":"x"}}),
             r#"finalizer: expected an object, such as {"value":"reduce"}"#,
@@ -71,8 +71,8 @@ async fn a_wrong_value_error_names_the_expected_type() {
         (json!({&long:1}), "max_length"),
     ] {
         let answer = client.put("/v1/queues/q", body.to_string().as_bytes()).await;
-        assert!(answer.body.len() < 2000, "{said}");
-        assert!(answer.json()["detail"].as_str().unwrap().contains(said), "{}", answer.text());
+        assert!(answer.body.len() < 2000, "{expected_text}");
+        assert!(answer.json()["detail"].as_str().unwrap().contains(expected_text), "{}", answer.text());
     }
 }
 

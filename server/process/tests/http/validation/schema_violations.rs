@@ -83,10 +83,10 @@ fn fits(schema: &Value, validator: &Validator, text: &str) -> bool {
     validator.is_valid(&value)
 }
 
-async fn asked(address: SocketAddr, method: &str, asked: &Example) -> RawResponse {
-    let headers: Vec<_> = asked.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
+async fn asked(address: SocketAddr, method: &str, original_request: &Example) -> RawResponse {
+    let headers: Vec<_> = original_request.headers.iter().map(|(n, v)| (n.as_str(), v.as_str())).collect();
     let mut client = Client::connect(address).await;
-    client.send(&request(method, &asked.target, &headers, asked.body.as_bytes())).await;
+    client.send(&request(method, &original_request.target, &headers, original_request.body.as_bytes())).await;
     let head = client.head().await.expect("an answer");
     if head.status < 300 {
         RawResponse { body: Vec::new(), ..head }
@@ -123,8 +123,8 @@ async fn invalid_parameters_are_named_and_change_nothing() {
     );
     let (mut wrong, mut sent) = (String::new(), 0);
     for check in checks.collect::<Vec<_>>() {
-        let (said, requests) = check.await.expect("no panic");
-        wrong.push_str(&said);
+        let (violations, requests) = check.await.expect("no panic");
+        wrong.push_str(&violations);
         sent += requests;
     }
     let after = running.server.node().read(|store| (store.revision(), store.hash()));
@@ -147,8 +147,9 @@ async fn wrong_parameters(
     for param in params.iter().filter(|param| param["in"] == "query") {
         let name = param["name"].as_str().expect("a name");
         for raw in wrong_values(&param["schema"]) {
-            let asked = example(path, operation, None, "", SESSION);
-            let (head, given) = asked.target.split_once('?').unwrap_or((&asked.target, ""));
+            let original_request = example(path, operation, None, "", SESSION);
+            let (head, given) =
+                original_request.target.split_once('?').unwrap_or((&original_request.target, ""));
             let with = param["x-with"].as_str().unwrap_or_default();
             // What else is needed; an example of the parameter itself makes room for the wrong value.
             let others = given.split('&').chain([needs, with]);
@@ -160,7 +161,8 @@ async fn wrong_parameters(
             pairs.dedup_by_key(|pair| pair.split('=').next());
             let wrong_pair = format!("{name}={raw}");
             pairs.push(&wrong_pair);
-            let request = Example { target: format!("{head}?{}", pairs.join("&")), ..asked.clone() };
+            let request =
+                Example { target: format!("{head}?{}", pairs.join("&")), ..original_request.clone() };
             refused(address, method, &request, name, &mut wrong).await;
             sent += 1;
         }

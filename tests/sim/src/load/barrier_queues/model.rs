@@ -58,15 +58,19 @@ pub struct Model {
 }
 
 impl Model {
-    pub fn replay(scene: &LoadContext, queue: Queue, barrier: BarrierQueueConfig) -> Result<Self, Violation> {
+    pub fn replay(
+        load_context: &LoadContext,
+        queue: Queue,
+        barrier: BarrierQueueConfig,
+    ) -> Result<Self, Violation> {
         let mut model = Self { barrier, number: 1, ..Self::default() };
-        for entry in &scene.ledger().entries {
+        for entry in &load_context.ledger().entries {
             model
                 .gather(entry)
                 .and_then(|()| model.work(queue, entry))
                 .map_err(|violation| violation.during(entry))?;
         }
-        model.released.keys().for_each(|_| scene.count("barrier queues: released"));
+        model.released.keys().for_each(|_| load_context.count("barrier queues: released"));
         Ok(model)
     }
 
@@ -121,12 +125,12 @@ impl Model {
     fn arrive(&mut self, message: Message, sent: Sent) -> Verdict {
         let known = self.items.iter_mut().find(|it| message.item.is_some() && it.sent.item == message.item);
         let expected = (Some(self.number), known.as_ref().map(|it| it.id));
-        let told = (sent.generation, sent.duplicate.then_some(sent.id));
+        let reported = (sent.generation, sent.duplicate.then_some(sent.id));
         ensure!(
-            told == expected,
+            reported == expected,
             "B1",
             NAME,
-            "the send of {:?} reported (generation, duplicate of) {told:?}, expected {expected:?}",
+            "the send of {:?} reported (generation, duplicate of) {reported:?}, expected {expected:?}",
             message.value
         );
         match known {
@@ -215,9 +219,9 @@ impl Model {
         let items = &self.released[&generation];
         let item = (0..).zip(items).find(|(_, it)| it.id == *id && it.sent.value == *value);
         let expected = (role, generation, item.map(|(ordinal, _)| ordinal), items.len() as u64);
-        let told = place.as_ref().map(|it| (it.role, it.generation, it.ordinal, it.size));
+        let reported = place.as_ref().map(|it| (it.role, it.generation, it.ordinal, it.size));
         ensure!(
-            told == Some(expected),
+            reported == Some(expected),
             "B2",
             NAME,
             "{value:?} was delivered as {place:?}, expected {expected:?}"

@@ -46,7 +46,7 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
         let (wish, manner) = (kind.wish(client), RequestOptions::draw(client, session, K::HAS_WAIT_QUEUE));
         let has_askers =
             scene.ledger().entries.last().is_some_and(|entry| entry.level >= FeatureLevel::CLAIM_TRACKING);
-        let mut visit = Self {
+        let mut claim_attempt = Self {
             wish,
             manner,
             has_requesters: has_askers,
@@ -54,22 +54,22 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
             let_go: Time::MAX,
             released: None,
         };
-        let (Some(proof), _connection) = visit.ask(kind, client).await else { return visit };
+        let (Some(proof), _connection) = claim_attempt.ask(kind, client).await else { return claim_attempt };
         if proof.token.is_some() {
-            kind.work(client, &visit.wish, proof).await;
+            kind.work(client, &claim_attempt.wish, proof).await;
         }
-        let leaves_it_to_the_node = proof.token.is_none() || visit.manner.ends_on_disconnect();
+        let leaves_it_to_the_node = proof.token.is_none() || claim_attempt.manner.ends_on_disconnect();
         let vanishes = rng.chance(if leaves_it_to_the_node { 0.5 } else { 0.04 });
         if !vanishes || session.is_some() {
-            visit.let_go = trace::now();
+            claim_attempt.let_go = trace::now();
         }
         if vanishes {
             client.trace(kind.rules().subject, format_args!("abandons {proof}"));
         } else {
-            kind.give_back(client, &visit.wish, proof).await;
-            visit.released = Some(trace::now());
+            kind.give_back(client, &claim_attempt.wish, proof).await;
+            claim_attempt.released = Some(trace::now());
         }
-        visit
+        claim_attempt
     }
 
     /// Repeats the request until the client stops. Returns what it knows of its claim, and the connection of the grant.
@@ -110,9 +110,9 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
         let session = self.manner.session.unwrap_or_else(|| SessionId(client.rng.any() >> 1));
         let request = Rc::new(Request::new(session));
         self.requests.push(request.clone());
-        let (wish, manner, served) = (self.wish.clone(), self.manner.clone(), request.clone());
+        let (spec, manner, served) = (self.wish.clone(), self.manner.clone(), request.clone());
         let serve = async move |app, caller, out| {
-            let end = K::serve(wish, ServedRequest::new(app, caller, manner, served.clone(), out)).await;
+            let end = K::serve(spec, ServedRequest::new(app, caller, manner, served.clone(), out)).await;
             served.end.get_or_init(|| (trace::now(), end)).1.clone()
         };
         let Self { wish: ClaimSpec { names, id, terms }, manner, .. } = self;
@@ -126,9 +126,9 @@ impl<T: Clone + std::fmt::Debug + 'static> ClaimAttempt<T> {
 
 impl<T> ClaimAttempt<T> {
     /// Whether this attempt requested the logged claim's resource in the same session. Other attempts may match too.
-    pub fn means(&self, stay: &LoggedClaim) -> bool {
-        self.requests.iter().any(|request| request.session == stay.session)
-            && self.wish.names.contains(&&*stay.name)
-            && self.wish.id == stay.id
+    pub fn means(&self, logged_claim: &LoggedClaim) -> bool {
+        self.requests.iter().any(|request| request.session == logged_claim.session)
+            && self.wish.names.contains(&&*logged_claim.name)
+            && self.wish.id == logged_claim.id
     }
 }

@@ -33,31 +33,34 @@ pub struct ClaimRules {
 pub fn check_guarantees<T>(
     scene: &LoadContext,
     rules: &ClaimRules,
-    visits: &[ClaimAttempt<T>],
-    stays: &[LoggedClaim],
+    claim_attempts: &[ClaimAttempt<T>],
+    logged_claims: &[LoggedClaim],
 ) -> Verdict {
-    let mut wanted = vec![Time::ZERO; stays.len()];
-    for visit in visits {
+    let mut wanted = vec![Time::ZERO; logged_claims.len()];
+    for visit in claim_attempts {
         let (places, own): (Vec<_>, Vec<_>) =
-            stays.iter().enumerate().filter(|(_, it)| visit.means(it)).unzip();
+            logged_claims.iter().enumerate().filter(|(_, it)| visit.means(it)).unzip();
         for request in &visit.requests {
             let case = Case { scene, rules, visit, request, stays: &own };
             request.heard().iter().try_for_each(|word| case.is_true(word))?;
             case.is_prompt()?;
             case.is_rightly_refused()?;
             let until = case.wants_until();
-            for &at in places.iter().filter(|at| request.sent <= stays[**at].end()) {
-                let until = if is_left_to_run_out(visit, &stays[at], &own) { Time::MAX } else { until };
+            for &at in places.iter().filter(|at| request.sent <= logged_claims[**at].end()) {
+                let until =
+                    if is_left_to_run_out(visit, &logged_claims[at], &own) { Time::MAX } else { until };
                 wanted[at] = until.max(wanted[at]);
             }
         }
     }
-    for (stay, wanted) in stays.iter().zip(wanted).filter(|(stay, _)| !stay.is_transferred) {
+    for (logged_claim, wanted) in
+        logged_claims.iter().zip(wanted).filter(|(logged_claim, _)| !logged_claim.is_transferred)
+    {
         ensure!(
-            stay.end() <= wanted,
+            logged_claim.end() <= wanted,
             "A1",
             rules.subject,
-            "{stay} still existed after {wanted:?}, when no client wanted it"
+            "{logged_claim} still existed after {wanted:?}, when no client wanted it"
         );
     }
     Ok(())
@@ -65,12 +68,21 @@ pub fn check_guarantees<T>(
 
 /// Whether one of several locks was broken and a retry continued in a new private session. The other locks stay until
 /// their ttl ends: no node can know that the client missed their grant, and its release names the new session.
-fn is_left_to_run_out<T>(visit: &ClaimAttempt<T>, stay: &LoggedClaim, own: &[&LoggedClaim]) -> bool {
-    let last =
-        visit.requests.iter().rev().find_map(|request| request.heard().last().map(|word| word.session));
-    stay.granted.is_some()
-        && last.is_some_and(|session| session != stay.session)
-        && own.iter().any(|other| other.was_taken && other.session == stay.session && other.name != stay.name)
+fn is_left_to_run_out<T>(
+    claim_attempt: &ClaimAttempt<T>,
+    logged_claim: &LoggedClaim,
+    own: &[&LoggedClaim],
+) -> bool {
+    let last = claim_attempt
+        .requests
+        .iter()
+        .rev()
+        .find_map(|request| request.heard().last().map(|word| word.session));
+    logged_claim.granted.is_some()
+        && last.is_some_and(|session| session != logged_claim.session)
+        && own.iter().any(|other| {
+            other.was_taken && other.session == logged_claim.session && other.name != logged_claim.name
+        })
 }
 
 /// One request and the logged claims that it may correspond to.
@@ -87,9 +99,9 @@ impl<T> Case<'_, T> {
     /// on it.
     fn is_true(&self, word: &ClaimReport) -> Verdict {
         let Self { rules: ClaimRules { subject, lasts, told, sure, .. }, visit, request, .. } = self;
-        let has_begun = |stay: &LoggedClaim| {
-            let since = if word.token.is_some() { stay.granted } else { Some(stay.came) };
-            stay.session == word.session && since.is_some_and(|since| since.at <= word.at)
+        let has_begun = |logged_claim: &LoggedClaim| {
+            let since = if word.token.is_some() { logged_claim.granted } else { Some(logged_claim.came) };
+            logged_claim.session == word.session && since.is_some_and(|since| since.at <= word.at)
         };
         // Once the node has closed this connection, another connection may be the last one and end the session.
         let sent_away = request.end.get().filter(|_| visit.requests.len() > 1).map_or(Time::MAX, |end| end.0);
@@ -97,30 +109,42 @@ impl<T> Case<'_, T> {
         let hung_up = if visit.manner.ends_on_disconnect() { closed } else { Time::MAX };
         let relied = word.until.min(visit.let_go).min(hung_up);
         for name in visit.wish.names {
-            let mut stays = self.stays.iter().filter(|stay| stay.name == *name && has_begun(stay));
-            let stay = stays.clone().rfind(|stay| word.token.is_none_or(|token| token == stay.token));
+            let mut logged_claims = self
+                .stays
+                .iter()
+                .filter(|logged_claim| logged_claim.name == *name && has_begun(logged_claim));
+            let logged_claim = logged_claims
+                .clone()
+                .rfind(|logged_claim| word.token.is_none_or(|token| token == logged_claim.token));
             // Locks that the session had taken one by one keep their own tokens.
-            let stay = if *name == visit.wish.names[0] {
-                stay
+            let logged_claim = if *name == visit.wish.names[0] {
+                logged_claim
             } else {
-                stay.filter(|stay| request.sent <= stay.end()).or(stays.next_back())
+                logged_claim
+                    .filter(|logged_claim| request.sent <= logged_claim.end())
+                    .or(logged_claims.next_back())
             };
-            let stay = stay.ok_or_else(|| {
+            let logged_claim = logged_claim.ok_or_else(|| {
                 Violation::new(told, subject, format!("the report {word:?} is not in the log"))
             })?;
-            let Some(end) = stay.ended.filter(|_| *lasts) else { continue };
-            ensure!(request.sent <= end.at, told, subject, "{word:?} was reported after {stay} had ended");
+            let Some(end) = logged_claim.ended.filter(|_| *lasts) else { continue };
+            ensure!(
+                request.sent <= end.at,
+                told,
+                subject,
+                "{word:?} was reported after {logged_claim} had ended"
+            );
             // Without requester tracking, closing one connection ends a claim held by another. Without a name, a late
             // request for the session's previous claim may withdraw this one.
             let is_safe = visit.has_requesters || visit.requests.len() == 1;
             let is_its_own = if word.token.is_some() { is_safe } else { visit.manner.is_named() };
             let has_expired = end.command.as_ref().is_some_and(|it| matches!(it.action, Action::Expire(_)));
-            if word.at < relied && !stay.was_taken && (is_its_own || has_expired) {
+            if word.at < relied && !logged_claim.was_taken && (is_its_own || has_expired) {
                 ensure!(
                     relied <= end.at,
                     sure,
                     subject,
-                    "{stay} ended before {relied:?}, while its client relied on {word:?}"
+                    "{logged_claim} ended before {relied:?}, while its client relied on {word:?}"
                 );
             }
         }
@@ -135,22 +159,22 @@ impl<T> Case<'_, T> {
     fn is_prompt(&self) -> Verdict {
         let Self { scene, rules: ClaimRules { subject, lasts, prompt, .. }, request, .. } = self;
         let waited = request.reports.borrow().first().map_or(Time::MAX, |it| it.at).min(request.closed.get());
-        for stay in self.stays {
-            let Some(grant) = stay.granted.filter(|grant| request.sent <= grant.at) else { continue };
+        for logged_claim in self.stays {
+            let Some(grant) = logged_claim.granted.filter(|grant| request.sent <= grant.at) else { continue };
             let due = grant.at + PROMPT;
             // A retry without a key or a name that arrives after the barrier has tripped counts as a new arrival.
             let came_anew = self.visit.manner.key.is_none()
                 && !self.visit.manner.is_named()
                 && self.stays.iter().any(|next| {
-                    next.came.at >= grant.at && next.came.at <= due && !std::ptr::eq(*next, *stay)
+                    next.came.at >= grant.at && next.came.at <= due && !std::ptr::eq(*next, *logged_claim)
                 });
-            let is_its_turn = if *lasts { due < stay.end() } else { !came_anew };
+            let is_its_turn = if *lasts { due < logged_claim.end() } else { !came_anew };
             if scene.was_quiet(request.sent, due) && is_its_turn {
                 ensure!(
                     waited <= due,
                     prompt,
                     subject,
-                    "the waiter for {stay} was not notified until {waited:?}"
+                    "the waiter for {logged_claim} was not notified until {waited:?}"
                 );
             }
         }
@@ -159,8 +183,8 @@ impl<T> Case<'_, T> {
 
     /// Checks that a session reported as ended has ended, because its client gives up everything attached to it.
     fn is_rightly_refused(&self) -> Verdict {
-        let refusal = self.request.rejection().filter(|(_, fault)| fault.code == Code::SessionExpired);
-        let Some((id, (at, _))) = self.visit.manner.session.zip(refusal) else { return Ok(()) };
+        let rejection = self.request.rejection().filter(|(_, fault)| fault.code == Code::SessionExpired);
+        let Some((id, (at, _))) = self.visit.manner.session.zip(rejection) else { return Ok(()) };
         let (ledger, key) = (self.scene.ledger(), session::key(id));
         let mut events = ledger.changes().take_while(|(it, _)| it.at <= at).flat_map(|(_, it)| &it.events);
         let has_ended = events.any(|event| event.key == key && event.record.is_none());

@@ -26,38 +26,45 @@ pub struct LoggedClaim<'a> {
 
 /// The claims on all resources whose names start with `prefix`, in arrival order.
 pub fn logged_claims<'a>(ledger: &'a Ledger, prefix: &str) -> Vec<LoggedClaim<'a>> {
-    let mut stays: Vec<LoggedClaim> = Vec::new();
+    let mut logged_claims: Vec<LoggedClaim> = Vec::new();
     for (entry, change) in ledger.changes() {
         // Process deletions first: a grant deletes the waiter and writes the holder, and the claim continues.
         let (gone, written): (Vec<_>, Vec<_>) =
             change.events.iter().partition(|event| event.record.is_none());
         for event in gone.into_iter().chain(written) {
-            let Some(told) = describe(event).filter(|told| told.name.starts_with(prefix)) else { continue };
-            let EventDescription { name, item: id, op, token, .. } = told;
-            let find = |stays: &[LoggedClaim], session| {
-                let is_open =
-                    |stay: &LoggedClaim| stay.ended.is_none_or(|end| end.revision == entry.revision);
-                stays
+            let Some(described) = describe(event).filter(|described| described.name.starts_with(prefix))
+            else {
+                continue;
+            };
+            let EventDescription { name, item: id, op, token, .. } = described;
+            let find = |logged_claims: &[LoggedClaim], session| {
+                let is_open = |logged_claim: &LoggedClaim| {
+                    logged_claim.ended.is_none_or(|end| end.revision == entry.revision)
+                };
+                logged_claims
                     .iter()
                     .rposition(|it| (it.session, &it.name, &it.id) == (session, &name, &id) && is_open(it))
             };
             let [before, after] = [&event.previous, &event.record].map(|record| record.as_ref()?.session);
-            if let Some(at) = before.filter(|_| before != after).and_then(|session| find(&stays, session)) {
-                stays[at].ended = Some(entry);
-                stays[at].was_taken = event.cause == Cause::Broken || after.is_some();
+            if let Some(at) =
+                before.filter(|_| before != after).and_then(|session| find(&logged_claims, session))
+            {
+                logged_claims[at].ended = Some(entry);
+                logged_claims[at].was_taken = event.cause == Cause::Broken || after.is_some();
             }
             let Some(session) = after else { continue };
-            let at = find(&stays, session).unwrap_or_else(|| {
-                stays.push(LoggedClaim::new(name, id, session, entry));
-                stays.len() - 1
+            let at = find(&logged_claims, session).unwrap_or_else(|| {
+                logged_claims.push(LoggedClaim::new(name, id, session, entry));
+                logged_claims.len() - 1
             });
-            stays[at].ended = None;
-            if op != "waiting" && stays[at].granted.is_none() {
-                (stays[at].granted, stays[at].token) = (Some(entry), token.unwrap_or_default());
+            logged_claims[at].ended = None;
+            if op != "waiting" && logged_claims[at].granted.is_none() {
+                (logged_claims[at].granted, logged_claims[at].token) =
+                    (Some(entry), token.unwrap_or_default());
             }
         }
     }
-    stays
+    logged_claims
 }
 
 impl<'a> LoggedClaim<'a> {

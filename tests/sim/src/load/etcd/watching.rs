@@ -21,13 +21,14 @@ struct WatchProgress {
     after: Revision,
 }
 
-pub async fn watch(scene: &LoadContext, client: &Client) -> Verdict {
+pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
     let rng = &client.rng;
     let mut known = [all(), EtcdKeyRange::One(FOLDER.any_key(rng))]
         .map(|keys| WatchProgress { keys, after: Revision(0) });
-    while scene.is_running() {
+    while load_context.is_running() {
         rng.sleep_millis(0..=1500).await;
-        let (asks, together, pause) = (rng.millis(20..=500), rng.pick(&[0, 1 << 20]), rng.millis(0..=30));
+        let (progress_interval, together, pause) =
+            (rng.millis(20..=500), rng.pick(&[0, 1 << 20]), rng.millis(0..=30));
         let wanted = known.each_ref().map(|WatchProgress { keys, after }| WatcherOptions {
             from: Some(after.next()),
             progress: true,
@@ -39,12 +40,12 @@ pub async fn watch(scene: &LoadContext, client: &Client) -> Verdict {
             for (id, wanted) in (0..).zip(wanted) {
                 watches.add(&caller, id, wanted).await?;
             }
-            let mut asks = interval(asks);
-            asks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+            let mut progress_interval = interval(progress_interval);
+            progress_interval.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
             loop {
                 tokio::select! {
                     biased;
-                    _ = asks.tick() => watches.request_progress(),
+                    _ = progress_interval.tick() => watches.request_progress(),
                     told = watches.next() => out.respond(told?),
                 }
                 tokio::time::sleep(pause).await;
@@ -53,7 +54,7 @@ pub async fn watch(scene: &LoadContext, client: &Client) -> Verdict {
         let (mut stream, mut ended) = (client.stream(SUBJECT, "watch", request), [false; 2]);
         let follow = async {
             while let Some(Ok(told)) = stream.next().await {
-                check_response(scene, &mut known, &mut ended, &told)?;
+                check_response(load_context, &mut known, &mut ended, &told)?;
             }
             Ok(())
         };
@@ -63,7 +64,7 @@ pub async fn watch(scene: &LoadContext, client: &Client) -> Verdict {
 }
 
 fn check_response(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     known: &mut [WatchProgress; 2],
     ended: &mut [bool; 2],
     told: &EtcdWatchUpdate,
@@ -71,16 +72,16 @@ fn check_response(
     let place = |id: i64| usize::try_from(id).expect("0 or 1");
     match told {
         EtcdWatchUpdate::Events { id, events, revision } => {
-            scene.count("etcd: events");
-            known[place(*id)].is_told(scene, "W1", events, *revision)
+            load_context.count("etcd: events");
+            known[place(*id)].is_told(load_context, "W1", events, *revision)
         }
         EtcdWatchUpdate::Progress { id, revision } => {
-            scene.count("etcd: progress");
+            load_context.count("etcd: progress");
             let mut meant = (0..2).filter(|at| !ended[*at] && id.is_none_or(|id| place(id) == *at));
-            meant.try_for_each(|at| known[at].is_told(scene, "W6", &[], *revision))
+            meant.try_for_each(|at| known[at].is_told(load_context, "W6", &[], *revision))
         }
         EtcdWatchUpdate::Compacted { id, oldest } => {
-            let (ledger, watch) = (scene.ledger(), &mut known[place(*id)]);
+            let (ledger, watch) = (load_context.ledger(), &mut known[place(*id)]);
             let floors = ledger.entries.iter().filter_map(|entry| match entry.command.as_ref()?.action {
                 Action::Etcd(EtcdCommand::Compact(floor)) if entry.reply.result.is_ok() => Some(floor),
                 _ => None,
@@ -94,7 +95,7 @@ fn check_response(
                 "a watch at revision {after} received {told:?}, but history starts at {real}"
             );
             (watch.after, ended[place(*id)]) = (Revision(oldest.0 - 1), true);
-            scene.count("etcd: watches canceled by compaction");
+            load_context.count("etcd: watches canceled by compaction");
             Ok(())
         }
     }
@@ -103,12 +104,12 @@ fn check_response(
 impl WatchProgress {
     fn is_told(
         &mut self,
-        scene: &LoadContext,
+        load_context: &LoadContext,
         rule: &'static str,
         events: &[(Revision, Event)],
         upto: Revision,
     ) -> Verdict {
-        let (ledger, selection, after) = (scene.ledger(), self.keys.selection(), self.after);
+        let (ledger, selection, after) = (load_context.ledger(), self.keys.selection(), self.after);
         let changes = ledger.touching(&selection, after).map(|(_, change)| change);
         let real: Vec<_> = (changes.take_while(|change| change.revision <= upto))
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))

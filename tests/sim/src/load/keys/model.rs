@@ -11,17 +11,17 @@ use super::Folder;
 use crate::load_context::LoadContext;
 use crate::verdict::{Verdict, ensure};
 
-pub fn check(scene: &LoadContext, folder: Folder) -> Verdict {
+pub fn check(load_context: &LoadContext, folder: Folder) -> Verdict {
     let (mut keys, ours) = (BTreeMap::new(), folder.all().selection());
-    for entry in &scene.ledger().entries {
+    for entry in &load_context.ledger().entries {
         let events = entry.change.iter().flat_map(|change| &change.events);
         let events: BTreeMap<_, _> = events
             .filter(|event| ours.matches(event))
             .map(|event| (&event.key, (event.previous.as_deref(), event.record.as_deref())))
             .collect();
-        let asked =
+        let requested =
             entry.command.as_ref().filter(|it| it.principal.0.starts_with(folder.0) && !entry.reply.replayed);
-        let Some(command) = asked else {
+        let Some(command) = requested else {
             ensure!(events.is_empty(), "C1", folder.0, "keys changed without a client's write in {entry:?}");
             continue;
         };
@@ -35,7 +35,7 @@ pub fn check(scene: &LoadContext, folder: Folder) -> Verdict {
             "the model expects the reply {answer:?} for {entry:?}"
         );
         if answer.is_err() {
-            scene.count("keys: rejected by a precondition");
+            load_context.count("keys: rejected by a precondition");
             draft.keys.clone_from(&keys);
         }
         let all: BTreeSet<_> = keys.keys().chain(draft.keys.keys()).collect();

@@ -28,18 +28,28 @@ pub async fn read(reader: Reader<'_>) -> Verdict {
 async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
     let key = FOLDER.any_key(&reader.client.rng);
     let (what, selection) = (format!("read {key:?}"), Selection::Key(key.clone()));
-    let look = async move |app: &App| kv::read(app, &key, at);
-    let Some((told, at)) = as_of(reader, at, &what, look).await? else { return Ok(()) };
+    let read_fn = async move |app: &App| kv::read(app, &key, at);
+    let Some((returned, at)) = as_of(reader, at, &what, read_fn).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&selection, at).pop().map(|(_, record)| record);
-    ensure!(told == real, "C4", FOLDER.0, "{what} at revision {at} returned {told:?}, expected {real:?}");
+    ensure!(
+        returned == real,
+        "C4",
+        FOLDER.0,
+        "{what} at revision {at} returned {returned:?}, expected {real:?}"
+    );
     Ok(())
 }
 
 async fn count(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
-    let look = async move |app: &App| Ok(kv::count(app, &FOLDER.all(), at).await?);
-    let Some((told, at)) = as_of(reader, at, "count", look).await? else { return Ok(()) };
+    let read_fn = async move |app: &App| Ok(kv::count(app, &FOLDER.all(), at).await?);
+    let Some((returned, at)) = as_of(reader, at, "count", read_fn).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&FOLDER.all().selection(), at).len() as u64;
-    ensure!(told == real, "C4", FOLDER.0, "a count at revision {at} returned {told}, expected {real}");
+    ensure!(
+        returned == real,
+        "C4",
+        FOLDER.0,
+        "a count at revision {at} returned {returned}, expected {real}"
+    );
     Ok(())
 }
 
@@ -48,32 +58,32 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     let rng = &reader.client.rng;
     let (keys, limit) = (FOLDER.some_keys(rng), rng.draw(1..=3));
     let order = rng.pick(&[Order::Ascending, Order::Descending]);
-    let mut told: Vec<(Key, _)> = Vec::new();
+    let mut returned: Vec<(Key, _)> = Vec::new();
     loop {
-        let (asked, last) = (keys.clone(), told.last().map(|(key, _)| key.clone()));
+        let (requested, last) = (keys.clone(), returned.last().map(|(key, _)| key.clone()));
         let what = format!("list {limit} after {last:?}");
-        let look = async move |app: &App| {
+        let read_fn = async move |app: &App| {
             let after = last.as_ref().map(Key::name);
             let page =
-                kv::list(app, &KeyListQuery { keys: &asked, order, delimiter: None, after, limit, at })?;
+                kv::list(app, &KeyListQuery { keys: &requested, order, delimiter: None, after, limit, at })?;
             Ok(((page.rows, page.more), page.revision))
         };
-        let Some(((rows, more), revision)) = as_of(reader, at, what, look).await? else { return Ok(()) };
+        let Some(((rows, more), revision)) = as_of(reader, at, what, read_fn).await? else { return Ok(()) };
         let mut real = reader.scene.ledger().records(&keys.selection(), revision);
         if order == Order::Descending {
             real.reverse();
         }
-        let due = real.len().min(told.len() + limit);
-        told.extend(rows.into_iter().filter_map(|row| match row {
+        let due = real.len().min(returned.len() + limit);
+        returned.extend(rows.into_iter().filter_map(|row| match row {
             KeyListRow::Key(key, record) => Some((key, record)),
             KeyListRow::Folder(_) => None,
         }));
-        let is_exact = told == real[..due] && more == (due < real.len());
+        let is_exact = returned == real[..due] && more == (due < real.len());
         ensure!(
             is_exact,
             "C8",
             FOLDER.0,
-            "pages at revision {revision} returned {told:?} with more={more}, but the keys were {real:?}"
+            "pages at revision {revision} returned {returned:?} with more={more}, but the keys were {real:?}"
         );
         if !more {
             reader.scene.count("keys: listed to the last page");
@@ -90,17 +100,17 @@ async fn as_of<T: Debug + 'static>(
     reader: &Reader<'_>,
     at: Option<Revision>,
     what: impl Display,
-    look: impl AsyncFnOnce(&App) -> Result<(T, Revision), ApiError> + 'static,
+    read_fn: impl AsyncFnOnce(&App) -> Result<(T, Revision), ApiError> + 'static,
 ) -> Result<Option<(T, Revision)>, Violation> {
     let what = at.map_or_else(|| what.to_string(), |at| format!("{what} at {at}"));
-    let read = reader.read(&what, async move |app| (look(&app).await, app.revision()));
+    let read = reader.read(&what, async move |app| (read_fn(&app).await, app.revision()));
     let Some((found, newest)) = read.await? else { return Ok(None) };
     let (ledger, at) = (reader.scene.ledger(), at.unwrap_or(newest));
     let is_right = match &found {
-        Ok((_, shown)) => {
+        Ok((_, observed)) => {
             reader.scene.count(if at < newest { "keys: read at a past revision" } else { "keys: read" });
             let oldest = ledger.entry_of_revision(newest).map_or(Revision(0), |entry| entry.compacted);
-            *shown == at && (oldest..=newest).contains(&at)
+            *observed == at && (oldest..=newest).contains(&at)
         }
         Err(fault) if fault.code == Code::Compacted => {
             reader.scene.count("keys: rejected as compacted");

@@ -28,11 +28,11 @@ pub async fn write(scene: &LoadContext, folder: Folder) -> Verdict {
     let ledger = scene.ledger();
     for (write, action) in writes.iter().flatten() {
         let Some(entry) = write.effect(&ledger)? else { continue };
-        let told = write.call.success().map(|done| &done.outcome);
+        let returned = write.call.success().map(|done| &done.outcome);
         let is_same = entry.command.as_ref().is_some_and(|command| command.action == *action)
-            && told.is_none_or(|told| entry.reply.result.as_ref() == Ok(told));
-        ensure!(is_same, "C1", folder.0, "{action:?} returned {told:?}, but the log has {entry:?}");
-        scene.count(if told.is_some() { "keys: written" } else { "keys: written without a response" });
+            && returned.is_none_or(|returned| entry.reply.result.as_ref() == Ok(returned));
+        ensure!(is_same, "C1", folder.0, "{action:?} returned {returned:?}, but the log has {entry:?}");
+        scene.count(if returned.is_some() { "keys: written" } else { "keys: written without a response" });
     }
     model::check(scene, folder)
 }

@@ -31,26 +31,28 @@ impl<S: Source> Workers<'_, S> {
                 "{job:?} arrived twice"
             );
             // A resumed stream starts by requeuing its deliveries.
-            let stays = *on_stream || !taken_back.contains(&job.receipt);
-            ensure!(stays, "Q4", name, "a worker received {job:?}, but a node requeued it as undelivered");
+            let is_kept = *on_stream || !taken_back.contains(&job.receipt);
+            ensure!(is_kept, "Q4", name, "a worker received {job:?}, but a node requeued it as undelivered");
             self.scene.count(if *on_stream {
                 "workers: messages on streams"
             } else {
                 "workers: messages in responses"
             });
         }
-        for told in self.settled.borrow().iter() {
+        for settlement in self.settled.borrow().iter() {
             let missing = || {
                 Violation::new(
                     "Q3",
                     name,
-                    format_args!("{told:?} was confirmed to a worker, but is not in the log"),
+                    format_args!("{settlement:?} was confirmed to a worker, but is not in the log"),
                 )
             };
-            settled.swap_remove(settled.iter().position(|it| it == told).ok_or_else(missing)?);
+            settled.swap_remove(settled.iter().position(|it| it == settlement).ok_or_else(missing)?);
         }
-        let said = self.sent_receipts.borrow();
-        for (entry, job) in handed.iter().filter(|(_, job)| job.is_plain && !said.contains(&job.receipt)) {
+        let sent_receipts = self.sent_receipts.borrow();
+        for (entry, job) in
+            handed.iter().filter(|(_, job)| job.is_plain && !sent_receipts.contains(&job.receipt))
+        {
             if is_taken_back(self.scene, entry, entry.at + CALL_TIMEOUT) {
                 let is_tried =
                     |logged: super::Logged<S>| logged.receipts.iter().any(|it| it.0 == job.receipt);

@@ -34,12 +34,12 @@ pub struct Queue {
 }
 
 impl Queue {
-    pub async fn configure(scene: &LoadContext, name: &'static str, config: Config) -> Self {
+    pub async fn configure(load_context: &LoadContext, name: &'static str, config: Config) -> Self {
         let (queue, what) =
             (Self { name, kind: config.kind, single_active: config.single_active }, format!("{config:?}"));
         let request =
             async move |app, caller| app::configure(&app, caller, name, config.clone()).await.map(drop);
-        call_until_success(&scene.client("owner"), name, what, request).await;
+        call_until_success(&load_context.client("owner"), name, what, request).await;
         queue
     }
 
@@ -53,8 +53,8 @@ impl Queue {
         Ok((found.revision, found.value.ok_or_else(|| app::not_found(self.name))?.statistics))
     }
 
-    pub fn sent_once(self, scene: &LoadContext, sends: &[Sending]) -> Verdict {
-        sent_once(scene, ("Q1", self.name), sends, |entry| match on_queue(entry, self.name)? {
+    pub fn sent_once(self, load_context: &LoadContext, sends: &[Sending]) -> Verdict {
+        sent_once(load_context, ("Q1", self.name), sends, |entry| match on_queue(entry, self.name)? {
             (Operation::Send(send), Some(_)) => Some(send.messages[0].value.clone()),
             _ => None,
         })
@@ -92,12 +92,12 @@ pub fn on_queue(entry: &Entry, name: &str) -> Option<(Operation, Option<Outcome>
     (**queue == *name).then(|| (operation, outcome.and_then(Operation::outcome)))
 }
 
-fn terms(ask: WorkerRequest<Queue>, bound: bool) -> QueueReceiveOptions {
+fn terms(worker_request: WorkerRequest<Queue>, bound: bool) -> QueueReceiveOptions {
     QueueReceiveOptions {
-        max: ask.max,
-        visibility: ask.visibility,
+        max: worker_request.max,
+        visibility: worker_request.visibility,
         bound,
-        at_most_once: ask.at_most_once,
+        at_most_once: worker_request.at_most_once,
         node: None,
     }
 }
@@ -137,18 +137,18 @@ impl Source for Queue {
         self,
         app: &App,
         caller: Caller,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
     ) -> Result<Vec<Job<Self>>, ApiError> {
-        let (attach, private) = ask.ttl.map(|ttl| session::private(Epoch::FIRST, ttl)).unzip();
+        let (attach, private) = worker_request.ttl.map(|ttl| session::private(Epoch::FIRST, ttl)).unzip();
         let time_limit = WaitOptions {
             attach: attach.unwrap_or(Attach::None),
             private,
-            wait: Some(ask.wait),
+            wait: Some(worker_request.wait),
             keep: false,
         };
-        let (terms, acks) = (terms(ask, private.is_some()), Vec::from_iter(ask.ack));
-        let soon = app::receive(app, caller, time_limit, self.name.into(), terms, acks).await?;
-        Ok(jobs(awaited(soon).await?.outcome))
+        let (terms, acks) = (terms(worker_request, private.is_some()), Vec::from_iter(worker_request.ack));
+        let deferred = app::receive(app, caller, time_limit, self.name.into(), terms, acks).await?;
+        Ok(jobs(awaited(deferred).await?.outcome))
     }
 
     async fn consume(
@@ -156,11 +156,12 @@ impl Source for Queue {
         app: &App,
         caller: Caller,
         hold: HoldOptions,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
         out: ResponseSender<Job<Self>>,
     ) -> Result<(), ApiError> {
         let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(hold.ttl.as_millis()));
-        let wanted = ConsumeRequest { queue: self.name.into(), terms: terms(ask, true), open, wait: None };
+        let wanted =
+            ConsumeRequest { queue: self.name.into(), terms: terms(worker_request, true), open, wait: None };
         relay(app::consume(app, caller, hold, app.admit_stream()?, wanted).await?.outcome, out, jobs).await
     }
 
@@ -223,13 +224,14 @@ mod tests {
     /// Regression: a stream renewed its session only when it was idle.
     #[test]
     fn busy_stream_keeps_renewing_its_session() {
-        static LOAD: Load = Load { name: "busy", run: |scene| Box::pin(consume_a_backlog(scene)) };
+        static LOAD: Load =
+            Load { name: "busy", run: |load_context| Box::pin(consume_a_backlog(load_context)) };
         let plan =
             Plan { loads: vec![&LOAD], faults: Vec::new(), ..Plan::generate(1, &PlanOverrides::default()) };
         assert_eq!(simulate(&plan).violation(), None);
     }
 
-    async fn consume_a_backlog(scene: LoadContext) -> Verdict {
+    async fn consume_a_backlog(load_context: LoadContext) -> Verdict {
         let script = async |app: App, caller: Caller| {
             let (queue, messages) = (Box::<str>::from("backlog"), vec![message(vec![1].into()); 60]);
             app::send(
@@ -253,9 +255,13 @@ mod tests {
             }
             Ok(got)
         };
-        scene.faults_ended().await;
+        load_context.faults_ended().await;
         assert_eq!(
-            scene.client("worker").call("backlog", "consume", 60 * CALL_TIMEOUT, script).await.success(),
+            load_context
+                .client("worker")
+                .call("backlog", "consume", 60 * CALL_TIMEOUT, script)
+                .await
+                .success(),
             Some(&60)
         );
         Ok(())

@@ -35,14 +35,14 @@ pub trait Source: Copy + 'static {
         self,
         app: &App,
         caller: Caller,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
     ) -> Result<Vec<Job<Self>>, ApiError>;
     async fn consume(
         self,
         app: &App,
         caller: Caller,
         hold: HoldOptions,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
         out: ResponseSender<Job<Self>>,
     ) -> Result<(), ApiError>;
     /// Acks, nacks or renews a delivery. Returns whether the receipt was current.
@@ -138,7 +138,7 @@ impl<'a, S: Source> Workers<'a, S> {
         let work = async |client: Client| {
             let (rng, mut ack) = (&client.rng, None);
             while self.scene.is_running() {
-                let ask = WorkerRequest {
+                let worker_request = WorkerRequest {
                     max: rng.pick(&[1, 1, 3]),
                     wait: Span::from_millis_saturating(rng.pick(&[0, 100, 1000, 2500])),
                     visibility: rng.pick(&[None, Some(Millis(1000))]),
@@ -150,12 +150,13 @@ impl<'a, S: Source> Workers<'a, S> {
                     // A second stream with the same key continues the first stream's session.
                     let key = client.key();
                     for _ in 0..rng.draw(1..=2) {
-                        let listen =
-                            self.listen(&client, key.clone(), ask, async |it| self.work(&client, it).await);
+                        let listen = self.listen(&client, key.clone(), worker_request, async |it| {
+                            self.work(&client, it).await
+                        });
                         let _ = timeout(rng.millis(5..=2000), listen).await;
                     }
                 } else {
-                    let mut receipts = self.receive(&client, WorkerRequest { ack, ..ask }).await;
+                    let mut receipts = self.receive(&client, WorkerRequest { ack, ..worker_request }).await;
                     ack = receipts.pop_if(|_| rng.chance(0.2));
                     for receipt in receipts {
                         self.work(&client, receipt).await;
@@ -171,7 +172,7 @@ impl<'a, S: Source> Workers<'a, S> {
     pub async fn drain(&self, rule: &'static str) -> Verdict {
         self.scene.faults_ended().await;
         let (client, source) = (self.scene.client("finisher"), self.source);
-        let ask = WorkerRequest {
+        let worker_request = WorkerRequest {
             max: 100,
             wait: AT_ONCE,
             visibility: None,
@@ -197,20 +198,20 @@ impl<'a, S: Source> Workers<'a, S> {
         let why = tokio::select! {
             biased;
             () = is_empty => return Ok(()),
-            () = self.listen(&client, client.key(), ask, ack) => "a delivery stream ended after the faults were over",
+            () = self.listen(&client, client.key(), worker_request, ack) => "a delivery stream ended after the faults were over",
             () = sleep(DRAIN) => "messages remain but are never delivered",
         };
         Err(Violation::new(rule, source.name(), why))
     }
 
-    async fn receive(&self, client: &Client, ask: WorkerRequest<S>) -> Vec<S::Receipt> {
-        let (source, said) = (self.source, self.sent_receipts.clone());
+    async fn receive(&self, client: &Client, worker_request: WorkerRequest<S>) -> Vec<S::Receipt> {
+        let (source, sent_receipts) = (self.source, self.sent_receipts.clone());
         let request = async move |app, caller| {
-            let jobs = source.receive(&app, caller, ask).await?;
-            said.borrow_mut().extend(jobs.iter().map(|job| job.receipt));
+            let jobs = source.receive(&app, caller, worker_request).await?;
+            sent_receipts.borrow_mut().extend(jobs.iter().map(|job| job.receipt));
             Ok(jobs)
         };
-        let WorkerRequest { max, wait, visibility, ttl, at_most_once, ack } = ask;
+        let WorkerRequest { max, wait, visibility, ttl, at_most_once, ack } = worker_request;
         let what = format!(
             "receive max={max} wait={wait} visibility={visibility:?} ttl={ttl:?} once={at_most_once} ack={ack:?}"
         );
@@ -225,7 +226,7 @@ impl<'a, S: Source> Workers<'a, S> {
         &self,
         client: &Client,
         key: IdempotencyKey,
-        ask: WorkerRequest<S>,
+        worker_request: WorkerRequest<S>,
         work: impl AsyncFn(S::Receipt),
     ) {
         let (source, idempotency) = (self.source, Some(key));
@@ -234,9 +235,10 @@ impl<'a, S: Source> Workers<'a, S> {
             expire_at_once: client.rng.chance(0.5),
         };
         let request = async move |app, caller, out| {
-            source.consume(&app, Caller { idempotency, ..caller }, hold, ask, out).await
+            source.consume(&app, Caller { idempotency, ..caller }, hold, worker_request, out).await
         };
-        let mut stream = client.stream(source.name(), format!("consume max={} {hold:?}", ask.max), request);
+        let mut stream =
+            client.stream(source.name(), format!("consume max={} {hold:?}", worker_request.max), request);
         while let Some(Ok(job)) = stream.next().await {
             let receipt = job.receipt;
             self.got.borrow_mut().push((job, true));
@@ -275,8 +277,8 @@ impl<'a, S: Source> Workers<'a, S> {
     }
 
     async fn settle(&self, client: &Client, receipt: S::Receipt, how: Settle) {
-        let (source, asked) = (self.source, how.clone());
-        let request = async move |app, caller| source.settle(&app, caller, receipt, asked.clone()).await;
+        let (source, requested) = (self.source, how.clone());
+        let request = async move |app, caller| source.settle(&app, caller, receipt, requested.clone()).await;
         let call = attempt(client, source.name(), format!("{how:?} {receipt:?}"), AT_ONCE, request).await;
         self.settled.borrow_mut().extend((call.success() == Some(&true)).then_some((receipt, how)));
     }

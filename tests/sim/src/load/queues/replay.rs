@@ -27,8 +27,8 @@ pub struct Counts {
 }
 
 impl Counts {
-    pub fn shown(at: Revision, shown: &Statistics) -> Self {
-        let Statistics { ready, blocked, delayed, in_flight, dead, waiting, .. } = *shown;
+    pub fn shown(at: Revision, observed: &Statistics) -> Self {
+        let Statistics { ready, blocked, delayed, in_flight, dead, waiting, .. } = *observed;
         Self { at, ready, blocked, delayed, in_flight, dead, waiting }
     }
 
@@ -60,19 +60,19 @@ impl<'a> Replay<'a> {
         scene: &'a LoadContext,
         queue: Queue,
         config: Config,
-        looks: &[Counts],
+        observations: &[Counts],
     ) -> Result<Model, Violation> {
         let mut replay = Self { scene, queue, model: Model::default() };
         replay.model.config = config;
         for entry in &scene.ledger().entries {
             replay.apply(entry).map_err(|violation| violation.during(entry))?;
-            for shown in looks.iter().filter(|it| it.at == entry.revision) {
+            for observed in observations.iter().filter(|it| it.at == entry.revision) {
                 let expected = Counts::of(&replay.model);
                 ensure!(
-                    *shown == expected,
+                    *observed == expected,
                     "Q8",
                     NAME,
-                    "the queue reported {shown:?}, expected {expected:?}"
+                    "the queue reported {observed:?}, expected {expected:?}"
                 );
             }
         }

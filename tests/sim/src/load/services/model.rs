@@ -39,9 +39,9 @@ struct Table {
     settings: Settings,
 }
 
-pub fn check(scene: &LoadContext) -> Verdict {
+pub fn check(load_context: &LoadContext) -> Verdict {
     let (mut table, mut real) = (Table::default(), BTreeMap::new());
-    for entry in &scene.ledger().entries {
+    for entry in &load_context.ledger().entries {
         let mut rule = "D2";
         if let Some(recipes::Operation::Service(operation)) = entry.operation()
             && !entry.reply.replayed
@@ -50,7 +50,7 @@ pub fn check(scene: &LoadContext) -> Verdict {
             let done = table.operate(operation, entry.revision).map_err(store::Rejection::from);
             let is_same = done.as_ref().err() == entry.reply.result.as_ref().err();
             ensure!(is_same, rule, NAME, "the model expects the reply {done:?} for {entry:?}");
-            scene.count(done.unwrap_or("services: late call rejected"));
+            load_context.count(done.unwrap_or("services: late call rejected"));
         } else if entry.command.as_ref().is_some_and(|command| command.action == Action::Advance) {
             table.rows.retain(|_, row| row.leaves.is_none_or(|at| at > entry.time));
         }
@@ -67,7 +67,7 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     NAME,
                     "an instance's session ended without expiring in {entry:?}"
                 );
-                scene.count("services: lost");
+                load_context.count("services: lost");
             }
         }
         ensure!(
@@ -130,10 +130,12 @@ impl Table {
         let Some((id, row)) = self.rows.extract_if(.., |_, row| row.session == session).next() else {
             return false;
         };
-        let stays = self.settings.deregister_after;
-        if stays > Millis(0) {
-            self.rows
-                .insert(id, Row { status: Status::Critical, leaves: Some(entry.time.after(stays)), ..row });
+        let retention = self.settings.deregister_after;
+        if retention > Millis(0) {
+            self.rows.insert(
+                id,
+                Row { status: Status::Critical, leaves: Some(entry.time.after(retention)), ..row },
+            );
         }
         true
     }

@@ -30,35 +30,38 @@ pub async fn seek(reader: Reader<'_>) -> Verdict {
 }
 
 async fn list(reader: &Reader<'_>, filter: Filter) -> Verdict {
-    let asked = filter.clone();
-    let look = async move |app| {
-        let found = service::read(&app, NAME, asked).await;
-        (found.value.map(|shown| shown.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
+    let query_filter = filter.clone();
+    let read_fn = async move |app| {
+        let found = service::read(&app, NAME, query_filter).await;
+        (found.value.map(|snapshot| snapshot.items().collect::<Vec<_>>()).unwrap_or_default(), found.revision)
     };
-    let Some((told, at)) = reader.read("list", look).await? else { return Ok(()) };
+    let Some((returned, at)) = reader.read("list", read_fn).await? else { return Ok(()) };
     let real = Vec::from_iter(instances(reader, &filter, at));
-    ensure!(told == real, "D2", NAME, "a list at revision {at} returned {told:?}, expected {real:?}");
+    ensure!(returned == real, "D2", NAME, "a list at revision {at} returned {returned:?}, expected {real:?}");
     reader.scene.count("services: listed");
     Ok(())
 }
 
 /// Checks that a pick returns the requested number of distinct healthy instances, if that many exist.
 async fn pick(reader: &Reader<'_>, filter: Filter) -> Verdict {
-    let (rng, asked) = (&reader.client.rng, filter.clone());
+    let (rng, query_filter) = (&reader.client.rng, filter.clone());
     let (strategy, count, excluded) = (rng.pick(&STRATEGIES), rng.draw(1..=3), rng.pick(&IDS));
-    let wish = PickRequest {
+    let pick_request = PickRequest {
         strategy,
         key: "ann".into(),
         zone: None,
         count,
         exclude: BTreeSet::from([excluded.into()]),
     };
-    let look = async move |app| match service::pick(&app, NAME, &asked, wish, None).and_then(awaited).await {
+    let read_fn = async move |app| match service::pick(&app, NAME, &query_filter, pick_request, None)
+        .and_then(awaited)
+        .await
+    {
         Ok((picked, at)) => (picked.candidates, at),
         Err(nobody) => (Vec::new(), nobody.revision.unwrap_or_default()),
     };
     let what = format!("pick {count} by {strategy:?} in {:?}, not {excluded}", filter.zone);
-    let Some((picked, at)) = reader.read(what, look).await? else { return Ok(()) };
+    let Some((picked, at)) = reader.read(what, read_fn).await? else { return Ok(()) };
     let mut left = instances(reader, &Filter { healthy: true, ..filter }, at);
     left.remove(excluded);
     ensure!(

@@ -91,14 +91,14 @@ impl<'a> Lease<'a> {
         }
     }
 
-    pub fn told_alive(&self, asked: Time) -> Verdict {
+    pub fn told_alive(&self, sent_at: Time) -> Verdict {
         let Self { rules, subject, session, .. } = self;
         let Some((end, _)) = self.end() else { return Ok(()) };
         ensure!(
-            asked <= end,
+            sent_at <= end,
             rules.over,
             subject,
-            "session {session} ended at {end:?}, but a call sent at {asked:?} found it alive"
+            "session {session} ended at {end:?}, but a call sent at {sent_at:?} found it alive"
         );
         Ok(())
     }

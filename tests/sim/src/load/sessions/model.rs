@@ -11,11 +11,11 @@ use crate::load_context::LoadContext;
 use crate::trace::Time;
 use crate::verdict::{Verdict, ensure};
 
-pub fn check(scene: &LoadContext) -> Verdict {
+pub fn check(load_context: &LoadContext) -> Verdict {
     // Each live session, with the time of the last entry that opened or renewed it.
     let mut living = BTreeMap::<_, (Session, Time)>::new();
     let mut owners = BTreeMap::new();
-    for (entry, change) in scene.ledger().changes() {
+    for (entry, change) in load_context.ledger().changes() {
         let (at, mut ended) = (change.revision, BTreeMap::new());
         for event in &change.events {
             let Some(id) = session::id_of(&event.key) else { continue };
@@ -34,7 +34,7 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     "session {id} was renewed at {renewed:?}, but expired too early at {:?}",
                     entry.at
                 );
-                scene.count(if has_expired { "sessions: expired" } else { "sessions: closed" });
+                load_context.count(if has_expired { "sessions: expired" } else { "sessions: closed" });
                 ended.insert(id, session.on_expire);
             }
         }
@@ -49,7 +49,7 @@ pub fn check(scene: &LoadContext) -> Verdict {
                     "",
                     "revision {at} applied {done:?} to {key:?}, expected {due:?}"
                 );
-                scene.count("sessions: attached keys deleted or released");
+                load_context.count("sessions: attached keys deleted or released");
             }
             owners.extend(event.record.as_ref().and_then(|record| Some((key.clone(), record.session?))));
         }

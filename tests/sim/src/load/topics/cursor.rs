@@ -100,8 +100,8 @@ impl Cursor<'_> {
         if let Some(logged) = self.subscription.logged(entry) {
             logged.receipts.iter().try_for_each(|it| self.settle(*it, &logged.how, now))?;
         }
-        if let Some((Operation::Receive(asked), Some(Outcome::Received(got)))) = on_topics(entry) {
-            self.receive(entry, &asked, &got)?;
+        if let Some((Operation::Receive(request), Some(Outcome::Received(got)))) = on_topics(entry) {
+            self.receive(entry, &request, &got)?;
         }
         for it in self.letters.iter_mut().filter(|_| advances(entry)) {
             if matches!(it.state, State::Out { until: Some(at), .. } | State::Delayed(at) if at <= now) {
@@ -143,7 +143,7 @@ impl Cursor<'_> {
         Ok(())
     }
 
-    fn receive(&mut self, entry: &Entry, asked: &Receive, got: &Received) -> Verdict {
+    fn receive(&mut self, entry: &Entry, request: &Receive, got: &Received) -> Verdict {
         let (session, subject) = (got.session, self.subscription.subject);
         ensure!(
             self.consumer.is_none() || self.consumer == session,
@@ -154,10 +154,10 @@ impl Cursor<'_> {
         );
         self.consumer = session.filter(|_| self.subscription.is_exclusive());
         let until =
-            asked.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
+            request.visibility.or(session.is_none().then_some(VISIBILITY)).map(|span| entry.time.after(span));
         // A pattern's cursor may be in the middle of a revision, and a gap starts at the cursor.
         let gap = got.gap.map(|(from, to)| (from.saturating_sub(is_pattern(subject).into()), to));
-        let (mut deliveries, mut room) = (got.deliveries.iter(), asked.max);
+        let (mut deliveries, mut room) = (got.deliveries.iter(), request.max);
         for it in self.letters.iter_mut().take_while(|it| it.message.revision <= entry.revision) {
             let body = &it.message.body;
             if !it.message.is_kept_at(entry.revision) {
@@ -173,15 +173,15 @@ impl Cursor<'_> {
             } else if it.state == State::Due && room > 0 {
                 (room, it.deliveries) = (room - 1, it.deliveries + 1);
                 let delivery = deliveries.next();
-                let told = delivery.map(|it| (&it.message.body, it.deliveries));
+                let reported = delivery.map(|it| (&it.message.body, it.deliveries));
                 ensure!(
-                    told == Some((body, it.deliveries)),
+                    reported == Some((body, it.deliveries)),
                     "P2",
                     NAME,
-                    "expected delivery {} of {body:?}, but a worker received {told:?}",
+                    "expected delivery {} of {body:?}, but a worker received {reported:?}",
                     it.deliveries
                 );
-                let kept = delivery.filter(|_| !asked.ack);
+                let kept = delivery.filter(|_| !request.ack);
                 it.state =
                     kept.map_or(State::Finished, |it| State::Out { receipt: it.receipt, until, session });
                 self.scene.count(if it.deliveries > 1 {

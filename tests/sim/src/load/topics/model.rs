@@ -55,9 +55,9 @@ pub fn on_topics(entry: &Entry) -> Option<(Operation, Option<Outcome>)> {
 }
 
 impl Model {
-    pub fn replay(scene: &LoadContext) -> Result<Self, Violation> {
+    pub fn replay(load_context: &LoadContext) -> Result<Self, Violation> {
         let mut model = Self::default();
-        for entry in &scene.ledger().entries {
+        for entry in &load_context.ledger().entries {
             model.apply(entry).map_err(|violation| violation.during(entry))?;
         }
         Ok(model)

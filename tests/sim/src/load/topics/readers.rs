@@ -41,10 +41,10 @@ pub struct Reader {
 }
 
 impl Reader {
-    pub async fn run(scene: &LoadContext, client: &Client) -> Self {
+    pub async fn run(load_context: &LoadContext, client: &Client) -> Self {
         let (rng, subject) = (&client.rng, client.rng.pick(&SUBJECTS));
         let mut reader = Self { name: client.name.clone(), subject, news: Vec::new(), listened: Vec::new() };
-        while scene.is_running() {
+        while load_context.is_running() {
             let after = reader.news.last().map_or(0, |(_, news)| news.after);
             let freshness = Freshness { stale: rng.chance(0.3), ..Freshness::default() };
             let what = format!("{subject} after={after} stale={}", freshness.stale);
@@ -85,7 +85,7 @@ impl Reader {
     }
 
     /// Checks that the reader got each message once and in order, or was notified of its loss before moving past it.
-    pub fn check(&self, scene: &LoadContext, model: &Model) -> Verdict {
+    pub fn check(&self, load_context: &LoadContext, model: &Model) -> Verdict {
         let Self { name, subject, .. } = self;
         let all = model.of(subject);
         let (mut ahead, mut gaps) = (&all[..], Vec::new());
@@ -100,7 +100,7 @@ impl Reader {
                     "at {at:?} {name} was notified of the gap {gap:?}, but missed no message in it"
                 );
                 gaps.push(gap);
-                scene.count("topics: gaps reported to readers");
+                load_context.count("topics: gaps reported to readers");
             }
             let mut passed = Vec::<&Published>::new();
             for (seq, body) in &news.messages {
@@ -112,9 +112,9 @@ impl Reader {
                     "at {at:?} {name} received {body:?} as {seq}, which is not after its position"
                 );
                 passed.extend(&ahead[..skipped]);
-                self.was_woken(scene, ahead[skipped].revision, *at)?;
+                self.was_woken(load_context, ahead[skipped].revision, *at)?;
                 ahead = &ahead[skipped + 1..];
-                scene.count("topics: messages read");
+                load_context.count("topics: messages read");
             }
             passed.extend(
                 ahead.iter().copied().take_while(|it| {
@@ -137,13 +137,13 @@ impl Reader {
     }
 
     /// Checks that in a healthy cluster a waiting reader receives new messages immediately.
-    fn was_woken(&self, scene: &LoadContext, revision: Revision, arrived: Time) -> Verdict {
-        let published = scene.ledger().entry_of_revision(revision).map_or(arrived, |entry| entry.at);
+    fn was_woken(&self, load_context: &LoadContext, revision: Revision, arrived: Time) -> Verdict {
+        let published = load_context.ledger().entry_of_revision(revision).map_or(arrived, |entry| entry.at);
         let due = published + CALL_TIMEOUT / 2;
         let listened = self
             .listened
             .iter()
-            .any(|(from, to)| *from <= published && due < *to && scene.was_quiet(*from, due));
+            .any(|(from, to)| *from <= published && due < *to && load_context.was_quiet(*from, due));
         ensure!(
             arrived <= due || !listened,
             "P3",
@@ -200,7 +200,7 @@ mod tests {
     /// rose.
     #[test]
     fn reader_is_notified_of_every_gap_at_level_1() {
-        static LOAD: Load = Load { name: "behind", run: |scene| Box::pin(fall_behind(scene)) };
+        static LOAD: Load = Load { name: "behind", run: |load_context| Box::pin(fall_behind(load_context)) };
         let plan = Plan {
             build: FeatureLevel(1),
             loads: vec![&LOAD],
@@ -210,7 +210,7 @@ mod tests {
         assert_eq!(simulate(&plan).violation(), None);
     }
 
-    async fn fall_behind(scene: LoadContext) -> Verdict {
+    async fn fall_behind(load_context: LoadContext) -> Verdict {
         let script = async |app: App, caller: Caller| {
             let caller = caller.unconditional();
             app::configure(
@@ -244,9 +244,9 @@ mod tests {
             }
             Ok(gaps)
         };
-        scene.faults_ended().await;
+        load_context.faults_ended().await;
         assert_eq!(
-            call_until_success(&scene.client("follower"), NAME, "fall behind", script).await,
+            call_until_success(&load_context.client("follower"), NAME, "fall behind", script).await,
             [(0, 1), (2, 3)]
         );
         Ok(())

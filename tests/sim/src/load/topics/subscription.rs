@@ -44,14 +44,14 @@ impl Subscription {
         SubscriptionName { subject: self.subject.into(), name: "archive".into() }
     }
 
-    fn wanted(self, ask: WorkerRequest<Self>) -> Receive {
+    fn wanted(self, worker_request: WorkerRequest<Self>) -> Receive {
         Receive {
             from: self.full_name(),
-            attach: ask.ttl.map_or(Attach::None, |ttl| session::private(Epoch::FIRST, ttl).0),
-            max: ask.max.into(),
-            visibility: ask.visibility,
-            acks: Vec::from_iter(ask.ack),
-            ack: ask.at_most_once,
+            attach: worker_request.ttl.map_or(Attach::None, |ttl| session::private(Epoch::FIRST, ttl).0),
+            max: worker_request.max.into(),
+            visibility: worker_request.visibility,
+            acks: Vec::from_iter(worker_request.ack),
+            ack: worker_request.at_most_once,
         }
     }
 }
@@ -85,10 +85,10 @@ impl Source for Subscription {
         self,
         app: &App,
         caller: Caller,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
     ) -> Result<Vec<Job<Self>>, ApiError> {
-        let soon = app::receive(app, caller, self.wanted(ask), ask.wait).await?;
-        Ok(jobs(awaited(soon).await?.outcome.received))
+        let deferred = app::receive(app, caller, self.wanted(worker_request), worker_request.wait).await?;
+        Ok(jobs(awaited(deferred).await?.outcome.received))
     }
 
     async fn consume(
@@ -96,10 +96,11 @@ impl Source for Subscription {
         app: &App,
         caller: Caller,
         hold: HoldOptions,
-        ask: WorkerRequest<Self>,
+        worker_request: WorkerRequest<Self>,
         out: ResponseSender<Job<Self>>,
     ) -> Result<(), ApiError> {
-        let done = app::hold(app, caller, hold, app.admit_stream()?, self.wanted(ask), None).await?;
+        let done =
+            app::hold(app, caller, hold, app.admit_stream()?, self.wanted(worker_request), None).await?;
         relay(done.outcome, out, jobs).await
     }
 

@@ -11,32 +11,32 @@ use coracle_store::{Attach, ContentType, Key, ResourceType, SessionId, Value};
 use super::{PERMITS, Terms};
 use crate::load::claims::{ClaimReference, ClaimSpec, ServedRequest};
 
-pub async fn acquire(wish: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
+pub async fn acquire(spec: ClaimSpec<Terms>, serving: ServedRequest) -> Result<(), ApiError> {
     let (attach, wait) = (serving.patience.attach.clone(), serving.waits);
-    let (name, owner, meta) = (wish.names[0].into(), "".into(), "".into());
-    match wish.terms {
-        Terms::Lock(mode) if wish.names.len() > 1 => {
-            let locks = wish.names.iter().map(|&name| (name.into(), mode)).collect();
+    let (name, owner, meta) = (spec.names[0].into(), "".into(), "".into());
+    match spec.terms {
+        Terms::Lock(mode) if spec.names.len() > 1 => {
+            let locks = spec.names.iter().map(|&name| (name.into(), mode)).collect();
             let claim = lock::MultiLockClaim::new(recipes::lock::AcquireMany { locks, attach, owner, wait })?;
             serving.claim(claim, |holds| Ok((holds[0].1.session, holds[0].1.token))).await
         }
         Terms::Lock(mode) => {
             let (reentrant, convert) = (false, false);
-            let asked =
+            let request =
                 recipes::lock::Acquire { lock: name, mode, attach, owner, meta, wait, reentrant, convert };
-            serving.claim(lock::LockClaim(asked), |hold| Ok((hold.session, hold.token))).await
+            serving.claim(lock::LockClaim(request), |hold| Ok((hold.session, hold.token))).await
         }
         Terms::Permits(permits) => {
             let limit = Some(PERMITS);
-            let asked =
+            let request =
                 recipes::semaphore::Acquire { semaphore: name, permits, limit, attach, owner, meta, wait };
-            let claim = semaphore::SemaphoreClaim(asked);
+            let claim = semaphore::SemaphoreClaim(request);
             serving.claim(claim, |hold| hold.map(|it| (it.session, it.token)).map_err(|it| it.error())).await
         }
         Terms::Priority(priority) => {
             let candidacy = Candidacy { priority, value: b"me"[..].into(), content_type: ContentType::Text };
-            let asked = Campaign { election: name, candidacy, attach, owner, wait };
-            serving.claim(election::ElectionClaim(asked), |leader| Ok((leader.session, leader.token))).await
+            let request = Campaign { election: name, candidacy, attach, owner, wait };
+            serving.claim(election::ElectionClaim(request), |leader| Ok((leader.session, leader.token))).await
         }
     }
 }

@@ -42,44 +42,49 @@ impl Claim<'_> {
 }
 
 pub fn check(
-    scene: &LoadContext,
+    load_context: &LoadContext,
     rules: &ClaimRules,
-    stays: &[LoggedClaim],
-    visits: &[ClaimAttempt<Terms>],
+    logged_claims: &[LoggedClaim],
+    claim_attempts: &[ClaimAttempt<Terms>],
 ) -> Verdict {
     let ClaimRules { subject, told, .. } = rules;
     let mut claims: Vec<Claim> = Vec::new();
-    for stay in stays {
+    for stay in logged_claims {
         let given = |by| claims.iter().rfind(|it| it.stay.session == by && it.stay.name == stay.name);
         let terms = asked(stay.came).or_else(|| Some(given(giver(stay.came)?)?.terms));
         let terms =
             terms.ok_or_else(|| Violation::new(told, subject, format!("no client requested {stay}")))?;
         claims.push(Claim { stay, terms });
-        scene.count(match stay.granted {
+        load_context.count(match stay.granted {
             None => "wait queues: left without a grant",
             Some(grant) if giver(grant).is_some() => "wait queues: granted by a transfer",
             Some(grant) if grant.revision == stay.came.revision => "wait queues: granted immediately",
             Some(_) => "wait queues: granted after a wait",
         });
     }
-    for at in stays.iter().flat_map(LoggedClaim::turns).collect::<BTreeSet<_>>() {
+    for at in logged_claims.iter().flat_map(LoggedClaim::turns).collect::<BTreeSet<_>>() {
         is_in_order(rules, &claims.iter().filter(|claim| claim.stay.is_there(at)).collect::<Vec<_>>(), at)?;
     }
-    for visit in visits.iter().filter(|visit| visit.has_requesters) {
-        let wished = visit.wish.terms;
-        for Claim { stay, terms } in claims.iter().filter(|it| it.terms != wished && visit.means(it.stay)) {
-            let is_traced =
-                visit.requests.iter().flat_map(|it| it.heard()).any(|it| it.token == Some(stay.token));
+    for claim_attempt in claim_attempts.iter().filter(|claim_attempt| claim_attempt.has_requesters) {
+        let requested = claim_attempt.wish.terms;
+        for Claim { stay, terms } in
+            claims.iter().filter(|it| it.terms != requested && claim_attempt.means(it.stay))
+        {
+            let is_traced = claim_attempt
+                .requests
+                .iter()
+                .flat_map(|it| it.heard())
+                .any(|it| it.token == Some(stay.token));
             ensure!(
                 !is_traced,
                 told,
                 subject,
-                "a request for {wished:?} was granted {stay}, which is {terms:?}"
+                "a request for {requested:?} was granted {stay}, which is {terms:?}"
             );
         }
     }
-    tokens_rise(subject, stays)?;
-    tokens_fence(scene, subject, stays)
+    tokens_rise(subject, logged_claims)?;
+    tokens_fence(load_context, subject, logged_claims)
 }
 
 /// Checks the grant order of the claims that exist at a revision.
@@ -112,27 +117,28 @@ fn is_in_order(ClaimRules { subject, prompt, .. }: &ClaimRules, claims: &[&Claim
     Ok(())
 }
 
-fn tokens_rise(subject: &str, stays: &[LoggedClaim]) -> Verdict {
-    let mut grants: Vec<_> = stays.iter().filter_map(|stay| Some((stay.granted?, stay))).collect();
-    grants.sort_by_key(|(entry, stay)| (entry.revision, stay.token));
-    for ((before, former), (entry, stay)) in grants.iter().zip(grants.iter().skip(1)) {
+fn tokens_rise(subject: &str, logged_claims: &[LoggedClaim]) -> Verdict {
+    let mut grants: Vec<_> =
+        logged_claims.iter().filter_map(|logged_claim| Some((logged_claim.granted?, logged_claim))).collect();
+    grants.sort_by_key(|(entry, logged_claim)| (entry.revision, logged_claim.token));
+    for ((before, previous_claim), (entry, logged_claim)) in grants.iter().zip(grants.iter().skip(1)) {
         // Locks acquired together share a token. At feature level 1, all grants of an entry do.
-        let is_one = former.came.revision == stay.came.revision
+        let is_one = previous_claim.came.revision == logged_claim.came.revision
             || (before.revision == entry.revision && entry.level < FeatureLevel::UNIQUE_TOKENS);
         ensure!(
-            former.token < stay.token || is_one,
+            previous_claim.token < logged_claim.token || is_one,
             "L1",
             subject,
-            "{stay} does not have a higher token than {former}"
+            "{logged_claim} does not have a higher token than {previous_claim}"
         );
     }
     Ok(())
 }
 
 /// Checks that an entry with a fencing token succeeds if the token is valid and is rejected otherwise.
-fn tokens_fence(scene: &LoadContext, subject: &str, stays: &[LoggedClaim]) -> Verdict {
+fn tokens_fence(load_context: &LoadContext, subject: &str, logged_claims: &[LoggedClaim]) -> Verdict {
     let mut fences = BTreeMap::new();
-    for entry in scene.ledger().entries.iter().filter(|entry| !entry.reply.replayed) {
+    for entry in load_context.ledger().entries.iter().filter(|entry| !entry.reply.replayed) {
         let Some((rule, name, session, token)) = shown(entry).filter(|it| it.1.starts_with(subject)) else {
             continue;
         };
@@ -144,7 +150,7 @@ fn tokens_fence(scene: &LoadContext, subject: &str, stays: &[LoggedClaim]) -> Ve
         } else {
             let before = Revision(entry.revision.0 - u64::from(entry.change.is_some()));
             let mut holds =
-                stays.iter().filter(|it| it.token == token && *it.name == *name && it.holds(before));
+                logged_claims.iter().filter(|it| it.token == token && *it.name == *name && it.holds(before));
             (holds.any(|hold| session.is_none_or(|session| session == hold.session)), entry.change.is_some())
         };
         let at = entry.at;
@@ -160,7 +166,7 @@ fn tokens_fence(scene: &LoadContext, subject: &str, stays: &[LoggedClaim]) -> Ve
             subject,
             "at {at:?} the valid token {token} was rejected for {name}"
         );
-        scene.count(if is_good {
+        load_context.count(if is_good {
             "wait queues: valid tokens presented"
         } else {
             "wait queues: stale tokens presented"

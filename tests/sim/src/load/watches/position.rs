@@ -90,9 +90,9 @@ impl<'a> Position<'a> {
         Ok(())
     }
 
-    fn step(&mut self, told: &Change) -> Verdict {
+    fn step(&mut self, received: &Change) -> Verdict {
         let Self { scene, subject, after, .. } = *self;
-        let at = told.revision;
+        let at = received.revision;
         ensure!(at >= after, "W1", subject, "{} received revision {at} after {after}", self.name);
         ensure!(at != after, "W2", subject, "{} received revision {at} twice", self.name);
         self.pass("W4", Revision(at.0 - 1))?;
@@ -102,10 +102,16 @@ impl<'a> Position<'a> {
             real.is_some_and(|real| real.revision == at),
             "W7",
             subject,
-            "{} received {told:?}, which it does not watch",
+            "{} received {received:?}, which it does not watch",
             self.name
         );
-        ensure!(real == Some(told), "W3", subject, "{} received {told:?}, expected {real:?}", self.name);
+        ensure!(
+            real == Some(received),
+            "W3",
+            subject,
+            "{} received {received:?}, expected {real:?}",
+            self.name
+        );
         self.after = at;
         scene.count("watches: changes received");
         Ok(())

@@ -118,10 +118,10 @@ async fn register_and_start<'a>(
         tokio::select! {
             registered = &mut registering, if !is_stopping => match registered {
                 Ok(registration) => return Ok((registration, running)),
-                Err(refusal) => {
+                Err(rejection) => {
                     running.stop();
                     running.wait().await;
-                    return Err(refusal.into());
+                    return Err(rejection.into());
                 }
             },
             end = running.wait() => return Err(Failure::Exit(end.code())),
@@ -153,9 +153,9 @@ async fn exited(running: &mut Option<RunningCommand<'_>>) -> u8 {
     }
 }
 
-fn report_state(state: RegistrationState, refusal: Option<LossReason>) {
+fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
     let text = match state {
-        RegistrationState::Suspended if let Some(why) = refusal => {
+        RegistrationState::Suspended if let Some(why) = rejection => {
             &format!("cannot renew the registration; retrying: {why}")
         }
         RegistrationState::Registered => "registered",

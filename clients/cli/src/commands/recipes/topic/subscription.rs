@@ -161,8 +161,9 @@ pub async fn run(connection: &Connection, subscription: SubscriptionCommand) -> 
                 dead_letter: args.dead_letter,
             };
             let it = named(&args.topic, &args.name)?;
-            let shown = if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
-            print_subscription(connection, &shown)
+            let subscription_info =
+                if args.reset { it.configure(&config).await? } else { it.amend(&config).await? };
+            print_subscription(connection, &subscription_info)
         }
         SubscriptionCommand::Ls { topic } => {
             let subscriptions = connection.client()?.topic(topic).subscriptions().await?;

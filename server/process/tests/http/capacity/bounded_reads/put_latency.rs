@@ -29,12 +29,12 @@ pub fn nothing() -> BackgroundLoad {
 pub fn looking(address: SocketAddr, url: String) -> BackgroundLoad {
     Box::new(move |over| {
         runtime().block_on(async {
-            let mut looks = 0;
+            let mut read_count = 0;
             while !over.load(Ordering::Relaxed) {
                 super::read_response(address, &url).await;
-                looks += 1;
+                read_count += 1;
             }
-            looks
+            read_count
         })
     })
 }
@@ -42,15 +42,15 @@ pub fn looking(address: SocketAddr, url: String) -> BackgroundLoad {
 impl PutLatencies {
     /// Measures puts beside other work. Clients use their own threads, so the server keeps its one, as on a small machine.
     pub async fn during(address: SocketAddr, doing: BackgroundLoad) -> Self {
-        let (over, looks) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let (until, counted) = (over.clone(), looks.clone());
+        let (over, read_count) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let (until, counted) = (over.clone(), read_count.clone());
         let other = std::thread::spawn(move || counted.store(doing(until), Ordering::Relaxed));
         let puts = tokio::task::spawn_blocking(move || runtime().block_on(put(address))).await.unwrap();
         over.store(true, Ordering::Relaxed);
         tokio::task::spawn_blocking(move || other.join().unwrap()).await.unwrap();
         let mut took = puts;
         took.sort_unstable();
-        Self { took, looks: looks.load(Ordering::Relaxed) }
+        Self { took, looks: read_count.load(Ordering::Relaxed) }
     }
 
     fn p99(&self) -> Duration {
@@ -59,9 +59,9 @@ impl PutLatencies {
 
     /// Formats the measurement for a report.
     pub fn beside(&self, alone: &Self) -> String {
-        let (p99, before, looks) = (self.p99(), alone.p99(), self.looks);
+        let (p99, before, read_count) = (self.p99(), alone.p99(), self.looks);
         let times = p99.as_secs_f64() / before.as_secs_f64();
-        format!("puts {times:>5.1} × (p99 {p99:.1?}, alone {before:.1?}), {looks} looks")
+        format!("puts {times:>5.1} × (p99 {p99:.1?}, alone {before:.1?}), {read_count} looks")
     }
 }
 
