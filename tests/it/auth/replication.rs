@@ -26,7 +26,7 @@ async fn allow(http: &HttpClient, rules: &[&str]) -> u64 {
     .await
 }
 
-async fn closed() -> (Cluster, Vec<HttpClient>, usize) {
+async fn authenticated_cluster() -> (Cluster, Vec<HttpClient>, usize) {
     let mut cluster = Cluster::start_with(3, &["--log-level", "debug"]).await;
     let (https, leader) = (cluster.clients(), cluster.leader().await);
     https[0].post("/v1/auth/init", json!({ "token": ADMIN }).to_string()).expect(201).await;
@@ -38,7 +38,7 @@ async fn closed() -> (Cluster, Vec<HttpClient>, usize) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
-    let (mut cluster, https, leader) = closed().await;
+    let (mut cluster, https, leader) = authenticated_cluster().await;
     let is_over = AtomicBool::new(false);
     let writers = futures::future::join_all((0..6).map(async |n| {
         let (mut written, mut denied) = (Vec::new(), 0);
@@ -86,7 +86,7 @@ async fn replicas_authorize_each_write_by_the_rules_at_its_revision() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn lagging_node_honors_revoked_and_granted_permissions() {
-    let (cluster, https, leader) = closed().await;
+    let (cluster, https, leader) = authenticated_cluster().await;
     let behind = (leader + 1) % 3;
     by(ADMIN, https[leader].put("/v1/kv/k", "v")).expect(201).await;
     for round in 0..6 {
@@ -105,7 +105,7 @@ async fn lagging_node_honors_revoked_and_granted_permissions() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_secret_is_in_a_log_a_metric_or_a_file() {
-    let (mut cluster, https, _) = closed().await;
+    let (mut cluster, https, _) = authenticated_cluster().await;
     let login = json!({ "user": "ann", "password": "PLANTED" }).to_string();
     by(ADMIN, https[0].put("/v1/auth/users/ann", r#"{"password":"PLANTED"}"#))
         .header("Idempotency-Key", "1")
@@ -140,5 +140,17 @@ async fn no_secret_is_in_a_log_a_metric_or_a_file() {
                 }
             }
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_without_a_leader_does_not_reject_a_token_that_it_may_not_know_yet() {
+    const UNKNOWN: &str = "cor_PLANTEDPLANTEDPLANTEDPLANTEDPLANTEDPLANTED3";
+    let (mut cluster, https, _) = authenticated_cluster().await;
+    by(UNKNOWN, https[0].get("/v1/kv/a")).expect(401).await;
+    cluster.nodes[1].kill9();
+    cluster.nodes[2].kill9();
+    for request in [https[0].put("/v1/kv/a", "v"), https[0].get("/v1/kv/a"), https[0].get("/v1/locks/a")] {
+        by(UNKNOWN, request).expect(503).await;
     }
 }

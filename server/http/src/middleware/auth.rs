@@ -72,7 +72,13 @@ async fn run_guarded(
     guard.request = request;
     if let Err(error) = authorized {
         Box::pin(call.discard_body()).await;
-        return Ok(response_guard::finish(guard, error.into_response()));
+        // A recheck of a client that is still anonymous would replace a retryable error such as `no_leader` with 401.
+        let response = error.into_response();
+        return Ok(if call.auth.is_anonymous() {
+            response_guard::audited(&mut guard, response)
+        } else {
+            response_guard::finish(guard, response)
+        });
     }
     let result = call.dispatch(&route.handler).await;
     Ok(response_guard::finish(guard, result.unwrap_or_else(HttpError::into_response)))

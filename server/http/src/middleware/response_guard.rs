@@ -77,7 +77,7 @@ fn interrupted(route: &MethodRoute, error: ApiError) -> HttpError {
 }
 
 /// Adds the token expiry header, and writes an audit log entry if the response calls for one.
-fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) -> Response {
+pub fn audited(guard: &mut ResponseGuard<HttpEndpoint>, mut response: Response) -> Response {
     let expires = guard.request.auth.expires_soon().map(|end| coracle_api::Instant::from_unix_ms(end.0));
     if let Some(value) = expires.and_then(|end| end.to_string().try_into().ok()) {
         response.headers_mut().insert(coracle_api::auth::TOKEN_EXPIRES, value);
