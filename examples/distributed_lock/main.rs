@@ -158,7 +158,7 @@ async fn both_refuse(crew: &mut LockWorkers, holder: usize, token: u64) -> Resul
                 return Ok(by_file);
             }
             WorkerReport::Finished(late) => {
-                ensure!(late != token, "the paused holder's late write went through")
+                ensure!(late != token, "the paused holder's late write went through");
             }
             _ => {}
         }

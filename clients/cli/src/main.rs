@@ -60,6 +60,45 @@ fn show_curl(connection: &Connection, command: Command) -> Result<(), Failure> {
     }
 }
 
+/// Runs a command that needs the async runtime.
+async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failure> {
+    match command {
+        Command::Dev(dev) => commands::dev::run(dev).await,
+        Command::Kv(kv) => commands::kv::run(connection, kv).await,
+        Command::Lock(lock) => commands::recipes::lock::run(connection, lock).await,
+        Command::Semaphore(semaphore) => commands::recipes::semaphore::run(connection, semaphore).await,
+        Command::Elect(elect) => commands::recipes::election::elect(connection, elect).await,
+        Command::Election(election) => commands::recipes::election::run(connection, election).await,
+        Command::Queue(queue) => commands::recipes::queue::run(connection, queue).await,
+        Command::Barrier(barrier) => commands::recipes::barrier::run(connection, barrier).await,
+        Command::Latch(latch) => commands::recipes::latch::run(connection, latch).await,
+        Command::Counter(counter) => commands::recipes::counter::run(connection, counter).await,
+        Command::Group(group) => commands::recipes::group::run(connection, group).await,
+        Command::Fence(fence) => commands::recipes::fence::run(connection, fence).await,
+        Command::Service(service) => commands::recipes::service::run(connection, service).await,
+        Command::Topic(topic) => commands::recipes::topic::run(connection, topic).await,
+        Command::Session(session) => commands::session::run(connection, session).await,
+        Command::Txn(txn) => commands::txn::run(connection, txn).await,
+        Command::Events(events) => commands::events::run(connection, events).await,
+        Command::Cluster(cluster) => commands::cluster::run(connection, cluster).await,
+        Command::Init(init) => commands::auth::init(connection, init).await,
+        Command::Role(role) => commands::auth::role::run(connection, role).await,
+        Command::User(user) => commands::auth::user::run(connection, user).await,
+        Command::Token(token) => commands::auth::token::run(connection, token).await,
+        Command::Whoami => commands::auth::whoami(connection).await,
+        Command::Auth(auth) => commands::auth::run(connection, auth).await,
+        Command::Snapshot(snapshot) => commands::snapshot::run(connection, snapshot).await,
+        Command::ImportEtcd(import) => commands::import_etcd::run(connection, import).await,
+        Command::Ready => commands::cluster::ready::run(connection).await,
+        Command::Recover(recover) => commands::snapshot::restore::recover(connection, recover).await,
+        Command::Compact(compact) => commands::cluster::maintenance::compact(connection, compact).await,
+        Command::Hash => commands::cluster::maintenance::hash(connection).await,
+        Command::Bench(bench) => commands::bench::run(connection, bench).await,
+        Command::Version => commands::cluster::version(connection).await,
+        Command::Serve(_) | Command::Cert(_) | Command::Completion { .. } => unreachable!(),
+    }
+}
+
 fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(serve) => commands::serve::run(&serve),
@@ -83,51 +122,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
                         | commands::cluster::ClusterCommand::Delete { .. }
                 )
             );
-            let result = runtime.block_on(async {
-                match command {
-                    Command::Dev(dev) => commands::dev::run(dev).await,
-                    Command::Kv(kv) => commands::kv::run(connection, kv).await,
-                    Command::Lock(lock) => commands::recipes::lock::run(connection, lock).await,
-                    Command::Semaphore(semaphore) => {
-                        commands::recipes::semaphore::run(connection, semaphore).await
-                    }
-                    Command::Elect(elect) => commands::recipes::election::elect(connection, elect).await,
-                    Command::Election(election) => {
-                        commands::recipes::election::run(connection, election).await
-                    }
-                    Command::Queue(queue) => commands::recipes::queue::run(connection, queue).await,
-                    Command::Barrier(barrier) => commands::recipes::barrier::run(connection, barrier).await,
-                    Command::Latch(latch) => commands::recipes::latch::run(connection, latch).await,
-                    Command::Counter(counter) => commands::recipes::counter::run(connection, counter).await,
-                    Command::Group(group) => commands::recipes::group::run(connection, group).await,
-                    Command::Fence(fence) => commands::recipes::fence::run(connection, fence).await,
-                    Command::Service(service) => commands::recipes::service::run(connection, service).await,
-                    Command::Topic(topic) => commands::recipes::topic::run(connection, topic).await,
-                    Command::Session(session) => commands::session::run(connection, session).await,
-                    Command::Txn(txn) => commands::txn::run(connection, txn).await,
-                    Command::Events(events) => commands::events::run(connection, events).await,
-                    Command::Cluster(cluster) => commands::cluster::run(connection, cluster).await,
-                    Command::Init(init) => commands::auth::init(connection, init).await,
-                    Command::Role(role) => commands::auth::role::run(connection, role).await,
-                    Command::User(user) => commands::auth::user::run(connection, user).await,
-                    Command::Token(token) => commands::auth::token::run(connection, token).await,
-                    Command::Whoami => commands::auth::whoami(connection).await,
-                    Command::Auth(auth) => commands::auth::run(connection, auth).await,
-                    Command::Snapshot(snapshot) => commands::snapshot::run(connection, snapshot).await,
-                    Command::ImportEtcd(import) => commands::import_etcd::run(connection, import).await,
-                    Command::Ready => commands::cluster::ready::run(connection).await,
-                    Command::Recover(recover) => {
-                        commands::snapshot::restore::recover(connection, recover).await
-                    }
-                    Command::Compact(compact) => {
-                        commands::cluster::maintenance::compact(connection, compact).await
-                    }
-                    Command::Hash => commands::cluster::maintenance::hash(connection).await,
-                    Command::Bench(bench) => commands::bench::run(connection, bench).await,
-                    Command::Version => commands::cluster::version(connection).await,
-                    Command::Serve(_) | Command::Cert(_) | Command::Completion { .. } => unreachable!(),
-                }
-            });
+            let result = runtime.block_on(dispatch(connection, command));
             let usable = runtime.block_on(support::auth_hints::listable_prefixes_hint(connection, &result));
             // Give the client time to release what was dropped, but do not let a hanging DNS lookup block the exit.
             runtime.shutdown_timeout(std::time::Duration::from_secs(1));

@@ -168,7 +168,7 @@ fn measure_wait_queue(words: RecipeOperations, count: usize, meter: &mut Meter) 
         fixture.run(&(words.give_up)(&busy, session(number)));
     });
     meter.measure("expire, the next is granted", few, |number| {
-        fixture.expire([session(few + number)].into_iter())
+        fixture.expire([session(few + number)].into_iter());
     });
     assert_eq!(
         (words.place)(fixture.view(), &busy, session(2 * few + 1)),

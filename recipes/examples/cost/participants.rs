@@ -35,17 +35,17 @@ pub fn groups(count: usize, meter: &mut Meter) {
     let few = meter.times(FEW);
     (0..few).for_each(|number| fixture.open(session(count + number)));
     meter.measure("join", few, |number| {
-        drop(fixture.run(&join(object(0), count + number, attach(count + number))))
+        drop(fixture.run(&join(object(0), count + number, attach(count + number))));
     });
     meter.measure("say something new", few, |number| {
-        drop(fixture.run(&join(object(0), number, Attach::Keep)))
+        drop(fixture.run(&join(object(0), number, Attach::Keep)));
     });
     meter.measure("leave", few, |number| {
         let leave = group::Leave { group: object(0), id: named(count + number), session: None };
         fixture.run(&Operation::Group(group::Operation::Leave(leave)));
     });
     meter.measure("expire", few, |number| {
-        fixture.expire([session(count.min(WAITERS_PER_QUEUE) / 2 + number)].into_iter())
+        fixture.expire([session(count.min(WAITERS_PER_QUEUE) / 2 + number)].into_iter());
     });
     meter.measure("how many are there", few, |_| assert!(group::read(fixture.view(), &object(0)).size > 0));
 }

@@ -133,7 +133,7 @@ pub fn waiters(count: usize, meter: &mut Meter) {
     meter.measure("join the line", few, |number| drop(queue.stage.run(&wait(extra(number), 0))));
     let middle = count.min(WAITERS_PER_QUEUE) / 2;
     meter.measure("expire in the middle", few, |number| {
-        queue.stage.expire([(middle + number) as u64].into_iter())
+        queue.stage.expire([(middle + number) as u64].into_iter());
     });
     meter.measure("send, the first is given it", few, |_| queue.send(1, None, Millis(0)));
 }

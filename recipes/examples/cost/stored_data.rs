@@ -27,7 +27,7 @@ pub fn keys(count: usize, meter: &mut Meter) {
     let then = fixture.store.revision();
     let old = |number| key(2 * scattered_index(number, count));
     meter.measure("put a new key", FEW.min(count / 2), |number| {
-        fixture.put(key(2 * scattered_index(number, count) + 1))
+        fixture.put(key(2 * scattered_index(number, count) + 1));
     });
     meter.measure("put over a key", FEW, |number| fixture.put(old(number)));
     meter.measure("get", FEW, |number| assert!(fixture.view().get(&old(number)).is_some()));
@@ -112,6 +112,6 @@ pub fn fences(count: usize, meter: &mut Meter) {
     };
     fixture.repeat(count, |fixture, number| drop(fixture.run(&check(number, 1))));
     meter.measure("check", FEW, |number| {
-        drop(fixture.run(&check(scattered_index(number, count), 2 + number as u64)))
+        drop(fixture.run(&check(scattered_index(number, count), 2 + number as u64)));
     });
 }

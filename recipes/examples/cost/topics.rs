@@ -81,7 +81,7 @@ pub fn topics(count: usize, meter: &mut Meter) {
     run(&mut fixture, Operation::Seek(name.clone(), start));
     let mut receipts = Vec::new();
     meter.measure("receive from a subscription to a pattern", few, |_| {
-        receipts.extend(receive(&mut fixture, &name))
+        receipts.extend(receive(&mut fixture, &name));
     });
     meter.measure("acknowledge", few, |_| {
         let receipts = vec![receipts.pop().expect("received")];

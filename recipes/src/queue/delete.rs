@@ -99,7 +99,7 @@ impl QueueTxn<'_, '_> {
                 }
             }
             QueueKeyKind::Delayed(id) => {
-                timers::clear_delay(txn, keys, id, decoded::<Delayed>(&record.value).until)
+                timers::clear_delay(txn, keys, id, decoded::<Delayed>(&record.value).until);
             }
             QueueKeyKind::Generation(slot) => {
                 if let Some(at) = decoded::<Generation>(&record.value).deadline {

@@ -153,7 +153,7 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedK
             }
             QueueKeyKind::Ready(position) => queue_txn.on_producer_ended(*position, record),
             QueueKeyKind::Assignment(ticket) => {
-                receive::requeue_assignment(&mut queue_txn, *ticket, &decoded::<Assignment>(&record.value))
+                receive::requeue_assignment(&mut queue_txn, *ticket, &decoded::<Assignment>(&record.value));
             }
             _ => {}
         }

@@ -91,7 +91,7 @@ impl V2Route {
         let is_head = request.method() == http::Method::HEAD;
         let mut response = if self.methods().split(',').any(|method| request.method() == method) {
             self.serve(&mut client, request).await.unwrap_or_else(|error| {
-                if let Some(cause) = &error.api_error {
+                if let Some(cause) = &error.source {
                     client.audit_if_denied(cause);
                 }
                 error.response()

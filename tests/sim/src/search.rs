@@ -47,7 +47,7 @@ impl Search {
             let (ended, lives) = mpsc::channel();
             for ended in vec![ended; self.threads] {
                 let work = move || {
-                    std::iter::from_fn(next).for_each(|seed| _ = ended.send((seed, self.run_seed(seed))))
+                    std::iter::from_fn(next).for_each(|seed| _ = ended.send((seed, self.run_seed(seed))));
                 };
                 thread::Builder::new().stack_size(STACK).spawn_scoped(scope, work).expect("a thread");
             }

@@ -211,7 +211,7 @@ impl Candidate {
         for reply in replies.into_iter().flatten() {
             match reply.status {
                 200 | 201 => {
-                    self.history.guarded_writes.push(GuardedWrite { token, revision: reply.revision() })
+                    self.history.guarded_writes.push(GuardedWrite { token, revision: reply.revision() });
                 }
                 409 | 410 | 412 => self.history.stale_writes += 1,
                 _ => panic!("{reply:?}"),

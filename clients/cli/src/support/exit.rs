@@ -60,7 +60,7 @@ impl Failure {
             Failure::Client(Error::Shown(line)) => drop(writeln!(std::io::stdout(), "{line}")),
             Failure::Client(error) => report!("coracle: {error}"),
             Failure::Usage(text) | Failure::Other(text) | Failure::Coded(_, text) => {
-                report!("coracle: {text}")
+                report!("coracle: {text}");
             }
             Failure::Exit(_) => {}
         }

@@ -144,7 +144,7 @@ pub fn moved_members(
             }
             // Operators keep the bootstrap list after some of its members have been removed.
             None => {
-                tracing::debug!(name = listed.name, "--initial-cluster lists a node that is not a member")
+                tracing::debug!(name = listed.name, "--initial-cluster lists a node that is not a member");
             }
         }
     }

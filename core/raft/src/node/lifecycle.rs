@@ -44,10 +44,8 @@ impl NodeInner {
         let identity = data_dir::read_or_create_identity(&options)?;
         let has_tried = MemberKey::exists_in(&options.data);
         let key = MemberKey::read_or_generate(&options.data).map_err(|error| {
-            StartError::Data(format!(
-                "cannot read or create the member key in {}: {error}",
-                options.data.display()
-            ))
+            let directory = options.data.display();
+            StartError::Data(format!("cannot read or create the member key in {directory}: {error}"))
         })?;
         let (wal, disk, applied) = {
             let (data, identity, segment_bytes) =
@@ -57,23 +55,24 @@ impl NodeInner {
                 .map_err(|error| StartError::Data(error.to_string()))??
         };
         let shared = Arc::new(NodeShared::new(applied));
-        let seen =
+        let peer_tracker =
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
-        let peers = PeerClient::new(seen.clone(), options.keyring.clone());
+        let peers = PeerClient::new(peer_tracker.clone(), options.keyring.clone());
         for (id, member) in identity.members.iter().filter(|(id, _)| *id != identity.node) {
             peers.set_member(*id, member);
         }
+        let state_machine = StateMachine::new(
+            shared.clone(),
+            disk.clone(),
+            options.refuse_entries.clone(),
+            options.data.clone(),
+        );
         let raft = Raft::new(
             identity.node,
             Arc::new(config),
             RaftClientFactory::<RaftSnapshotData>::new(peers.clone()),
             wal.clone(),
-            StateMachine::new(
-                shared.clone(),
-                disk.clone(),
-                options.refuse_entries.clone(),
-                options.data.clone(),
-            ),
+            state_machine,
         )
         .await
         .map_err(|error| {
@@ -88,7 +87,7 @@ impl NodeInner {
             wal,
             disk,
             peers,
-            peer_tracker: seen,
+            peer_tracker,
             key,
             notices: AddressNotices::default(),
             rejoin: RejoinState::default(),
@@ -119,22 +118,26 @@ impl NodeInner {
             server: Mutex::default(),
             tasks: Mutex::default(),
         });
-        let raft = RaftRpcHandler {
-            raft: node.raft.clone(),
-            seen: node.peer_tracker.clone(),
-            wal: node.wal.stats(),
-        };
-        let handler = PeerHandler { raft, node: Arc::downgrade(&node) };
-        let mut limits = PeerServerLimits::default();
-        // The handshake covers TLS, the hello exchange, and the check for a second process with the same identity.
-        limits.handshake = timing.with_round_trips(limits.handshake, 8);
-        let server = PeerServer::start(listener, limits, node.peers.clone(), Arc::new(handler));
-        *node.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
+        node.serve_peers(listener);
         node.check_no_cluster_expects_this_address(&identity, &options, has_tried).await?;
         node.announce_initial_addresses(&identity, &options).await?;
         node.spawn_tasks(identity.votes);
         node.bootstrap(identity).await?;
         Ok(node)
+    }
+
+    fn serve_peers(self: &Arc<Self>, listener: runtime::Listener) {
+        let raft = RaftRpcHandler {
+            raft: self.raft.clone(),
+            seen: self.peer_tracker.clone(),
+            wal: self.wal.stats(),
+        };
+        let handler = PeerHandler { raft, node: Arc::downgrade(self) };
+        let mut limits = PeerServerLimits::default();
+        // The handshake covers TLS, the hello exchange, and the check for a second process with the same identity.
+        limits.handshake = self.timing.with_round_trips(limits.handshake, 8);
+        let server = PeerServer::start(listener, limits, self.peers.clone(), Arc::new(handler));
+        *self.server.lock().unwrap_or_else(PoisonError::into_inner) = Some(server);
     }
 
     fn spawn_tasks(self: &Arc<Self>, votes: bool) {

@@ -154,7 +154,7 @@ impl<S: SnapshotSource> RaftClient<S> {
     /// timestamp does not prove leadership. `request::confirm_leader` does.
     fn send_commit(&self, request: &AppendEntriesRequest<RaftTypes>) -> bool {
         self.peers.send_one_way(self.target, ConnectionClass::Append, FrameKind::Commit, |out| {
-            m::put_append(out, request)
+            m::put_append(out, request);
         })
     }
 

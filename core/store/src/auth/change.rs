@@ -173,12 +173,12 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
         }
         AuthChange::Remove(kind, name) => remove(txn, kind, &name)?,
         AuthChange::Rotate(current, new, overlap) => {
-            self_service::rotate(txn, principal, current, new, overlap)?
+            self_service::rotate(txn, principal, current, new, overlap)?;
         }
         AuthChange::IssueOwn(label, digest, ttl) => self_service::issue(txn, principal, &label, digest, ttl)?,
         AuthChange::RevokeOwn(label) => self_service::revoke(txn, principal, &label)?,
         AuthChange::Login(password, digest, ttl) => {
-            login(txn, verify_password(txn, principal, password)?, digest, ttl)
+            login(txn, verify_password(txn, principal, password)?, digest, ttl);
         }
         AuthChange::Logout(digest) => {
             let bearer = txn.state.policy.token(&digest).filter(|it| it.principal == *principal);

@@ -117,7 +117,7 @@ impl Loader {
                 self.chunks.push(chunk::decode(value, &shared).map_err(unreadable)?);
             }
             Table::Replies if claim::is_claim_row(key) => {
-                self.claims.load(key, value).ok_or("invalid claim")?
+                self.claims.load(key, value).ok_or("invalid claim")?;
             }
             Table::Replies if idempotency::is_reply_row(key) => {
                 self.replies.load(key, value).ok_or("stored replies are invalid or out of sequence")?;

@@ -124,7 +124,7 @@ fn seen(done: &coracle_store::etcd::EtcdTxnResult, all: &mut Vec<Seen>) {
                 all.push(Seen::Items(found.items.iter().map(item).collect(), found.count, found.more));
             }
             EtcdOpResult::Put(previous) => {
-                all.push(Seen::Items(previous.iter().map(item).collect(), 0, false))
+                all.push(Seen::Items(previous.iter().map(item).collect(), 0, false));
             }
             EtcdOpResult::Delete(count, previous) => {
                 all.push(Seen::Items(previous.iter().map(item).collect(), *count, false));
@@ -237,10 +237,10 @@ impl Model {
             EtcdCommand::Transact(transaction) => self.transact(transaction, &mut now, &mut all)?,
             EtcdCommand::Grant(id, _) => self.leases.insert(*id).then_some(())?,
             EtcdCommand::Revoke(id) => {
-                self.leases.remove(id).then(|| now.retain(|_, item| item.4 != Some(*id)))?
+                self.leases.remove(id).then(|| now.retain(|_, item| item.4 != Some(*id)))?;
             }
             EtcdCommand::Compact(to) => {
-                (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?
+                (self.floor < to.0 && to.0 <= self.revision()).then(|| self.floor = to.0)?;
             }
             EtcdCommand::BumpRevision(_) => unreachable!("it has a test of its own"),
         }

@@ -12,7 +12,6 @@ use coracle_store::{
     Action, Attach, Command, FeatureLevel, Loader, Millis, Outcome as StoreOutcome, Principal, Revision,
     SessionId, Store, Timestamp,
 };
-use proptest::collection::vec;
 use proptest::prelude::*;
 
 use crate::driver::message;

@@ -42,11 +42,11 @@ impl GoldenCommands for Commands {
                 let (name, filter) = (words.text("service"), filter(words));
                 let times = words.number("times").unwrap_or(1);
                 let now = words.number("now").map_or(view.now(), coracle_store::Timestamp);
-                let wish = wish(words);
+                let pick_request = pick_request(words);
                 let mut pool = Pool::of(view, &name, filter);
                 let (mut picks, mut cursor) = (Vec::new(), 0);
                 for random in 0..times {
-                    let picked = pool.pick(&wish, PickContext { cursor, random, now });
+                    let picked = pool.pick(&pick_request, PickContext { cursor, random, now });
                     cursor = picked.cursor;
                     let ids: Vec<&str> = picked.candidates.iter().map(|candidate| &*candidate.id).collect();
                     let degraded = if picked.degraded { " degraded" } else { "" };
@@ -203,7 +203,7 @@ fn filter(words: &mut script::CommandArgs) -> Filter {
     }
 }
 
-fn wish(words: &mut script::CommandArgs) -> PickRequest {
+fn pick_request(words: &mut script::CommandArgs) -> PickRequest {
     PickRequest {
         strategy: match words.maybe("strategy").as_deref() {
             None | Some("round_robin") => Strategy::RoundRobin,

@@ -36,7 +36,7 @@ fn empty() -> Pool {
     Pool::of(Store::new(Box::new(Recipes), FeatureLevel::NEWEST).view(), "web", Filter::default())
 }
 
-fn wish(strategy: Strategy) -> PickRequest {
+fn pick_request(strategy: Strategy) -> PickRequest {
     PickRequest { strategy, key: "".into(), zone: None, count: 1, exclude: BTreeSet::new() }
 }
 
@@ -54,10 +54,8 @@ fn tally(pool: &mut Pool, pick_request: &PickRequest, times: u64, now: u64) -> B
 }
 
 fn owner(pool: &mut Pool, key: u64) -> Box<str> {
-    let pick_request = PickRequest { key: format!("key-{key}").into(), ..pick_request(Strategy::Sticky) };
-    pool.pick(&pick_request, PickContext { cursor: 0, random: key, now: Timestamp(0) }).candidates[0]
-        .id
-        .clone()
+    let sticky = PickRequest { key: format!("key-{key}").into(), ..pick_request(Strategy::Sticky) };
+    pool.pick(&sticky, PickContext { cursor: 0, random: key, now: Timestamp(0) }).candidates[0].id.clone()
 }
 
 #[test]
@@ -66,7 +64,7 @@ fn shares_follow_weights_within_one_round() {
     for (id, weight) in [("a", 100), ("b", 200), ("c", 700)] {
         pool.put(id, instance("", weight));
     }
-    let tally = tally(&mut pool, &wish(Strategy::Weighted), 1_000, 0);
+    let tally = tally(&mut pool, &pick_request(Strategy::Weighted), 1_000, 0);
     for (id, share) in [("a", 100_u64), ("b", 200), ("c", 700)] {
         assert!(tally[id].abs_diff(share) <= 5, "{tally:?}");
     }
@@ -78,9 +76,9 @@ fn turns_are_even_with_and_without_exclusion() {
     for id in ["a", "b", "c", "d"] {
         pool.put(id, instance("", 100));
     }
-    let all = tally(&mut pool, &wish(Strategy::RoundRobin), 400, 0);
+    let all = tally(&mut pool, &pick_request(Strategy::RoundRobin), 400, 0);
     assert!(all.values().all(|times| *times == 100), "{all:?}");
-    let two = PickRequest { exclude: ["a".into(), "c".into()].into(), ..wish(Strategy::RoundRobin) };
+    let two = PickRequest { exclude: ["a".into(), "c".into()].into(), ..pick_request(Strategy::RoundRobin) };
     let some = tally(&mut pool, &two, 400, 0);
     assert_eq!(some.into_iter().collect::<Vec<_>>(), [("b".into(), 200), ("d".into(), 200)]);
 }
@@ -92,13 +90,13 @@ fn random_and_least_leave_nobody_out() {
         pool.put(&format!("i{n}"), instance("", 1 + n));
     }
     for strategy in [Strategy::Random, Strategy::Least] {
-        let tally = tally(&mut pool, &wish(strategy), 10_000, 0);
+        let tally = tally(&mut pool, &pick_request(strategy), 10_000, 0);
         assert_eq!(tally.len(), 20);
         assert!(tally.values().all(|times| (350..700).contains(times)), "{strategy:?} {tally:?}");
     }
     // The most loaded of all loses every comparison.
     pool.put("i7", Instance { load: Some(1_000), ..instance("", 100) });
-    assert_eq!(tally(&mut pool, &wish(Strategy::Least), 1_000, 0).get("i7"), None);
+    assert_eq!(tally(&mut pool, &pick_request(Strategy::Least), 1_000, 0).get("i7"), None);
 }
 
 #[test]
@@ -108,14 +106,15 @@ fn a_new_one_starts_slowly() {
     pool.put("old", instance("", 100));
     pool.put("new", Instance { up_since: Some(Timestamp(50_000)), ..instance("", 100) });
     for strategy in [Strategy::Random, Strategy::Weighted, Strategy::RoundRobin, Strategy::Least] {
-        let mut share = |now| tally(&mut pool, &wish(strategy), 2_000, now).get("new").copied().unwrap_or(0);
+        let mut share =
+            |now| tally(&mut pool, &pick_request(strategy), 2_000, now).get("new").copied().unwrap_or(0);
         let shares = [share(50_000), share(55_000), share(60_000)];
         assert!(shares[0] < 300 && shares[0] < shares[1] && shares[1] < shares[2], "{strategy:?} {shares:?}");
         assert!((900..1_100).contains(&shares[2]), "{strategy:?} {shares:?}");
     }
     // Alone it gets everything.
     pool.remove("old");
-    assert_eq!(tally(&mut pool, &wish(Strategy::Random), 100, 50_000)["new"], 100);
+    assert_eq!(tally(&mut pool, &pick_request(Strategy::Random), 100, 50_000)["new"], 100);
 }
 
 #[test]

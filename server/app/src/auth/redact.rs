@@ -30,7 +30,7 @@ impl Redactor<'_> {
                 asked.then.iter().chain(&asked.otherwise).for_each(|it| self.redact_rejection(it, rejection));
             }
             (Action::Etcd(etcd::EtcdCommand::Transact(asked)), Ok(Outcome::Etcd(done))) => {
-                self.redact_etcd(asked, done)
+                self.redact_etcd(asked, done);
             }
             _ => {}
         }
@@ -40,7 +40,7 @@ impl Redactor<'_> {
         match (operation, &mut *outcome) {
             (Operation::Put(it), Outcome::Put(put)) if self.cannot_read_key(&it.key) => put.version = 0,
             (Operation::Delete(it), Outcome::Deleted(done)) if self.cannot_read_key(&it.key) => {
-                done.deleted = 1
+                done.deleted = 1;
             }
             (Operation::Etcd(asked), Outcome::Etcd(done)) => self.redact_etcd(asked, done),
             (Operation::Program(_), Outcome::Program(bytes)) if self.cannot_read_messages(operation) => {

@@ -91,27 +91,31 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
                 .with("session", session)
                 .with("max", limit)
         }
-        Rejection::Program(bytes) => match Program::decode(bytes) {
-            Ok(Program::Barrier(rejection)) => barrier::rejection_error(&rejection),
-            Ok(Program::Lock(rejection)) => lock::rejection_error(&rejection),
-            Ok(Program::Semaphore(rejection)) => semaphore::rejection_error(&rejection),
-            Ok(Program::Election(rejection)) => election::rejection_error(&rejection),
-            Ok(Program::Latch(rejection)) => latch::rejection_error(&rejection),
-            Ok(Program::Queue(rejection)) => queue::rejection_error(&rejection),
-            Ok(Program::Counter(rejection)) => counter::rejection_error(&rejection),
-            Ok(Program::Service(rejection)) => service::rejection_error(&rejection),
-            Ok(Program::Group(rejection)) => group::rejection_error(&rejection),
-            Ok(Program::Fence(rejection)) => fence::rejection_error(&rejection),
-            Ok(Program::Topic(rejection)) => topic::rejection_error(&rejection),
-            // The only caller of v2 operations handles these rejections itself.
-            Ok(Program::V2(rejection)) => ApiError::unexpected_outcome(&rejection),
-            Err(_) => ApiError::new(
-                Code::Internal,
-                "the state machine returned a rejection that this version does not recognize",
-            ),
-        },
+        Rejection::Program(bytes) => recipe_rejection_to_error(bytes),
     };
     error.at_revision(revision)
+}
+
+fn recipe_rejection_to_error(bytes: &[u8]) -> ApiError {
+    match Program::decode(bytes) {
+        Ok(Program::Barrier(rejection)) => barrier::rejection_error(&rejection),
+        Ok(Program::Lock(rejection)) => lock::rejection_error(&rejection),
+        Ok(Program::Semaphore(rejection)) => semaphore::rejection_error(&rejection),
+        Ok(Program::Election(rejection)) => election::rejection_error(&rejection),
+        Ok(Program::Latch(rejection)) => latch::rejection_error(&rejection),
+        Ok(Program::Queue(rejection)) => queue::rejection_error(&rejection),
+        Ok(Program::Counter(rejection)) => counter::rejection_error(&rejection),
+        Ok(Program::Service(rejection)) => service::rejection_error(&rejection),
+        Ok(Program::Group(rejection)) => group::rejection_error(&rejection),
+        Ok(Program::Fence(rejection)) => fence::rejection_error(&rejection),
+        Ok(Program::Topic(rejection)) => topic::rejection_error(&rejection),
+        // The only caller of v2 operations handles these rejections itself.
+        Ok(Program::V2(rejection)) => ApiError::unexpected_outcome(&rejection),
+        Err(_) => ApiError::new(
+            Code::Internal,
+            "the state machine returned a rejection that this version does not recognize",
+        ),
+    }
 }
 
 /// The name of a key as text or, if it is not UTF-8, in percent-encoding.

@@ -40,7 +40,7 @@ pub struct Error {
     /// The v2 index, or 0 if the request failed before it read the tree.
     index: u64,
     /// The underlying error, if the cause is not one of etcd's own.
-    pub api_error: Option<ApiError>,
+    pub source: Option<ApiError>,
 }
 
 #[derive(Serialize)]
@@ -55,12 +55,12 @@ struct V2ErrorBody<'a> {
 
 impl Error {
     pub fn new(code: V2ErrorCode, cause: impl Into<String>) -> Self {
-        Self { code, cause: cause.into(), index: 0, api_error: None }
+        Self { code, cause: cause.into(), index: 0, source: None }
     }
 
     pub fn response(&self) -> Response {
-        let Self { code, cause, index, api_error: error } = self;
-        let is_limited = error.as_ref().is_some_and(|it| matches!(it.code, RateLimited | LimitReached));
+        let Self { code, cause, index, source } = self;
+        let is_limited = source.as_ref().is_some_and(|it| matches!(it.code, RateLimited | LimitReached));
         let (status, message) = match code {
             V2ErrorCode::NotFound => (StatusCode::NOT_FOUND, "Key not found"),
             V2ErrorCode::CompareFailed => (StatusCode::PRECONDITION_FAILED, "Compare failed"),
@@ -92,7 +92,7 @@ impl Error {
         let mut response =
             response::json(status, &V2ErrorBody { error_code: *code as u16, message, cause, index: *index });
         response.headers_mut().insert(response::INDEX_HEADER, (*index).into());
-        with_retry_after(response, error.as_ref())
+        with_retry_after(response, source.as_ref())
     }
 }
 
@@ -115,7 +115,7 @@ impl From<Rejection> for Error {
                 format!("the requested history has been cleared [{oldest}/{requested}]"),
             ),
         };
-        Self { code, cause, index, api_error: None }
+        Self { code, cause, index, source: None }
     }
 }
 
@@ -127,7 +127,7 @@ impl From<ApiError> for Error {
             TooLarge | InvalidArgument => (V2ErrorCode::InvalidField, &*error.detail),
             _ => (V2ErrorCode::RaftInternal, &*error.detail),
         };
-        Self { code, cause: cause.to_owned(), index: 0, api_error: Some(error) }
+        Self { code, cause: cause.to_owned(), index: 0, source: Some(error) }
     }
 }
 

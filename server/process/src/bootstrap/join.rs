@@ -58,7 +58,7 @@ pub async fn own_address(config: &Config) -> IpAddr {
             Ok(own) => return own,
             Err(error) => {
                 warn_and_pause(&format!("cannot find a route to {}: {error}", nodes.join(", ")), &reminder)
-                    .await
+                    .await;
             }
         }
     }

@@ -60,7 +60,7 @@ pub async fn write_plan(here: &GatewayClient, plan: &ImportPlan) -> Result<EtcdI
     let (progress, written) = writer.done.into_inner().unwrap_or_else(PoisonError::into_inner);
     progress.finish();
     ended.inspect_err(|_| {
-        report!("coracle: the import is incomplete; run the same command again to resume it")
+        report!("coracle: the import is incomplete; run the same command again to resume it");
     })?;
     Ok(written)
 }

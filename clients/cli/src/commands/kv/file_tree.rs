@@ -58,7 +58,7 @@ pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<Sca
             };
             match found {
                 ScannedItem::File(path, size) => {
-                    tree.entries.push(ImportEntry { path, key, size: Some(size) })
+                    tree.entries.push(ImportEntry { path, key, size: Some(size) });
                 }
                 ScannedItem::Folder(path) => {
                     key.push(b'/');

@@ -127,7 +127,7 @@ async fn release(guard: ClaimGuard) -> Result<(), Failure> {
         Err(_) => {
             report!(
                 "coracle: cannot release the claim; it will expire with its TTL: no node responded in time"
-            )
+            );
         }
     }
     Ok(())

@@ -248,10 +248,10 @@ async fn print(connection: &Connection, mut updates: Messages) -> Result<(), Fai
                 );
             }
             MessageUpdate::Lagged => {
-                report!("coracle: this client is reading the stream too slowly; resuming")
+                report!("coracle: this client is reading the stream too slowly; resuming");
             }
             MessageUpdate::Bye { .. } => {
-                report!("coracle: the node closed the stream; resuming on another node")
+                report!("coracle: the node closed the stream; resuming on another node");
             }
             MessageUpdate::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
             _ => {}

@@ -37,7 +37,7 @@ impl SpaceReserve {
                 Err(_) if full => drop(files::current().remove(&self.path)),
                 // Any other disk problem will also fail a real write, and is handled there.
                 Err(e) => {
-                    tracing::warn!(error = %e, file = %self.path.display(), "cannot reserve disk space for checkpoints")
+                    tracing::warn!(error = %e, file = %self.path.display(), "cannot reserve disk space for checkpoints");
                 }
                 Ok(()) => {}
             }

@@ -42,7 +42,7 @@ impl Heartbeats {
         let (now, prev) = (Instant::now(), request.prev_log_id);
         let expires = now + wait.max(peers.dial().local.timing().election_timeout_max());
         let response = peers.request(target, ConnectionClass::Control, FrameKind::Append, expires, |out| {
-            m::put_append(out, request)
+            m::put_append(out, request);
         });
         self.0.retain(|sent| sent.expires > now);
         let own = self.0.push_mut(PendingHeartbeat { expires, prev, response });

@@ -176,7 +176,7 @@ impl SnapshotTransfer {
             match &chunk {
                 Some(chunk) => {
                     fits(put_frame(&mut out, FrameKind::SnapshotChunk, 1, |out| {
-                        out.extend_from_slice(chunk)
+                        out.extend_from_slice(chunk);
                     }))?;
                 }
                 None => fits(put_frame(&mut out, FrameKind::SnapshotEnd, 1, |_| {}))?,

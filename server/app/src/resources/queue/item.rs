@@ -202,7 +202,7 @@ impl HoldTarget for HeldItem {
                 holding.finish();
             }
             OwnItemState::Gone => {
-                holding.lost(session_end_reason(&self.app, self.session).unwrap_or("released"), None)
+                holding.lost(session_end_reason(&self.app, self.session).unwrap_or("released"), None);
             }
         }
         Ok(())

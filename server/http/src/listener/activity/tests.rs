@@ -56,7 +56,7 @@ fn timeouts_depend_on_connection_activity() {
     assert!(aged(&|_| (), idle));
     assert!(aged(&|activity| activity.record_read(b"GET", 1000), header));
     let answering = |activity: &Arc<ConnectionActivity>| {
-        std::mem::forget(InFlightRequest::new(activity.clone(), Version::HTTP_11))
+        std::mem::forget(InFlightRequest::new(activity.clone(), Version::HTTP_11));
     };
     assert!(!aged(&answering, idle * 2));
     let blocked = |activity: &Arc<ConnectionActivity>| {

@@ -31,13 +31,18 @@ fn hold(owner: &str) -> lock::Hold {
     }
 }
 
+#[track_caller]
+fn assert_problems(table: impl IntoIterator<Item = (Rejection, &'static str)>) {
+    for (rejection, expect) in table {
+        let error = HttpError::from(rejection::rejection_to_error(&rejection, Revision(842)));
+        assert_eq!(summary(&error), expect);
+        assert_eq!(error.0.revision, Some(842));
+    }
+}
+
 #[test]
 fn rejections_become_problems() {
     let key = || Key::new(ResourceType::KV, b"a\xff");
-    let program = |rejection| {
-        let bytes = coracle_recipes::Rejection::Lock(rejection);
-        Rejection::Program(minicbor::to_vec(bytes).unwrap().into())
-    };
     let table = [
         (
             Rejection::Malformed,
@@ -83,6 +88,17 @@ fn rejections_become_problems() {
             Rejection::TooManyHolds(SessionId(7), 1000),
             "413 too_large never none [limit,max,session] the session has reached its limit of holds; release some, or use another session session=0000000000000007 max=1000",
         ),
+    ];
+    assert_problems(table);
+}
+
+#[test]
+fn recipe_rejections_become_problems() {
+    let program = |rejection| {
+        let bytes = coracle_recipes::Rejection::Lock(rejection);
+        Rejection::Program(minicbor::to_vec(bytes).unwrap().into())
+    };
+    let table = [
         (
             program(lock::Rejection::Held(vec![hold("ci-7")], 2)),
             "409 lock_held after_change none [blockers,waiting] held by=ci-7 waiting=2",
@@ -124,11 +140,7 @@ fn rejections_become_problems() {
             "500 internal same_request unknown [] the state machine returned a rejection that this version does not recognize",
         ),
     ];
-    for (rejection, expect) in table {
-        let error = HttpError::from(rejection::rejection_to_error(&rejection, Revision(842)));
-        assert_eq!(summary(&error), expect);
-        assert_eq!(error.0.revision, Some(842));
-    }
+    assert_problems(table);
 }
 
 #[test]

@@ -178,7 +178,7 @@ impl JoinClient<'_> {
                 }
                 Ok(Err(error)) => failure = Some(format!("{other} cannot be reached: {error}")),
                 Err(_) => {
-                    failure = Some(format!("the connection to {other} timed out: check for a firewall"))
+                    failure = Some(format!("the connection to {other} timed out: check for a firewall"));
                 }
             }
         }

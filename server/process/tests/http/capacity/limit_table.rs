@@ -14,7 +14,7 @@ use self::scenarios::{
     a_full_store, a_generation, a_large_receive, a_page, a_session, deliveries, of_one_session, streams,
     subscriptions, waits,
 };
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse, request};
+use crate::support::client::{Client, RawResponse, request};
 use crate::support::server::{TestServer, start};
 
 /// How a limit is tested.

@@ -154,7 +154,8 @@ impl Model {
         let task = |role, id| Task { generation: self.number, released, role, id, was_assigned: false };
         match self.barrier.delivery {
             DeliveryMode::Work => {
-                self.tasks.extend(self.items.iter().map(|item| task(BarrierMessageRole::Item, Some(item.id))))
+                self.tasks
+                    .extend(self.items.iter().map(|item| task(BarrierMessageRole::Item, Some(item.id))));
             }
             DeliveryMode::Batch => self.tasks.push(task(BarrierMessageRole::Batch, None)),
             DeliveryMode::Own | DeliveryMode::Broadcast => {}

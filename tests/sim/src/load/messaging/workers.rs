@@ -151,7 +151,7 @@ impl<'a, S: Source> Workers<'a, S> {
                     let key = client.key();
                     for _ in 0..rng.draw(1..=2) {
                         let listen = self.listen(&client, key.clone(), worker_request, async |it| {
-                            self.work(&client, it).await
+                            self.work(&client, it).await;
                         });
                         let _ = timeout(rng.millis(5..=2000), listen).await;
                     }

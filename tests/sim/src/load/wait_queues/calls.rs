@@ -90,12 +90,12 @@ impl HolderAction {
             }
             (Self::PassFence, _) => fence::check(app, caller, name, token).await.map(drop),
             (Self::Write | Self::Proclaim | Self::Break, _) => {
-                let held = match of {
+                let condition = match of {
                     Lock(_) => Condition::LockHeld,
                     Permits(_) => Condition::PermitsHeld,
                     Priority(_) => Condition::IsLeader,
                 };
-                let guards = vec![held(name.into(), token).encode()];
+                let guards = vec![condition(name.into(), token).encode()];
                 let (key, precondition) = (Key::new(ResourceType::KV, name.as_bytes()), Precondition::None);
                 let put = Put {
                     key,

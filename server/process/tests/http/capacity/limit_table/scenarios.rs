@@ -1,7 +1,9 @@
 //! Scenarios for the limits that one request cannot reach.
 
-use super::{LimitRequest, all, ask, barrier, list, names_the_limit, post, put, sent, text};
-use crate::support::client::{Client, Frames, PATIENCE, RawResponse, request};
+use serde_json::Value;
+
+use super::{LimitRequest, all, barrier, list, names_the_limit, number, post, put, sent, text};
+use crate::support::client::{Client, Frames, PATIENCE, request};
 use crate::support::server::{TestServer, start};
 
 pub async fn a_page(client: &mut Client, most: u64) {
