@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::messages::gossip::Successor;
 use crate::runtime::{self, files};
 use crate::state::foreign_cluster::ForeignClusters;
-use crate::state::shared::NodeShared;
+use crate::state::shared::{AppliedState, NodeShared};
 use crate::state::succession::Succession;
 use crate::storage::data_dir;
 use crate::storage::identity::NodeIdentity;
@@ -50,6 +50,7 @@ pub struct PeerTracker {
     acknowledged: Mutex<BTreeMap<NodeId, u64>>,
     dirty: AtomicBool,
     started: Instant,
+    last_index_at_start: u64,
     /// When the leader was last heard, in milliseconds since `started`; 0 for never.
     heard: AtomicU64,
     /// A member of this cluster has been accepted as a peer, so this node is not the misconfigured one.
@@ -82,6 +83,7 @@ impl PeerTracker {
             succession: Succession::new(data.clone()),
             process: runtime::random::<u64>().max(1),
             foreign_clusters: ForeignClusters::new(identity),
+            last_index_at_start: wal.stamp().last.map_or(0, |id| id.index),
             wal,
             data,
             timing,
@@ -222,7 +224,12 @@ impl PeerTracker {
             None => self.foreign_clusters.describe_member(by),
         };
         let epoch = self.epoch(&applied.store);
-        let theirs = theirs.clone().seen_by(self.incarnation(&applied.store));
+        let theirs = if self.is_bootstrapped_without(by, &applied) {
+            // The lost members returned with empty disks and formed a majority. Only the cluster ID decides.
+            RestoredCluster { predecessor_incarnation: None, ..theirs.clone() }
+        } else {
+            theirs.clone().seen_by(self.incarnation(&applied.store))
+        };
         let succeeds = theirs.succeeds(LineageRoot::of(&applied.store, self.cluster), epoch);
         succeeds.then(|| {
             Successor::new(
@@ -234,13 +241,24 @@ impl PeerTracker {
         })
     }
 
-    /// Returns the lowest last log index that a member may have. An initial member announces its address only once it
-    /// has received entries, so an announcement in the membership proves that its log was not empty.
+    /// Returns whether this initial member has never taken part in the cluster. Only a leader can be sure of that, once
+    /// it has applied the entries of earlier terms and those from before its restart.
+    fn is_bootstrapped_without(&self, member: NodeId, applied: &AppliedState) -> bool {
+        let is_current = self.wal.stamp().vote.zip(applied.position).is_some_and(|(vote, position)| {
+            *vote.leader_id.node_id() == self.id
+                && position.leader_id.term == vote.leader_id.term
+                && position.index >= self.last_index_at_start
+        });
+        is_current
+            && member <= MAX_INITIAL_MEMBERS
+            && applied.membership.membership().get_node(&member).is_some_and(|it| !has_announced(it))
+    }
+
+    /// Returns the lowest last log index that a member may have.
     fn min_log_index(&self, peer: NodeId) -> u64 {
         let membership = self.shared.read().membership.clone();
-        let has_told = |member: &Member| member.since.is_some() || !member.client.is_empty();
         u64::from(
-            peer <= MAX_INITIAL_MEMBERS && membership.membership().get_node(&peer).is_some_and(has_told),
+            peer <= MAX_INITIAL_MEMBERS && membership.membership().get_node(&peer).is_some_and(has_announced),
         )
     }
 
@@ -252,6 +270,11 @@ impl PeerTracker {
         let Some(LogId { index, .. }) = *membership.log_id() else { return false };
         membership.membership().get_node(&peer).is_none() && peer < MAX_INITIAL_MEMBERS + index
     }
+}
+
+/// An initial member announces its address only once it has received entries, so this proves that its log was not empty.
+fn has_announced(member: &Member) -> bool {
+    member.since.is_some() || !member.client.is_empty()
 }
 
 impl LocalNode for PeerTracker {
