@@ -1,0 +1,1 @@
+"""Generates the types and plain calls of the client libraries from `api/openapi.json`."""
