@@ -51,8 +51,8 @@ class Field:
 
     A field of kind `value` stands for the sibling wire fields `value`, `value_base64`,
     `exact_base64` and `content_type`, so it is decoded from the *enclosing* object. It is
-    encoded as `value_base64` and `content_type`. In an `Event`, a `value` without a `content_type`
-    is not a stored value, but JSON from the server, such as a counter's number.
+    encoded as `value_base64` and `content_type`. In an `Event` of the families `counters` and
+    `services`, `value` is not a stored value, but JSON from the server, and is always inline.
     """
 
     name: str
