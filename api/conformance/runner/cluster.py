@@ -1,0 +1,179 @@
+"""Runs the real nodes of one scenario, and calls them directly, bypassing the proxy."""
+
+import asyncio
+import secrets
+import socket
+import ssl
+from dataclasses import dataclass
+from pathlib import Path
+from subprocess import DEVNULL, PIPE, STDOUT
+
+from . import processes, wire
+from .timeline import DEADLINE
+from .wire import Message
+
+
+class ClusterError(Exception):
+    """The nodes could not be set up. This is never the client's fault."""
+
+
+@dataclass
+class Node:
+    name: str
+    port: int
+    peer_port: int
+    process: asyncio.subprocess.Process | None = None
+    is_up: bool = True
+
+
+class Cluster:
+    def __init__(self, binary: str, kind: str, directory: Path) -> None:
+        self.token = f"cor_{secrets.token_hex(32)}"
+        self.is_tls = kind.startswith("tls")
+        self._binary, self._kind, self._directory = binary, kind, directory
+        self._reserved: list[socket.socket] = []
+        self._flags = ["--threads", "1", "--segment-bytes", "4MiB", "--log-level", "warn"]
+        self._tls: ssl.SSLContext | None = None
+        count = 3 if kind == "three" else 1
+        self.nodes = [
+            Node(f"n{number + 1}", self.reserve_port(), self.reserve_port())
+            for number in range(count)
+        ]
+
+    def reserve_port(self) -> int:
+        """Returns a port that refuses connections unless one of these nodes listens on it.
+
+        While this socket is open, Linux lets a node bind the port but assigns it to no one else.
+        """
+        holder = socket.socket()
+        holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        holder.bind(("127.0.0.1", 0))
+        self._reserved.append(holder)
+        return int(holder.getsockname()[1])
+
+    def url(self) -> str:
+        return f"{'https' if self.is_tls else 'http'}://127.0.0.1:{self.nodes[0].port}"
+
+    async def start(self) -> None:
+        """Starts the nodes and waits until they are ready. The leader is then first in `nodes`."""
+        if self._kind == "three":
+            members = ",".join(f"{node.name}=127.0.0.1:{node.peer_port}" for node in self.nodes)
+            self._flags += ["--initial-cluster", members]
+        elif self._kind == "auth":
+            (self._directory / "admin.token").touch(0o600)
+            (self._directory / "admin.token").write_text(self.token)
+            self._flags += ["--admin-token-file", "admin.token"]
+        elif self.is_tls:
+            await self._set_up_tls("127.0.0.1" if self._kind == "tls" else "other.invalid")
+        for node in self.nodes:
+            await self._launch(node, node.name)
+        for node in self.nodes:
+            await self._wait_until_ready(node)
+        leader = await self.leader()
+        self.nodes.sort(key=lambda node: node is not leader)
+
+    async def close(self) -> None:
+        for node in self.nodes:
+            if node.process:
+                await processes.kill(node.process)
+        for holder in self._reserved:
+            holder.close()
+
+    async def leader(self) -> Node:
+        for _ in range(int(DEADLINE * 10)):
+            for node in self.nodes:
+                view = (
+                    (await self.call("GET", "/v1/cluster", node=node)).json()
+                    if node.is_up
+                    else None
+                )
+                if view and view.get("leader") == view["member_id"]:
+                    return node
+            await asyncio.sleep(0.1)
+        raise ClusterError("the cluster elected no leader")
+
+    async def backup(self) -> None:
+        await self._run("snapshot", "save", "backup.snap", "--url", self.url())
+
+    async def restore(self) -> None:
+        """Replaces the single node with one that is restored from the backup, on the same port."""
+        (node,) = self.nodes
+        assert node.process
+        await processes.kill(node.process)
+        await self._run(
+            "snapshot", "restore", "backup.snap", "--data", "restored", "--name", node.name
+        )
+        await self._launch(node, "restored")
+        await self._wait_until_ready(node)
+
+    async def call(
+        self,
+        method: str,
+        target: str,
+        body: bytes = b"",
+        content_type: str = "",
+        node: Node | None = None,
+    ) -> Message:
+        """Sends one request as the administrator, by default to the first node that is up."""
+        node = node or next(each for each in self.nodes if each.is_up)
+        headers = {"host": f"127.0.0.1:{node.port}", "accept": "application/json"}
+        if content_type:
+            headers["content-type"] = content_type
+        if self._kind == "auth":
+            headers["authorization"] = f"Bearer {self.token}"
+        async with asyncio.timeout(DEADLINE):
+            reader, writer = await asyncio.open_connection("127.0.0.1", node.port, ssl=self._tls)
+            try:
+                writer.write(Message(f"{method} {target} HTTP/1.1", headers, body).encode())
+                return await wire.read_body(reader, await wire.read_head(reader))
+            finally:
+                writer.transport.abort()
+
+    async def _set_up_tls(self, host: str) -> None:
+        await self._run("cert", "authority", "--dir", ".")
+        await self._run("cert", "node", "n1", host, "--dir", ".")
+        await self._run("cert", "client", "ann", "--dir", ".")
+        self._flags += ["--tls-cert", "n1.pem", "--tls-key", "n1.key"]
+        self._flags += ["--tls-client-ca", "clients-ca.pem", "--tls-client-auth", "required"]
+        self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        self._tls.check_hostname = False
+        self._tls.load_verify_locations(self._directory / "nodes-ca.pem")
+        self._tls.load_cert_chain(self._directory / "ann.pem", self._directory / "ann.key")
+
+    async def _launch(self, node: Node, data: str) -> None:
+        command = [self._binary, "serve", "--name", node.name, "--data", data, *self._flags]
+        command += [
+            "--listen",
+            f"127.0.0.1:{node.port}",
+            "--peer-listen",
+            f"127.0.0.1:{node.peer_port}",
+        ]
+        with (self._directory / f"{node.name}.log").open("ab") as log:
+            node.process = await processes.spawn(
+                command, {}, cwd=self._directory, stdin=DEVNULL, stdout=log, stderr=log
+            )
+
+    async def _wait_until_ready(self, node: Node) -> None:
+        end = asyncio.get_running_loop().time() + DEADLINE
+        while (
+            node.process
+            and node.process.returncode is None
+            and asyncio.get_running_loop().time() < end
+        ):
+            await asyncio.sleep(0.05)
+            try:
+                if (await self.call("GET", "/readyz", node=node)).status == 200:
+                    return
+            except wire.CONNECTION_ERRORS:
+                continue
+        log = (self._directory / f"{node.name}.log").read_text()
+        raise ClusterError(f"node {node.name} did not become ready:\n{log}")
+
+    async def _run(self, *arguments: str) -> None:
+        command = [self._binary, *arguments]
+        process = await processes.spawn(
+            command, {}, cwd=self._directory, stdin=DEVNULL, stdout=PIPE, stderr=STDOUT
+        )
+        output, _ = await process.communicate()
+        if process.returncode:
+            raise ClusterError(f"`coracle {' '.join(arguments)}` failed:\n{output.decode()}")

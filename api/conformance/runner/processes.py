@@ -1,0 +1,31 @@
+"""Starts and stops the child processes of a scenario."""
+
+import asyncio
+import contextlib
+import os
+import shutil
+import signal
+from typing import Any
+
+# With setpriv, the kernel kills the children if the runner itself is killed.
+_DIE_WITH_PARENT = ["setpriv", "--pdeathsig", "KILL"] if shutil.which("setpriv") else []
+
+
+async def spawn(
+    command: list[str], settings: dict[str, str], **streams: Any
+) -> asyncio.subprocess.Process:
+    """Starts a command in a new process group. `settings` are its only `CORACLE_*` variables."""
+    inherited = {
+        name: value for name, value in os.environ.items() if not name.startswith("CORACLE_")
+    }
+    return await asyncio.create_subprocess_exec(
+        *_DIE_WITH_PARENT, *command, env=inherited | settings, start_new_session=True, **streams
+    )
+
+
+async def kill(process: asyncio.subprocess.Process) -> None:
+    """Kills a process that `spawn` started, and its children."""
+    if process.returncode is None:
+        with contextlib.suppress(ProcessLookupError):
+            os.killpg(process.pid, signal.SIGKILL)
+    await process.wait()

@@ -1,0 +1,315 @@
+"""Executes the steps of a scenario. Each `do_VERB` method implements one verb of README.md."""
+
+import asyncio
+import json
+import math
+import signal
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from . import wire
+from .cluster import Cluster
+from .driver import Command, Driver
+from .faults import Fault, Selector
+from .matching import Failure, mismatch, require, resolve, show
+from .proxy import Proxy
+from .scenario import Clause, Field, ScenarioError, Step
+from .timeline import DEADLINE, Timeline
+
+
+@dataclass(frozen=True)
+class Setup:
+    """What all scenarios of a run share."""
+
+    binary: str
+    driver_command: list[str]
+    # Limits how many drivers start at once, so that they do not starve the running scenarios.
+    startups: asyncio.Semaphore
+
+
+class Steps:
+    def __init__(
+        self, setup: Setup, cluster: Cluster, proxy: Proxy, timeline: Timeline, directory: Path
+    ) -> None:
+        self._setup, self._cluster, self._proxy, self._timeline = setup, cluster, proxy, timeline
+        self._driver: Driver | None = None
+        self._variables: dict[str, Any] = {
+            "dir": str(directory),
+            "admin_token": cluster.token,
+            "url": {
+                **proxy.urls,
+                "node": cluster.url(),
+                "refused": f"http://127.0.0.1:{cluster.reserve_port()}",
+            },
+        }
+
+    async def execute(self, step: Step) -> None:
+        self._timeline.record("step", f"line {step.line}: {step.text[:160]}")
+        method = getattr(self, f"do_{step.verb}")
+        result = await method(
+            resolve(step.given, self._variables), resolve(step.expected, self._variables)
+        )
+        if self._timeline.fatal:
+            raise Failure(self._timeline.fatal)
+        if step.binding:
+            self._variables[step.binding] = result
+
+    async def close(self) -> None:
+        if self._driver:
+            await self._driver.close()
+
+    @property
+    def driver(self) -> Driver:
+        if self._driver is None:
+            raise ScenarioError("this step needs an earlier `connect`")
+        return self._driver
+
+    # The driver.
+
+    async def do_connect(self, given: Clause, expected: Clause) -> None:
+        await self.close()
+        arguments = given.arguments()
+        settings = {
+            name: str(arguments.pop(name))
+            for name in list(arguments)
+            if name.startswith("CORACLE_")
+        }
+        settings.setdefault("CORACLE_URL", ",".join(self._proxy.urls.values()))
+        async with self._setup.startups:
+            self._driver = await Driver.start(self._setup.driver_command, settings, self._timeline)
+            await self.driver.wait_for_hello(2 * DEADLINE)
+            await self._outcome(self.driver.send("connect", arguments), expected, DEADLINE)
+
+    async def do_start(self, given: Clause, _: Clause) -> Command:
+        copies = given.take("copies", 1)
+        commands = [self.driver.send(given.words[0], given.arguments()) for _ in range(copies)]
+        return commands[0]
+
+    async def do_call(self, given: Clause, expected: Clause) -> Any:
+        within = given.take("within", DEADLINE)
+        return await self._outcome(
+            self.driver.send(given.words[0], given.arguments()), expected, within
+        )
+
+    async def do_until(self, given: Clause, expected: Clause) -> Any:
+        return await self._poll(lambda: self.do_call(given, expected))
+
+    async def do_ends(self, given: Clause, expected: Clause) -> Any:
+        return await self._outcome(given.words[0], expected, given.take("within", DEADLINE))
+
+    async def do_event(self, given: Clause, expected: Clause) -> dict[str, Any]:
+        command, name = given.words
+
+        def probe() -> dict[str, Any] | None:
+            found = next(
+                (event for event in command.events if mismatch(event, given.fields) is None), None
+            )
+            if found is None and command.reply:
+                raise Failure(
+                    f"expected the event {name}, but {command} ended with {show(command.reply)}"
+                )
+            return found
+
+        event = await self._timeline.wait(probe, f"the event {name} of {command}")
+        command.events.remove(event)
+        require(
+            event, [Field("event", "=", name), *expected.fields], f"the next event of {command}"
+        )
+        return event
+
+    async def do_quiet(self, given: Clause, _: Clause) -> None:
+        (command,) = given.words
+        if command.events:
+            raise Failure(
+                f"expected no further event of {command}, but got {show(command.events[0])}"
+            )
+
+    async def do_running(self, given: Clause, expected: Clause) -> None:
+        await self.do_quiet(given, expected)
+        (command,) = given.words
+        if command.reply:
+            raise Failure(
+                f"expected {command} to be running, but it ended with {show(command.reply)}"
+            )
+
+    async def do_signal(self, given: Clause, _: Clause) -> None:
+        self.driver.may_exit |= given.words[0] == "TERM"
+        self.driver.process.send_signal(signal.Signals[f"SIG{given.words[0]}"])
+
+    async def do_exits(self, given: Clause, expected: Clause) -> None:
+        self.driver.may_exit = True
+        if given.take("close_stdin"):
+            self.driver.close_stdin()
+        code = await self._timeline.wait(
+            lambda: self.driver.process.returncode, "the driver to exit by itself", 20
+        )
+        require({"code": code}, expected.fields, "the driver's exit")
+
+    async def _outcome(self, command: Command, expected: Clause, within: float) -> Any:
+        reply = await self._timeline.wait(lambda: command.reply, f"{command} to end", within)
+        outcome = "ok" if "ok" in reply else "error"
+        wanted = expected.words[0] if expected.words else "ok"
+        if wanted not in (outcome, "any"):
+            raise Failure(f"expected {command} to end with {wanted}, but got {show(reply, 600)}")
+        if outcome == "error" and reply["error"].get("kind") == "other":
+            raise Failure(f"{command} failed with an untyped error: {show(reply, 600)}")
+        require(reply[outcome], expected.fields, f"the result of {command}")
+        return reply[outcome]
+
+    # The proxy.
+
+    async def do_fault(self, given: Clause, expected: Clause) -> Fault:
+        times = given.take("times", 1)
+        fault = Fault(
+            _selector(given),
+            expected.words[0],
+            expected.arguments(),
+            math.inf if times == "all" else times,
+        )
+        self._proxy.faults.append(fault)
+        return fault
+
+    async def do_clear(self, given: Clause, _: Clause) -> None:
+        for fault in given.words:
+            fault.cleared.set()
+
+    async def do_interrupt(self, given: Clause, expected: Clause) -> dict[str, Any]:
+        selector, (how,), text = _selector(given), expected.words, expected.take("send", "")
+        if how not in ("cut", "end", "silence"):
+            raise ScenarioError(f"unknown interruption {how!r}")
+        exchanges = await self._timeline.wait(
+            lambda: (
+                [
+                    each
+                    for each in self._proxy.exchanges
+                    if selector.matches(each.request)
+                    and not each.is_muted
+                    and (each.is_streaming or how == "cut")
+                ]
+                or None
+            ),
+            "an open request to interrupt",
+        )
+        for exchange in exchanges:
+            exchange.send(
+                (wire.chunk(text.encode()) if text else b"")
+                + (wire.chunk(b"") if how == "end" else b"")
+            )
+            exchange.is_muted = True
+            if how != "silence":
+                exchange.client.close()
+        return exchanges[-1].request
+
+    async def do_request(self, given: Clause, expected: Clause) -> dict[str, Any]:
+        nth, after = given.take("nth", 1), given.take("after", {"number": 0, "time": 0})
+        selector = _selector(given)
+
+        def probe() -> dict[str, Any] | None:
+            found = [
+                each for each in self._proxy.requests[after["number"] :] if selector.matches(each)
+            ]
+            return found[nth - 1] if len(found) >= nth else None
+
+        request = await self._timeline.wait(probe, "a matching request")
+        elapsed = round(request["time"] - after["time"], 3)
+        require(request | {"elapsed": elapsed}, expected.fields, f"request #{request['number']}")
+        return request
+
+    async def do_every(self, given: Clause, expected: Clause) -> None:
+        requests = self._seen(given)
+        if not requests:
+            raise Failure("expected at least one matching request, but the proxy saw none")
+        for request in requests:
+            require(request, expected.fields, f"request #{request['number']}")
+
+    async def do_never(self, given: Clause, _: Clause) -> None:
+        if requests := self._seen(given):
+            raise Failure(
+                f"expected no matching request, but the proxy saw #{requests[0]['number']}"
+            )
+
+    async def do_count(self, given: Clause, expected: Clause) -> None:
+        require({"n": len(self._seen(given))}, expected.fields, "the number of matching requests")
+
+    async def do_connections(self, _: Clause, expected: Clause) -> None:
+        async def check() -> None:
+            counts = {"open": len(self._proxy.connections), "total": self._proxy.accepted}
+            require(counts, expected.fields, "the client's connections")
+
+        await self._poll(check, 15)
+
+    def _seen(self, given: Clause) -> list[dict[str, Any]]:
+        start = given.take("after", {"number": 0})["number"]
+        selector = _selector(given)
+        return [request for request in self._proxy.requests[start:] if selector.matches(request)]
+
+    # The cluster.
+
+    async def do_admin(self, given: Clause, expected: Clause) -> dict[str, Any]:
+        method, target, *body = given.words
+        if body and not isinstance(body[0], str):
+            response = await self._cluster.call(
+                method, target, json.dumps(body[0]).encode(), "application/json"
+            )
+        else:
+            text = "".join(body) * given.take("repeat", 1)
+            response = await self._cluster.call(
+                method, target, text.encode(), given.take("content_type", "")
+            )
+        view: dict[str, Any] = (response.json() or {}) | {"http": response.status}
+        has_status = any(condition.path == "http" for condition in expected.fields)
+        conditions = expected.fields if has_status else [Field("http", "<", 300), *expected.fields]
+        require(view, conditions, f"{method} {target} returned {show(view)}")
+        return view
+
+    async def do_state(self, given: Clause, expected: Clause) -> Any:
+        within = given.take("within", DEADLINE)
+        return await self._poll(
+            lambda: self.do_admin(Clause(["GET", *given.words]), expected), within
+        )
+
+    async def do_leader(self, given: Clause, _: Clause) -> None:
+        node = await self._cluster.leader()
+        assert node.process
+        node.is_up = False
+        node.process.send_signal(signal.Signals[f"SIG{given.words[0]}"])
+
+    async def do_backup(self, *_: Clause) -> None:
+        await self._cluster.backup()
+
+    async def do_restore(self, *_: Clause) -> None:
+        await self._cluster.restore()
+
+    # Time and files.
+
+    async def do_mark(self, *_: Clause) -> dict[str, Any]:
+        return {"number": len(self._proxy.requests), "time": self._timeline.now()}
+
+    async def do_sleep(self, given: Clause, _: Clause) -> None:
+        start = given.take("since", {"time": self._timeline.now()})["time"]
+        await asyncio.sleep(start + given.words[0] - self._timeline.now())
+
+    async def do_write(self, given: Clause, _: Clause) -> None:
+        path, text = given.words
+        draft = Path(f"{path}.new")
+        draft.touch(0o600)
+        draft.write_text(text, encoding="utf-8")
+        draft.replace(path)
+
+    async def _poll(self, attempt: Callable[[], Awaitable[Any]], within: float = DEADLINE) -> Any:
+        end, pause = self._timeline.now() + within, 0.05
+        while True:
+            try:
+                return await attempt()
+            except Failure as failure:
+                if self._timeline.fatal or self._timeline.now() >= end:
+                    raise Failure(f"for {within:g} s, {failure}") from None
+            await asyncio.sleep(pause)
+            pause = min(pause * 1.5, 0.5)
+
+
+def _selector(given: Clause) -> Selector:
+    method, path = given.words
+    return Selector(method, path, given.fields)
