@@ -15,6 +15,11 @@ NAMED: dict[str, Kind] = {"Duration": "duration", "DurationRequest": "duration",
 SCALARS: dict[str, Kind] = {"integer": "int", "number": "float", "boolean": "bool"}
 VALUE_FIELDS = ("value", "value_base64", "exact_base64", "content_type")
 VALUE = Field("value", Type("value"), False, "The stored value and its content type.")
+# A condition compares a key's bytes, without a content type, or a counter's inline number.
+COMPARED = (
+    Field("value", Type("int"), False, "The number to compare a counter with."),
+    Field("value_base64", Type("bytes"), False, "The bytes to compare a key's value with."),
+)
 
 
 class UnsupportedError(Exception):
@@ -140,10 +145,10 @@ class Schemas:
 
     def _fields(self, struct: str, schema: Json) -> tuple[Field, ...]:
         properties, required = self._flatten(schema)
-        fields = []
+        fields: list[Field] = []
         if "value_base64" in properties:
             properties = {key: one for key, one in properties.items() if key not in VALUE_FIELDS}
-            fields.append(VALUE)
+            fields += COMPARED if struct == "Compare" else (VALUE,)
         for name, one in properties.items():
             try:
                 kind = Type("bytes") if name.endswith("_base64") else self.type(one)
