@@ -53,7 +53,7 @@ def map_query(context, query):
     if needed and "session" not in query and "key" not in query:
         query.setdefault(*pair(needed))
     # Shorten long waits, but leave malformed values unchanged.
-    duration = context.operation.schema.raw_schema["components"]["parameters"]["wait"]["schema"]["pattern"]
+    duration = context.operation.schema.raw_schema["components"]["parameters"]["query.wait"]["schema"]["pattern"]
     if re.fullmatch(duration, str(query.get("wait"))):
         query["wait"] = "50ms"
     revision = str(query.get("min_revision"))
