@@ -1,0 +1,241 @@
+/** Translates the commands of the conformance suite into calls of the client's public API. */
+
+import { inspect } from 'node:util';
+import { Coracle, Value } from 'coracle-client';
+import type { Delivery, Held, InstanceChanges, Mirror, Registration, Resolver, Session } from 'coracle-client';
+
+/** The fields of all commands. Each command has only those that the protocol lists for it. */
+export interface Command {
+  id: number;
+  op: keyof Commands;
+  target: number;
+  key: string;
+  name: string;
+  prefix: string;
+  queue?: string;
+  topic: string;
+  subscription: string;
+  service: string;
+  instance: string;
+  kind: 'lock' | 'semaphore' | 'election';
+  value: string;
+  content_type: string;
+  headers?: Record<string, string>;
+  status: InstanceChanges['status'];
+  weight: number;
+  port: number;
+  concurrency: number;
+  if_match?: number;
+  fence?: number;
+  session?: number;
+  after?: number;
+  job?: number;
+  error?: string;
+  traceparent?: string;
+  keepalive_thread?: boolean;
+  ms: number;
+  wait_ms: number;
+  ttl_ms?: number;
+  visibility_ms: number;
+  heartbeat_ms?: number;
+}
+
+function valueOf(command: Command): Value {
+  return new Value(Buffer.from(command.value, 'base64'), command.content_type);
+}
+
+function encode(value: Value | undefined): object {
+  return value ? { value: Buffer.from(value.bytes).toString('base64'), content_type: value.contentType } : {};
+}
+
+function lookUp<K, V>(map: Map<K, V>, key: K): V {
+  const found = map.get(key);
+  if (found === undefined) throw new Error(`there is no such command: ${String(key)}`);
+  return found;
+}
+
+function cached<T>(map: Map<string, T>, key: string, create: () => T): T {
+  if (!map.has(key)) map.set(key, create());
+  return lookUp(map, key);
+}
+
+export class Commands {
+  readonly #write: (event: object) => void;
+  readonly #cancellations = new Map<number, AbortController>();
+  readonly #finishers = new Map<string, (error: string | undefined) => void>();
+  readonly #claims = new Map<number, Held>();
+  readonly #sessions = new Map<number, Session>();
+  readonly #registrations = new Map<number, Registration>();
+  readonly #resolvers = new Map<string, Promise<Resolver>>();
+  readonly #mirrors = new Map<string, Promise<Mirror>>();
+  #connected: Coracle | undefined;
+
+  constructor(write: (event: object) => void) {
+    this.#write = write;
+  }
+
+  connect(command: Command): undefined {
+    this.#connected = new Coracle({ keepAlive: command.keepalive_thread ? 'thread' : undefined });
+  }
+
+  describe(): object {
+    return { text: inspect(this.#client, { depth: null, showHidden: true }) + JSON.stringify(this.#client) };
+  }
+
+  close(): Promise<void> {
+    return this.#client.close();
+  }
+
+  cancel({ target }: Command): undefined {
+    lookUp(this.#cancellations, target).abort();
+  }
+
+  put(command: Command): Promise<object> {
+    const fence = command.fence === undefined ? undefined : lookUp(this.#claims, command.fence).fence;
+    const options = { ifMatch: command.if_match, fence, traceparent: command.traceparent };
+    return this.#client.kv.put(command.key, valueOf(command), options);
+  }
+
+  async get({ key }: Command): Promise<object> {
+    const entry = await this.#client.kv.get(key);
+    return { found: entry !== undefined, revision: entry?.mod_revision, ...encode(entry?.value) };
+  }
+
+  async list({ prefix }: Command): Promise<object> {
+    return { items: (await this.#client.kv.list({ prefix })).map(({ key, value }) => ({ key, ...encode(value) })) };
+  }
+
+  add({ name }: Command): Promise<object> {
+    return this.#client.counter(name).add();
+  }
+
+  async session({ id, ttl_ms }: Command): Promise<object> {
+    const session = await this.#client.session(ttl_ms);
+    this.#sessions.set(id, session);
+    return { session: session.id };
+  }
+
+  state({ target }: Command): object {
+    return { state: lookUp(this.#sessions, target).state };
+  }
+
+  hold(command: Command): Promise<void> {
+    const { id, kind, name } = command;
+    const session = command.session === undefined ? undefined : lookUp(this.#sessions, command.session);
+    const options = { wait: command.wait_ms, ttl: command.ttl_ms, session, signal: this.#signalFor(id) };
+    const block = async (held: Held): Promise<void> => {
+      this.#claims.set(id, held);
+      this.#write({ id, event: 'acquired', token: held.token, session: held.session.id });
+      await this.#finished(`${id}/0`, held.signal);
+    };
+    if (kind === 'semaphore') return this.#client.semaphore(name).run(block, { ...options, limit: 1 });
+    return kind === 'lock'
+      ? this.#client.lock(name).run(block, options)
+      : this.#client.election(name).run(block, options);
+  }
+
+  check({ target }: Command): undefined {
+    lookUp(this.#claims, target).check();
+  }
+
+  finish({ target, job = 0, error }: Command): undefined {
+    this.#finishers.get(`${target}/${job}`)?.(error);
+  }
+
+  send(command: Command): Promise<object> {
+    return this.#client.queue(command.queue ?? '').send(valueOf(command), { headers: command.headers });
+  }
+
+  work({ id, queue, topic, subscription, concurrency, visibility_ms }: Command): Promise<void> {
+    const source =
+      queue === undefined ? this.#client.topic(topic).subscription(subscription) : this.#client.queue(queue);
+    let calls = 0;
+    const handler = async ({ value, headers, signal }: Delivery): Promise<void> => {
+      const job = ++calls;
+      this.#write({ id, event: 'job', job, headers, ...encode(value) });
+      await this.#finished(`${id}/${job}`, signal);
+      if (signal.aborted) this.#write({ id, event: 'job_cancelled', job });
+      signal.throwIfAborted();
+    };
+    return source.work(handler, { concurrency, visibility: visibility_ms, signal: this.#signalFor(id) });
+  }
+
+  async register({ id, service, instance, port, ttl_ms }: Command): Promise<void> {
+    const options = { id: instance, address: '127.0.0.1', port, ttl: ttl_ms };
+    this.#registrations.set(id, await this.#client.service(service).register(options));
+  }
+
+  update({ target, status, weight }: Command): Promise<void> {
+    return lookUp(this.#registrations, target).update({ status, weight });
+  }
+
+  deregister({ target }: Command): Promise<void> {
+    return lookUp(this.#registrations, target).close();
+  }
+
+  async pick({ service }: Command): Promise<object> {
+    const resolver = await cached(this.#resolvers, service, () => this.#client.service(service).resolver());
+    return { instance: resolver.pick()?.id ?? null };
+  }
+
+  async watch({ id, prefix, heartbeat_ms, after }: Command): Promise<void> {
+    const options = { prefix, heartbeat: heartbeat_ms, after, signal: this.#signalFor(id) };
+    for await (const update of this.#client.kv.watch(options)) {
+      if (update.type === 'snapshot') {
+        this.#write({
+          id,
+          event: 'snapshot',
+          items: update.items.map(({ key, value }) => ({ key, ...encode(value) })),
+        });
+      } else if (update.type === 'change') {
+        const events = update.events.map(({ op, key, value }) => ({ op, key, ...encode(value) }));
+        this.#write({ id, event: 'change', revision: update.revision, events });
+      } else if (update.type === 'gap') {
+        this.#write({ id, event: 'gap' });
+      }
+    }
+  }
+
+  async subscribe({ id, topic: name, heartbeat_ms }: Command): Promise<void> {
+    const options = { from: 'first', heartbeat: heartbeat_ms, signal: this.#signalFor(id) } as const;
+    for await (const update of this.#client.topic(name).subscribe(options)) {
+      if (update.type === 'gap') this.#write({ id, event: 'gap' });
+      for (const { topic, seq, value, headers = {} } of update.type === 'messages' ? update.messages : []) {
+        this.#write({ id, event: 'message', topic, seq, headers, ...encode(value) });
+      }
+    }
+  }
+
+  async mirror({ prefix }: Command): Promise<object> {
+    const mirror = await cached(this.#mirrors, prefix, () => this.#client.kv.mirror(prefix));
+    return { keys: [...mirror.keys()] };
+  }
+
+  block({ ms }: Command): undefined {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, ms);
+  }
+
+  get #client(): Coracle {
+    if (!this.#connected) throw new Error('the first command must be connect');
+    return this.#connected;
+  }
+
+  #signalFor(id: number): AbortSignal {
+    const controller = new AbortController();
+    this.#cancellations.set(id, controller);
+    return controller.signal;
+  }
+
+  /** Waits for a `finish` command, or until `signal` aborts. */
+  #finished(name: string, signal: AbortSignal): Promise<void> {
+    return new Promise((resolve, reject) => {
+      const finish = (error?: string): void => {
+        if (error === undefined) resolve();
+        else reject(new Error(error));
+      };
+      this.#finishers.set(name, finish);
+      signal.addEventListener('abort', finish.bind(undefined, undefined));
+      if (signal.aborted) finish();
+    });
+  }
+}

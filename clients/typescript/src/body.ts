@@ -1,0 +1,40 @@
+/** Builds the bodies of requests. */
+
+import { invalid, isRecord } from './arguments.js';
+import { formatDuration } from './duration.js';
+import { DURATION_FIELDS } from './generated/codes.js';
+import type { Call } from './transport/call.js';
+import { USER_MAPS, stringify, toValue, valueFields } from './value.js';
+import type { ValueInput } from './value.js';
+
+type Body = Pick<Call, 'headers' | 'body'>;
+
+const JSON_TYPE = { 'content-type': 'application/json' };
+
+/** Converts durations and stored values. The server would read a bare number of milliseconds as seconds. */
+function toWire(node: unknown, parent = ''): unknown {
+  if (Array.isArray(node)) return node.map((item) => toWire(item, parent));
+  if (!isRecord(node)) return node;
+  const wire: Record<string, unknown> = {};
+  for (const [name, value] of Object.entries(node)) {
+    if (value === undefined) continue;
+    const isDuration = DURATION_FIELDS.has(name) || DURATION_FIELDS.has(`${parent}.${name}`);
+    if (name === 'value' && !('counter' in node)) Object.assign(wire, valueFields(value as ValueInput));
+    else if (isDuration && value !== null) wire[name] = formatDuration(value, name);
+    else wire[name] = USER_MAPS.has(name) ? value : toWire(value, name);
+  }
+  return wire;
+}
+
+/** Serializes an object that has the field names of the HTTP API. */
+export function jsonBody(fields: object): Body {
+  if (!isRecord(fields)) throw invalid('the settings', 'a plain object', fields);
+  return { headers: JSON_TYPE, body: stringify(toWire(fields)) };
+}
+
+/** Sends a stored value as the body. The bytes are copied, so that every retry sends the same ones. */
+export function valueBody(input: ValueInput): Body {
+  const value = toValue(input);
+  const body = typeof input === 'string' ? input : new Uint8Array(value.bytes);
+  return { headers: { 'content-type': value.contentType }, body };
+}

@@ -1,0 +1,93 @@
+/** Waits for a lock, permits or leadership, and leaves nothing behind if that fails. */
+
+import { throwIfAborted } from '../abort.js';
+import { callable } from '../arguments.js';
+import { now } from '../clock.js';
+import type { Core } from '../core.js';
+import { NotAcquiredError, ProtocolError, isProblem } from '../errors.js';
+import type * as api from '../generated/types.js';
+import { revisionOf } from '../transport/call.js';
+import type { Call } from '../transport/call.js';
+import { segment, withQuery } from '../transport/url.js';
+import type { Grant, Held } from './held.js';
+import { ClaimRequest, waitStep } from './request.js';
+import type { ClaimOptions } from './request.js';
+import { milliseconds } from '../duration.js';
+
+/** The work to do while a claim is held. Pass the claim's `signal` to everything that can be cancelled. */
+export type Block<H, T> = (held: H) => T | PromiseLike<T>;
+
+export interface ClaimTarget<H extends Held> {
+  readonly family: 'locks' | 'semaphores' | 'elections';
+  readonly names: readonly string[];
+  /** The request for the claim, without its session and wait. */
+  readonly call: Call;
+  create(request: ClaimRequest, grant: Grant): H;
+}
+
+interface Response {
+  token?: number;
+  items?: { token?: number }[];
+  position?: number;
+  blockers?: api.Blocker[];
+}
+
+export function acquire<H extends Held>(core: Core, target: ClaimTarget<H>, options: ClaimOptions): Promise<H> {
+  const claim = async (): Promise<H> => {
+    const wait = milliseconds(options.wait ?? 0, 'wait');
+    const verb = target.family === 'elections' ? 'resign' : 'release';
+    const paths = target.names.map((name) => `/v1/${target.family}/${segment(name)}/${verb}`);
+    const request = await ClaimRequest.open(core, paths, options);
+    let grant: Grant | undefined;
+    try {
+      grant = await waitForGrant(request, target, wait, options);
+      // The session may have run out while the grant was on its way.
+      throwIfAborted([core.closing, options.signal]);
+      request.lease.check();
+      return target.create(request, grant);
+    } catch (error) {
+      await request.withdraw(error, { token: grant?.token });
+      const isBusy = isProblem(error, 'lock_held', 'permits_exhausted', 'not_elected');
+      throw isBusy ? notAcquired(target, error.problem as Response, error) : error;
+    }
+  };
+  return core.track(claim());
+}
+
+/** Acquires a claim, runs `block`, and releases the claim. */
+export async function run<H extends Held, T>(
+  claim: () => Promise<H>,
+  block: Block<H, T>,
+  options: ClaimOptions,
+): Promise<T> {
+  callable(block, 'the block');
+  return (await claim()).run(block, options.signal);
+}
+
+async function waitForGrant(
+  request: ClaimRequest,
+  target: ClaimTarget<Held>,
+  wait: number,
+  options: ClaimOptions,
+): Promise<Grant> {
+  const { family, names, call } = target;
+  const end = now() + wait;
+  const path = withQuery(call.target, { keep: wait > 0 || undefined });
+  for (;;) {
+    const reply = await request.send<Response | undefined>({ ...call, target: path, wait: waitStep(end) }, options);
+    if (reply.status !== 202) {
+      const token = reply.data?.token ?? reply.data?.items?.[0]?.token;
+      if (typeof token !== 'number') throw new ProtocolError('the grant has no fencing token', 'unknown');
+      return { family, names, token, revision: Math.max(revisionOf(reply) ?? 0, token) };
+    }
+    if (now() >= end) throw notAcquired(target, reply.data ?? {});
+  }
+}
+
+function notAcquired({ family, names }: ClaimTarget<Held>, state: Response, cause?: Error): NotAcquiredError {
+  const holder = state.blockers?.[0];
+  const blocker = holder ? `: it is blocked by ${holder.owner ?? `session ${holder.session}`}` : '';
+  const advice = cause ? 'set wait to wait for it' : 'the wait has timed out';
+  const message = `${family}/${names.join(', ')} was not acquired${blocker}; ${advice}`;
+  return new NotAcquiredError(message, state, cause && { cause });
+}

@@ -1,0 +1,170 @@
+/** A granted claim: a lock, semaphore permits or leadership. */
+
+import { abortable, onAbort } from '../abort.js';
+import { checkOptions } from '../arguments.js';
+import { inForeground, settlesWithin } from '../clock.js';
+import { CLEANUP_GRACE } from '../core.js';
+import type { CallOptions, Core } from '../core.js';
+import { ClaimLostError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
+import type { Loss } from '../errors.js';
+import type { FencingToken } from '../fence.js';
+import { EXPIRED, SESSION_GONE, holdKey } from '../session/lease.js';
+import { isSameName, normalizeName } from '../session/names.js';
+import { Session, reasonOf } from '../session/session.js';
+import type { ClaimRequest } from './request.js';
+
+export interface Grant {
+  readonly family: string;
+  /** The claimed objects. Only `locks` claims more than one. */
+  readonly names: readonly string[];
+  readonly token: number;
+  /** A revision at which the claim was held. */
+  readonly revision: number;
+}
+
+const RELEASED: Loss = { reason: 'released', detail: 'it was released' };
+const REVOKED: Loss = { reason: 'revoked', detail: 'it was broken or transferred' };
+
+/**
+ * A claim that was granted. It is renewed in the background, and is never acquired again after a loss. A paused
+ * process can wrongly believe that it still holds the claim, so pass {@link fence} with every write.
+ */
+export class Held implements AsyncDisposable {
+  /** The fencing token. It is greater than the token of every earlier holder. */
+  readonly token: number;
+  /** The `fence` option for writes. For several locks, this covers the first and {@link fences} covers all. */
+  readonly fence: FencingToken;
+  readonly fences: readonly FencingToken[];
+  readonly session: Session;
+  readonly #core: Core;
+  readonly #request: ClaimRequest;
+  readonly #grant: Grant;
+  #loss: Loss | undefined;
+  #error: ClaimLostError | undefined;
+  #controller: AbortController | undefined;
+  #stopWatching: (() => void) | undefined;
+  #released: Promise<void> | undefined;
+
+  /** @internal */
+  constructor(core: Core, request: ClaimRequest, grant: Grant, session = new Session(request.lease)) {
+    const { family, names, token } = grant;
+    this.token = token;
+    this.fences = names.map((name) => ({ claim: `${family}/${name}`, token }));
+    this.fence = { claim: `${family}/${names[0] ?? ''}`, token };
+    this.session = session;
+    this.#core = core;
+    this.#request = request;
+    this.#grant = grant;
+    request.lease.observers.add(this.#observe);
+    this.#observe();
+  }
+
+  /** Aborts with a `ClaimLostError` when the claim is lost or released. A break is noticed within about a second. */
+  get signal(): AbortSignal {
+    if (!this.#controller) {
+      this.#controller = new AbortController();
+      if (this.#loss) this.#controller.abort(this.#errorFor(this.#loss));
+      else this.#stopWatching = this.#request.lease.watchForLoss();
+    }
+    return this.#controller.signal;
+  }
+
+  /** The milliseconds for which the claim's session is certain to live, or 0 if the claim has ended. */
+  get validFor(): number {
+    const remaining = this.#request.lease.remaining();
+    return this.#loss ? 0 : remaining;
+  }
+
+  /** Throws a `ClaimLostError` if the claim has ended. It sends no request. */
+  readonly check = (): void => {
+    this.#request.lease.remaining();
+    if (this.#loss) throw this.#errorFor(this.#loss);
+  };
+
+  /** Waits until the claim ends, and returns the reason. */
+  lost(options: Pick<CallOptions, 'signal'> = {}): Promise<ClaimLostError> {
+    return reasonOf(this.signal, options);
+  }
+
+  /**
+   * Releases the claim, and throws a `ClaimLostError` if it was not held until now. After an abort or an
+   * `UnreachableError`, the release continues in the background. Releasing again returns the same result.
+   */
+  async release(options: Pick<CallOptions, 'signal'> = {}): Promise<void> {
+    checkOptions(options, ['signal']);
+    this.#released ??= this.#release();
+    await abortable(this.#released, [options.signal], 'unknown');
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.release();
+  }
+
+  /** Runs `block` and then releases the claim. `signal` is forwarded to the block. @internal */
+  async run<T>(block: (held: this) => T | PromiseLike<T>, signal: AbortSignal | undefined): Promise<T> {
+    const stopListening = onAbort([signal], () => {
+      (this.#controller ??= new AbortController()).abort(signal?.reason);
+    });
+    let result: T;
+    try {
+      result = await inForeground((async () => block(this))());
+    } catch (error) {
+      const loss = this.#error;
+      await settlesWithin(this.release(), CLEANUP_GRACE * 2);
+      // An API that the signal has aborted throws its own error, with the loss as the cause.
+      throw loss && error instanceof Error && error.cause === loss ? loss : error;
+    } finally {
+      stopListening();
+    }
+    await this.release();
+    return result;
+  }
+
+  async #release(): Promise<void> {
+    this.#request.lease.remaining();
+    const loss = this.#loss;
+    this.#end(RELEASED);
+    const released = this.#request.release({ token: this.token });
+    if (loss) {
+      await settlesWithin(released, CLEANUP_GRACE);
+      throw this.#errorFor(loss);
+    }
+    if (!(await settlesWithin(released, this.#core.transport.timeout))) {
+      throw new UnreachableError(`the release of ${this.fence.claim} has not reached the cluster yet`, 'unknown');
+    }
+    await released.catch((cause: unknown) => {
+      // The claim was held for as long as it was needed, and ends with its session.
+      if (cause instanceof SessionLostError) return;
+      const isRevoked = isProblem(cause, 'claim_ended', 'not_holder', 'not_leader');
+      if (!isRevoked && !isProblem(cause, ...SESSION_GONE)) throw cause;
+      throw new ClaimLostError(this.fence.claim, isRevoked ? REVOKED : EXPIRED, { cause });
+    });
+  }
+
+  readonly #observe = (): void => {
+    const { loss, holdings } = this.#request.lease;
+    if (loss) this.#end(loss);
+    if (!holdings) return;
+    const { family, names, token, revision } = this.#grant;
+    for (const name of names) {
+      const reported = holdings.lost.find(
+        (lost) => lost.token === token && lost.family === family && isSameName(name, lost.name),
+      );
+      const isListed = [name, normalizeName(name)].some((it) => holdings.holds.has(holdKey(family, it, token)));
+      // A node that has not reached the grant's revision cannot list the hold yet.
+      if (reported || (!isListed && holdings.revision >= revision)) this.#end(REVOKED);
+    }
+  };
+
+  #end(loss: Loss): void {
+    if (this.#loss) return;
+    this.#loss = loss;
+    this.#request.lease.observers.delete(this.#observe);
+    this.#stopWatching?.();
+    this.#controller?.abort(this.#errorFor(loss));
+  }
+
+  #errorFor(loss: Loss): ClaimLostError {
+    return (this.#error ??= new ClaimLostError(this.fence.claim, loss));
+  }
+}

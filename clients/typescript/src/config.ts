@@ -1,0 +1,157 @@
+/** The client's settings, from options and `CORACLE_*` environment variables. */
+
+import { platform } from '#platform';
+import { callable, checkOptions, invalid, text } from './arguments.js';
+import { milliseconds } from './duration.js';
+import type { Duration } from './duration.js';
+import { InvalidError } from './errors.js';
+import { parseEndpoints } from './transport/url.js';
+
+/** Certificates and keys in PEM format, as text or as the path of a file. Only Node supports them. */
+export interface TlsOptions {
+  /** The CA certificates to trust instead of Node's. */
+  ca?: string | undefined;
+  /** Like `ca`. Default: `CORACLE_CACERT`. */
+  caFile?: string | undefined;
+  /** The client certificate, for mutual TLS. */
+  cert?: string | undefined;
+  /** Like `cert`. Default: `CORACLE_CERT`. */
+  certFile?: string | undefined;
+  /** The private key, unless it is in the same PEM text as the certificate. */
+  key?: string | undefined;
+  /** Like `key`. Default: `CORACLE_KEY`. */
+  keyFile?: string | undefined;
+}
+
+export interface ClientOptions {
+  /** The nodes' URLs. Default: `CORACLE_URL`, else `http://127.0.0.1:7070` or a web page's origin. */
+  url?: string | readonly string[] | undefined;
+  /** An access token. Default: `CORACLE_TOKEN`. */
+  token?: string | undefined;
+  /** A file with an access token. It is read again after a 401. Default: `CORACLE_TOKEN_FILE`. */
+  tokenFile?: string | undefined;
+  /** The user to log in as. Default: `CORACLE_USER`. */
+  user?: string | undefined;
+  password?: string | undefined;
+  /** A file with the user's password. Default: `CORACLE_PASSWORD_FILE`. */
+  passwordFile?: string | undefined;
+  tls?: TlsOptions | undefined;
+  /** The time limit of a call with all its retries, on top of its `wait`. Default: `CORACLE_TIMEOUT` or 30 s. */
+  timeout?: Duration | undefined;
+  /** The time limit of one attempt, on top of its `wait`. Default: 6 s. */
+  attemptTimeout?: Duration | undefined;
+  /**
+   * Where sessions, deliveries and registrations are renewed. With `thread`, a worker thread renews them, so
+   * they outlast a blocked event loop, and also a process that hangs. Default: `event-loop`.
+   */
+  keepAlive?: 'event-loop' | 'thread' | undefined;
+  /** Returns the W3C `traceparent` for the current call, if it is traced. */
+  traceparent?: (() => string | undefined) | undefined;
+  /** The variables to read instead of `process.env`. Pass `{}` to ignore the environment. */
+  env?: Readonly<Record<string, string | undefined>> | undefined;
+}
+
+export type AuthSettings = Pick<ClientOptions, 'token' | 'tokenFile' | 'user' | 'password' | 'passwordFile'>;
+
+/** Validated settings. They are plain data, so that a worker thread can receive them. */
+export interface Settings {
+  readonly endpoints: readonly string[];
+  readonly auth: AuthSettings;
+  readonly tls: TlsOptions;
+  readonly timeout: number;
+  readonly attemptTimeout: number;
+}
+
+type Variables = (name: string) => string | undefined;
+
+const AUTH = ['token', 'tokenFile', 'user', 'password', 'passwordFile'] as const;
+const TLS = ['ca', 'caFile', 'cert', 'certFile', 'key', 'keyFile'] as const;
+const OTHER = ['url', 'tls', 'timeout', 'attemptTimeout', 'keepAlive', 'traceparent', 'env'] as const;
+
+export function resolveSettings(options: ClientOptions): Settings {
+  checkOptions(options, [...OTHER, ...AUTH]);
+  if (options.traceparent !== undefined) callable(options.traceparent, 'traceparent');
+  if (![undefined, 'event-loop', 'thread'].includes(options.keepAlive)) {
+    throw invalid('keepAlive', '"event-loop" or "thread"', options.keepAlive);
+  }
+  const env = options.env ?? platform.env;
+  const variable: Variables = (name) => {
+    const value = env[`CORACLE_${name}`]?.trim();
+    return value === '' ? undefined : value;
+  };
+  // As on the command line, a bare number in the environment means seconds.
+  const timeout = variable('TIMEOUT')?.replace(/^[\d.]+$/, '$&s');
+  return {
+    endpoints: parseEndpoints(options.url ?? variable('URL') ?? platform.defaultUrl()),
+    auth: resolveAuth(options, variable),
+    tls: resolveTls(options.tls ?? {}, variable),
+    timeout: positive(options.timeout ?? timeout ?? '30s', 'timeout (CORACLE_TIMEOUT)'),
+    attemptTimeout: positive(options.attemptTimeout ?? '6s', 'attemptTimeout'),
+  };
+}
+
+function positive(value: Duration, what: string): number {
+  const result = milliseconds(value, what);
+  if (result === 0) throw invalid(what, 'longer than zero', value);
+  return result;
+}
+
+function checkSecrets<T extends object>(settings: T, names: readonly (keyof T & string)[]): void {
+  for (const name of names) {
+    const value = settings[name];
+    if (value !== undefined && (typeof value !== 'string' || value === '')) {
+      throw new InvalidError(`${name} must be a string that is not empty`);
+    }
+  }
+}
+
+function resolveAuth(options: ClientOptions, variable: Variables): AuthSettings {
+  checkSecrets(options, AUTH);
+  let { token, tokenFile, user, passwordFile } = options;
+  const { password } = options;
+  if (AUTH.every((name) => options[name] === undefined)) {
+    // As on the command line, the first variable that is set wins.
+    token = variable('TOKEN');
+    if (token === undefined) user = variable('USER');
+    if ((token ?? user) === undefined) tokenFile = variable('TOKEN_FILE');
+  }
+  if ([token, tokenFile, user].filter(Boolean).length > 1) {
+    throw new InvalidError('set only one of the options token, tokenFile and user');
+  }
+  if (user !== undefined && password === undefined) passwordFile ??= variable('PASSWORD_FILE');
+  if ([password, passwordFile].filter(Boolean).length !== (user === undefined ? 0 : 1)) {
+    throw new InvalidError('a login needs user, and either password or passwordFile (CORACLE_PASSWORD_FILE)');
+  }
+  if (user !== undefined) text(user, 'user');
+  return { token: token && checkToken(token, 'the token'), tokenFile, user, password, passwordFile };
+}
+
+/** Returns the token without surrounding whitespace. The error does not show it. */
+export function checkToken(token: string, what: string): string {
+  if (/^[!-~]+$/.test(token.trim())) return token.trim();
+  throw new InvalidError(`${what} is empty, or contains spaces or characters other than printable ASCII`);
+}
+
+function resolveTls(options: TlsOptions, variable: Variables): TlsOptions {
+  checkOptions(options, TLS);
+  checkSecrets(options, TLS);
+  const tls = { ...options };
+  for (const name of ['ca', 'cert', 'key'] as const) {
+    if (tls[name] && tls[`${name}File`]) throw new InvalidError(`set only one of ${name} and ${name}File`);
+    if (tls[name]?.includes('-----BEGIN') === false) {
+      throw new InvalidError(`tls.${name} must be PEM text: for a path, use tls.${name}File`);
+    }
+    if (tls[`${name}File`]?.includes('-----BEGIN')) {
+      throw new InvalidError(`tls.${name}File must be a path: for PEM text, use tls.${name}`);
+    }
+  }
+  if (!tls.ca) tls.caFile ??= variable('CACERT');
+  if (!tls.cert && !tls.certFile) {
+    tls.certFile = variable('CERT');
+    if (!tls.key) tls.keyFile ??= variable('KEY');
+  }
+  if ((tls.key ?? tls.keyFile) && !(tls.cert ?? tls.certFile)) {
+    throw new InvalidError('a private key needs its certificate: set tls.cert or tls.certFile (CORACLE_CERT)');
+  }
+  return tls;
+}

@@ -1,0 +1,172 @@
+/** The state that all handles of one client share: the transport, the keep-alive, and what must be closed. */
+
+import { platform } from '#platform';
+import { abortable, throwIfAborted } from './abort.js';
+import type { Signals } from './abort.js';
+import { checkOptions, invalid } from './arguments.js';
+import { now, settlesWithin } from './clock.js';
+import { resolveSettings } from './config.js';
+import type { ClientOptions, Settings } from './config.js';
+import { formatDuration, milliseconds } from './duration.js';
+import type { Duration } from './duration.js';
+import { ClosedError, ProtocolError } from './errors.js';
+import { ifHeld } from './fence.js';
+import type { FencingToken } from './fence.js';
+import { LocalKeepAlive } from './session/keep-alive.js';
+import type { KeepAlive } from './session/keep-alive.js';
+import type { Call, Reply } from './transport/call.js';
+import { Transport } from './transport/transport.js';
+import { withQuery } from './transport/url.js';
+
+export interface CallOptions {
+  /** Cancels the call, which then rejects with an `AbortError`. */
+  signal?: AbortSignal | undefined;
+  /** Replaces the client's `timeout` for this call. */
+  timeout?: Duration | undefined;
+  /** The W3C trace context to pass on. */
+  traceparent?: string | undefined;
+}
+
+export interface ReadOptions extends CallOptions {
+  /** `stale` reads the node's local state, which works without a leader. */
+  consistency?: 'linearizable' | 'stale' | undefined;
+  /** How old a stale read may be. */
+  maxStale?: Duration | undefined;
+  /** The oldest revision that the read may show. */
+  minRevision?: number | undefined;
+}
+
+export interface WriteOptions extends CallOptions {
+  /** Applies the write only while these claims are held. */
+  fence?: FencingToken | readonly FencingToken[] | undefined;
+  /** Replaces the generated key, so that the write is applied only once even across restarts of the program. */
+  idempotencyKey?: string | undefined;
+}
+
+export const CALL = ['signal', 'timeout', 'traceparent'] as const;
+export const READ = [...CALL, 'consistency', 'maxStale', 'minRevision'] as const;
+export const WRITE = [...CALL, 'fence', 'idempotencyKey'] as const;
+
+/** How long a failed or cancelled call waits for its cleanup, which then continues in the background. */
+export const CLEANUP_GRACE = 1000;
+
+function headerValue(value: unknown, what: string): string {
+  if (typeof value === 'string' && /^[!-~]+$/.test(value)) return value;
+  throw invalid(what, 'printable ASCII without spaces', value);
+}
+
+export class Core {
+  readonly transport: Transport;
+  readonly endpoints: readonly string[];
+  /** The releases in progress, by claimed object. A new claim waits for them. */
+  readonly releases = new Map<string, Promise<unknown>>();
+  readonly #settings: Settings;
+  readonly #usesThread: boolean;
+  readonly #traceparent: ClientOptions['traceparent'];
+  readonly #closer = new AbortController();
+  readonly #tasks = new Set<Promise<unknown>>();
+  #keepAlive: Promise<KeepAlive> | undefined;
+  #closed: Promise<void> | undefined;
+  /** Aborts when `close` begins. It ends the users' calls, and makes every open resource clean up. */
+  readonly closing: AbortSignal = this.#closer.signal;
+
+  constructor(options: ClientOptions) {
+    this.#settings = resolveSettings(options);
+    this.#usesThread = options.keepAlive === 'thread';
+    this.#traceparent = options.traceparent;
+    this.transport = new Transport(this.#settings);
+    this.endpoints = this.#settings.endpoints;
+  }
+
+  /** Applies the options that all calls share. */
+  prepare(call: Call, options: ReadOptions & WriteOptions): Call {
+    const { fence, idempotencyKey, consistency, maxStale, minRevision } = options;
+    const traceparent = options.traceparent ?? this.#traceparent?.();
+    let { headers, target } = call;
+    if (traceparent) headers = { ...headers, traceparent: headerValue(traceparent, 'traceparent') };
+    if (fence !== undefined) headers = { ...headers, 'if-held': ifHeld(fence) };
+    if ((consistency ?? maxStale ?? minRevision) !== undefined) {
+      const max_stale = maxStale === undefined ? undefined : formatDuration(maxStale, 'maxStale');
+      target = withQuery(target, { consistency, max_stale, min_revision: minRevision });
+    }
+    const key = idempotencyKey === undefined ? call.key : headerValue(idempotencyKey, 'idempotencyKey');
+    return headers === call.headers && target === call.target && key === call.key
+      ? call
+      : { ...call, headers, target, key };
+  }
+
+  /** Sends a user's call. The caller has checked `options`. */
+  send<T>(call: Call, options: ReadOptions & WriteOptions, signals: Signals = []): Promise<Reply<T>> {
+    const timeout = options.timeout === undefined ? undefined : milliseconds(options.timeout, 'timeout');
+    return this.transport.send(this.prepare(call, options), [this.closing, options.signal, ...signals], timeout);
+  }
+
+  /** Like {@link send}, for a call whose response must have a body. */
+  async fetch<T>(call: Call, options: ReadOptions & WriteOptions): Promise<T> {
+    const { data, status } = await this.send<T | undefined>(call, options);
+    if (data !== undefined) return data;
+    throw new ProtocolError(
+      `the response has status ${status} and no body`,
+      call.method === 'GET' ? 'none' : 'unknown',
+    );
+  }
+
+  async read<T>(target: string, options: ReadOptions): Promise<T> {
+    checkOptions(options, READ);
+    return this.fetch({ method: 'GET', target }, options);
+  }
+
+  async write<T>(call: Call, options: WriteOptions): Promise<T> {
+    checkOptions(options, WRITE);
+    return this.fetch(call, options);
+  }
+
+  /** Yields the items of all pages of a list. The caller has checked `options`. */
+  async *pages<T>(target: string, options: ReadOptions): AsyncGenerator<T, void> {
+    let cursor: string | undefined;
+    do {
+      const call: Call = { method: 'GET', target: withQuery(target, { cursor }) };
+      const page = await this.fetch<{ items?: T[]; next_cursor?: string | null }>(call, options);
+      if (!Array.isArray(page.items)) throw new ProtocolError('the response to a list has no items');
+      yield* page.items;
+      cursor = page.next_cursor ?? undefined;
+    } while (cursor !== undefined);
+  }
+
+  /** Sends a call that gives something back. It continues while the client closes. */
+  cleanUp<T>(call: Call, signals: Signals = [], timeout?: number): Promise<Reply<T>> {
+    const background = this.prepare({ ...call, background: true }, {});
+    return this.track(this.transport.send<T>(background, [this.transport.closed, ...signals], timeout));
+  }
+
+  /** Makes `close` wait for `task`, and marks its rejection as handled. */
+  track<T>(task: Promise<T>): Promise<T> {
+    const forget = (): boolean => this.#tasks.delete(task);
+    this.#tasks.add(task);
+    task.then(forget, forget);
+    return task;
+  }
+
+  /** Returns the keep-alive, which is started on first use. */
+  async keepAlive(signal: AbortSignal | undefined): Promise<KeepAlive> {
+    throwIfAborted([this.closing, signal]);
+    this.#keepAlive ??= this.#usesThread
+      ? platform.startKeepAliveThread(this.#settings)
+      : Promise.resolve(new LocalKeepAlive(this.transport));
+    return this.#usesThread ? abortable(this.#keepAlive, [this.closing, signal]) : this.#keepAlive;
+  }
+
+  close(limit: number): Promise<void> {
+    return (this.#closed ??= this.#shutDown(now() + limit));
+  }
+
+  async #shutDown(end: number): Promise<void> {
+    this.#closer.abort(new ClosedError('the client is closed'));
+    while (this.#tasks.size > 0 && now() < end) {
+      await settlesWithin(Promise.allSettled(this.#tasks), end - now());
+    }
+    this.transport.close();
+    const keepAlive = await this.#keepAlive?.catch(() => undefined);
+    await keepAlive?.close();
+  }
+}

@@ -1,0 +1,199 @@
+/** The key-value store. */
+
+import { checkOptions, integer } from './arguments.js';
+import { valueBody } from './body.js';
+import { CALL, READ, WRITE } from './core.js';
+import type { Core, ReadOptions, WriteOptions } from './core.js';
+import { formatDuration } from './duration.js';
+import type { Duration } from './duration.js';
+import { InvalidError, ProtocolError, isProblem } from './errors.js';
+import type * as api from './generated/types.js';
+import { Mirror } from './mirror.js';
+import { liveId } from './session/session.js';
+import type { Session } from './session/session.js';
+import type { StreamOptions } from './stream.js';
+import type { Call } from './transport/call.js';
+import { encode, keyPath, withQuery } from './transport/url.js';
+import type { Query } from './transport/url.js';
+import { Value } from './value.js';
+import type { ValueInput } from './value.js';
+import { WATCH, watch } from './watch.js';
+import type { Watch, WatchOptions } from './watch.js';
+
+/** Keys are bytes. A string stands for its UTF-8 encoding. */
+export type Key = string | Uint8Array;
+
+/** A key with its value. A key that is not UTF-8 has its bytes in `key_base64`, and a placeholder in `key`. */
+export type Entry = api.Entry & { key: string; value: Value };
+
+export type KvEvent = api.Event & { key: string } & ({ op: 'put'; value: Value } | { op: 'delete' });
+
+/** The keys that start with `prefix`, or those from `start` up to but excluding `end`. */
+export interface KeyRange {
+  prefix?: Key | undefined;
+  start?: Key | undefined;
+  end?: Key | undefined;
+}
+
+export interface GetOptions extends ReadOptions {
+  /** Reads the state at this revision. */
+  revision?: number | undefined;
+}
+
+export interface ListOptions extends KeyRange, GetOptions {
+  order?: 'asc' | 'desc' | undefined;
+  /** How many keys to request at a time. */
+  pageSize?: number | undefined;
+}
+
+export interface DeleteOptions extends WriteOptions {
+  /** Fails with `revision_mismatch` unless the key's `mod_revision` is this one. */
+  ifMatch?: number | undefined;
+  /** Returns the old entry in `previous`. */
+  returnPrevious?: boolean | undefined;
+}
+
+export interface AppendOptions extends WriteOptions {
+  /** Deletes the key when this session ends. */
+  session?: Session | undefined;
+  /** Deletes the key after this time. */
+  ttl?: Duration | undefined;
+}
+
+export interface PutOptions extends DeleteOptions, AppendOptions {
+  /** Fails with `revision_mismatch` if the key exists. */
+  ifAbsent?: boolean | undefined;
+  /** Keeps the key attached to its session. Otherwise a write without `session` or `ttl` makes it permanent. */
+  keepSession?: boolean | undefined;
+}
+
+const RANGE = ['prefix', 'start', 'end'] as const;
+const GET = [...READ, 'revision'] as const;
+const LIST = [...GET, ...RANGE, 'order', 'pageSize'] as const;
+const DELETE = [...WRITE, 'ifMatch', 'returnPrevious'] as const;
+const PUT = [...DELETE, 'session', 'ttl', 'ifAbsent', 'keepSession'] as const;
+
+function writeQuery(options: PutOptions): Query {
+  const { ifMatch, ifAbsent, returnPrevious, keepSession, session, ttl } = options;
+  return {
+    if_match: ifMatch === undefined ? undefined : integer(ifMatch, 'ifMatch'),
+    if_none_match: ifAbsent ? '*' : undefined,
+    return: returnPrevious ? 'previous' : undefined,
+    keep_session: keepSession,
+    session: liveId(session),
+    ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl'),
+  };
+}
+
+function rangeTarget({ prefix, start, end }: KeyRange, query: Query = {}): string {
+  return withQuery('/v1/kv', { prefix: prefix === '' ? undefined : prefix, start, end, ...query });
+}
+
+export class Kv {
+  readonly #core: Core;
+
+  /** @internal */
+  constructor(core: Core) {
+    this.#core = core;
+  }
+
+  /** Returns the key's entry, or `undefined` if it does not exist. */
+  async get(key: Key, options: GetOptions = {}): Promise<Entry | undefined> {
+    checkOptions(options, GET);
+    const target = withQuery(keyPath(key), { format: 'json', revision: options.revision });
+    try {
+      const entry = await this.#core.fetch<api.Entry>({ method: 'GET', target }, options);
+      if (entry.value instanceof Value) return entry as Entry;
+      throw new ProtocolError('the response to reading a key has no value');
+    } catch (error) {
+      if (isProblem(error, 'key_not_found')) return undefined;
+      throw error;
+    }
+  }
+
+  async put(key: Key, value: ValueInput, options: PutOptions = {}): Promise<api.Put> {
+    checkOptions(options, PUT);
+    const target = withQuery(keyPath(key), writeQuery(options));
+    return this.#core.fetch({ method: 'PUT', target, ...valueBody(value) }, options);
+  }
+
+  /** Writes to a new key that consists of `folder` and 20 digits. Such keys sort in the order of writing. */
+  async append(folder: Key, value: ValueInput, options: AppendOptions = {}): Promise<api.Put & { key: string }> {
+    checkOptions(options, [...WRITE, 'session', 'ttl']);
+    const target = withQuery(`/v1/kv?key=${encode(folder, 'the folder')}`, writeQuery(options));
+    return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
+  }
+
+  /** Deletes a key. If it did not exist, `deleted` is 0. */
+  async delete(key: Key, options: DeleteOptions = {}): Promise<api.Deleted> {
+    checkOptions(options, DELETE);
+    return this.#core.fetch({ method: 'DELETE', target: withQuery(keyPath(key), writeQuery(options)) }, options);
+  }
+
+  /** Deletes a range of keys, which is not atomic. Deleting every key requires `all: true`. */
+  async deleteRange(options: KeyRange & WriteOptions & { all?: boolean | undefined }): Promise<api.Deleted> {
+    checkOptions(options, [...WRITE, ...RANGE, 'all']);
+    return this.#core.fetch({ method: 'DELETE', target: rangeTarget(options, { all: options.all }) }, options);
+  }
+
+  /** Returns all entries in a range, as of one revision. */
+  async list(options: ListOptions = {}): Promise<Entry[]> {
+    const entries = [];
+    for await (const entry of this.scan(options)) entries.push(entry);
+    return entries;
+  }
+
+  /** Like {@link list}, but reads one page at a time. */
+  scan(options: ListOptions = {}): AsyncGenerator<Entry, void> {
+    return this.#pages(options, false);
+  }
+
+  /** Returns the keys in a range, without reading their values. */
+  async keys(options: ListOptions = {}): Promise<string[]> {
+    const keys = [];
+    for await (const entry of this.#pages(options, true)) keys.push(entry.key);
+    return keys;
+  }
+
+  async count(options: KeyRange & GetOptions = {}): Promise<number> {
+    checkOptions(options, [...GET, ...RANGE]);
+    const call: Call = {
+      method: 'GET',
+      target: rangeTarget(options, { count_only: true, revision: options.revision }),
+    };
+    return (await this.#core.fetch<{ count: number }>(call, options)).count;
+  }
+
+  /** Returns the versions of a key that are still in the history, newest last. A deletion has no `entry`. */
+  async history(key: Key, options: ReadOptions = {}): Promise<api.KvVersion[]> {
+    checkOptions(options, READ);
+    const versions = [];
+    const target = withQuery(keyPath(key), { history: true });
+    for await (const version of this.#core.pages<api.KvVersion>(target, options)) versions.push(version);
+    return versions.sort((a, b) => a.revision - b.revision);
+  }
+
+  /** Watches one `key` or a range: first a snapshot, then every change. */
+  watch(options: KeyRange & WatchOptions & { key?: Key | undefined } = {}): Watch<Entry, KvEvent> {
+    checkOptions(options, [...WATCH, ...RANGE, 'key']);
+    const { key, prefix, start, end, ...rest } = options;
+    if (key !== undefined && (prefix ?? start ?? end) !== undefined) {
+      throw new InvalidError('watch either a key or a range');
+    }
+    return watch(this.#core, key === undefined ? rangeTarget(options) : keyPath(key), rest);
+  }
+
+  /** Returns a copy of the keys under `prefix` that stays current until it is closed. */
+  async mirror(prefix: string, options: StreamOptions = {}): Promise<Mirror> {
+    checkOptions(options, [...CALL, 'heartbeat']);
+    encode(prefix, 'the prefix');
+    return new Mirror(this.#core, rangeTarget({ prefix }), options).start(this.#core, options.signal);
+  }
+
+  #pages(options: ListOptions, keysOnly: boolean): AsyncGenerator<Entry, void> {
+    checkOptions(options, LIST);
+    const { order, revision, pageSize = 1000 } = options;
+    const query = { order, revision, limit: pageSize, keys_only: keysOnly || undefined };
+    return this.#core.pages(rangeTarget(options, query), options);
+  }
+}

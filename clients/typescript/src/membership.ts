@@ -1,0 +1,214 @@
+/** Keeps a member in a group, and follows its share of the slots. */
+
+import { abortable, onAbort, throwIfAborted } from './abort.js';
+import { checkOptions, integer } from './arguments.js';
+import { valueBody } from './body.js';
+import { ClaimRequest, WAIT_STEP } from './claim/request.js';
+import { inForeground, settlesWithin, sleep } from './clock.js';
+import { CALL, CLEANUP_GRACE } from './core.js';
+import type { CallOptions, Core } from './core.js';
+import type { Duration } from './duration.js';
+import { ClaimLostError, isPermanent, isProblem, messageOf } from './errors.js';
+import type { Loss } from './errors.js';
+import type * as api from './generated/types.js';
+import { CLIENT_CLOSED } from './session/lease.js';
+import { isSameName } from './session/names.js';
+import { reasonOf } from './session/session.js';
+import { Backoff } from './transport/backoff.js';
+import { revisionOf } from './transport/call.js';
+import type { Call } from './transport/call.js';
+import { segment, withQuery } from './transport/url.js';
+import type { ValueInput } from './value.js';
+
+export interface MemberData {
+  /** What the member publishes, such as its address. Default: an empty string. */
+  value?: ValueInput | undefined;
+  /** 0 to 100. */
+  progress?: number | undefined;
+}
+
+export interface JoinOptions extends MemberData, CallOptions {
+  /** How long the member stays after this process stops renewing it. Default: 15 s. */
+  ttl?: Duration | undefined;
+}
+
+export interface Assignment {
+  /** The slots to work on. There are none while the member is cut off from the cluster. */
+  readonly slots: readonly number[];
+  /** The revision of the last join or leave that was seen. It works as a fencing token for a slot. */
+  readonly view: number;
+}
+
+const REMOVED: Loss = { reason: 'revoked', detail: 'the member was removed or replaced' };
+const LEFT: Loss = { reason: 'released', detail: 'the member has left' };
+
+export class Membership implements AsyncDisposable {
+  readonly id: string;
+  readonly #core: Core;
+  readonly #group: string;
+  readonly #path: string;
+  readonly #ttl: Duration | undefined;
+  readonly #ender = new AbortController();
+  #data: MemberData;
+  /** The current period of membership. Its claim name keeps a late update from undoing a removal. */
+  #request: ClaimRequest | undefined;
+  #stopListening: (() => void) | undefined;
+  #rejoined: Promise<void> | undefined;
+  #left: Promise<void> | undefined;
+
+  /** @internal */
+  static async start(core: Core, group: string, id: string, options: JoinOptions): Promise<Membership> {
+    checkOptions(options, [...CALL, 'value', 'progress', 'ttl']);
+    const membership = new Membership(core, group, id, options);
+    await membership.#join(options);
+    membership.#stopListening = onAbort([core.closing], () => void membership.#end(CLIENT_CLOSED));
+    return membership;
+  }
+
+  private constructor(core: Core, group: string, id: string, { value = '', progress, ttl }: JoinOptions) {
+    this.id = id;
+    this.#core = core;
+    this.#group = group;
+    this.#path = `/v1/groups/${segment(group)}/members/${segment(id, 'id')}`;
+    this.#ttl = ttl;
+    this.#data = { value, progress };
+  }
+
+  /** Whether the member is certain to be in the group. It is false while it rejoins. */
+  get isJoined(): boolean {
+    return (this.#request?.lease.remaining() ?? 0) > 0;
+  }
+
+  /** Aborts with a `ClaimLostError` when the member leaves, or is removed, replaced or refused for good. */
+  get signal(): AbortSignal {
+    return this.#ender.signal;
+  }
+
+  /** Waits until the membership has ended, and returns the reason. */
+  ended(options: Pick<CallOptions, 'signal'> = {}): Promise<ClaimLostError> {
+    return reasonOf(this.signal, options);
+  }
+
+  /** Publishes a new value or progress. While the member rejoins, this waits for it. */
+  async update(changes: MemberData, options: CallOptions = {}): Promise<void> {
+    checkOptions(changes, ['value', 'progress']);
+    checkOptions(options, CALL);
+    const { value = this.#data.value, progress = this.#data.progress } = changes;
+    const call = this.#joinCall({ value, progress });
+    const request = await this.#current(options.signal);
+    try {
+      await request.send(call, options);
+      this.#data = { value, progress };
+    } catch (error) {
+      if (isProblem(error, 'claim_ended')) void this.#end(REMOVED);
+      this.signal.throwIfAborted();
+      throw error;
+    }
+  }
+
+  /**
+   * Yields this member's share of `slots` slots now, and after each join or leave. All members must use the same
+   * number. It ends when this member leaves, and throws a `ClaimLostError` if the member is removed.
+   */
+  async *assignments(slots: number, options: CallOptions = {}): AsyncGenerator<Assignment, void> {
+    checkOptions(options, CALL);
+    const path = `/v1/groups/${segment(this.#group)}?slots=${integer(slots, 'slots', 1)}`;
+    const backoff = new Backoff();
+    let last: Assignment | undefined;
+    let after: number | undefined;
+    while (!this.signal.aborted) {
+      let next = last;
+      try {
+        if (this.isJoined || last?.slots.length === 0) {
+          const { lease } = await this.#current(options.signal);
+          const call: Call = { method: 'GET', target: withQuery(path, { after }), wait: after && WAIT_STEP };
+          const reply = await this.#core.send<api.Group | undefined>(call, options, [lease.signal]);
+          after = revisionOf(reply);
+          backoff.reset();
+          const member = reply.data?.members?.find(({ session }) => session === lease.id);
+          if (reply.data) next = { slots: member?.slots ?? [], view: reply.data.view };
+        }
+      } catch (error) {
+        throwIfAborted([this.#core.closing, options.signal]);
+        if (isProblem(error) && isPermanent(error)) throw error;
+        after = undefined;
+        if (this.isJoined)
+          await sleep(Math.min(backoff.next(), this.#request?.lease.remaining() ?? 0), [options.signal]);
+      }
+      if (!this.isJoined) [next, after] = [{ slots: [], view: last?.view ?? 0 }, undefined];
+      if (next && (next.view !== last?.view || next.slots.length !== last.slots.length)) yield (last = next);
+    }
+    if ((this.signal.reason as ClaimLostError).reason !== 'released') throw this.signal.reason;
+  }
+
+  /** Leaves the group. A `signal` ends only the wait. */
+  async leave(options: Pick<CallOptions, 'signal'> = {}): Promise<void> {
+    checkOptions(options, ['signal']);
+    await inForeground(abortable(this.#end(LEFT), [options.signal], 'unknown'));
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.leave();
+  }
+
+  async #current(signal: AbortSignal | undefined): Promise<ClaimRequest> {
+    while (!this.signal.aborted) {
+      if (this.isJoined && this.#request) return this.#request;
+      await inForeground(abortable(this.#rejoined ?? Promise.resolve(), [this.#core.closing, signal]));
+    }
+    throw this.signal.reason;
+  }
+
+  #joinCall({ value = '', progress }: MemberData): Call {
+    return { method: 'PUT', target: withQuery(this.#path, { progress }), ...valueBody(value) };
+  }
+
+  async #join(options: CallOptions): Promise<void> {
+    const call = this.#joinCall(this.#data);
+    const request = await ClaimRequest.open(this.#core, [], { ...options, ttl: this.#ttl });
+    const { lease } = request;
+    let isRemoved = false;
+    lease.observers.add(() => {
+      const isThisMember = ({ family, name, item }: api.Lost): boolean =>
+        family === 'groups' && isSameName(this.#group, name) && isSameName(this.id, item);
+      isRemoved ||= lease.holdings?.lost.some(isThisMember) ?? false;
+      if (this.#request !== request || this.#core.closing.aborted) return;
+      if (isRemoved) void this.#end(REMOVED);
+      else if (lease.loss && !this.signal.aborted) this.#rejoined = this.#rejoin();
+    });
+    try {
+      await request.send(call, options);
+      throwIfAborted([this.#core.closing, this.signal]);
+      lease.check();
+    } catch (error) {
+      // Closing the session removes the member, if it was added.
+      await settlesWithin(lease.close(), CLEANUP_GRACE);
+      throw error;
+    }
+    this.#request = request;
+    lease.watchForLoss();
+    if (isRemoved as boolean) void this.#end(REMOVED);
+  }
+
+  async #rejoin(): Promise<void> {
+    this.#request = undefined;
+    for (const backoff = new Backoff(); !this.signal.aborted;) {
+      try {
+        await this.#join({ signal: this.signal });
+        return;
+      } catch (error) {
+        const reason = isProblem(error, 'unauthenticated') ? 'unauthenticated' : 'forbidden';
+        if (isProblem(error) && isPermanent(error)) void this.#end({ reason, detail: messageOf(error) });
+        await sleep(backoff.next(), [this.signal], true).catch(() => undefined);
+      }
+    }
+  }
+
+  #end(loss: Loss): Promise<void> {
+    this.#stopListening?.();
+    this.#ender.abort(new ClaimLostError(`groups/${this.#group}/${this.id}`, loss));
+    const lease = this.#request?.lease;
+    this.#request = undefined;
+    return (this.#left ??= lease?.close() ?? Promise.resolve());
+  }
+}

@@ -1,0 +1,73 @@
+/** Sends requests with `node:http` and `node:https`. Unlike `fetch`, they support TLS settings per client. */
+
+import { Buffer } from 'node:buffer';
+import http from 'node:http';
+import https from 'node:https';
+import type { SecureContext } from 'node:tls';
+import type { Exchange, HttpRequest, HttpResponse, Pool } from './platform.js';
+
+const EMPTY = new Uint8Array();
+
+export class NodePool implements Pool {
+  readonly #agent: http.Agent;
+  readonly #isSecure: boolean;
+  readonly #host: string;
+  readonly #port: string;
+  readonly #prefix: string;
+
+  constructor(url: URL, secureContext: SecureContext | undefined) {
+    this.#isSecure = secureContext !== undefined;
+    this.#agent = secureContext
+      ? new https.Agent({ keepAlive: true, secureContext })
+      : new http.Agent({ keepAlive: true });
+    this.#host = url.hostname.replace(/^\[|\]$/g, '');
+    this.#port = url.port;
+    this.#prefix = url.pathname.replace(/\/$/, '');
+  }
+
+  send({ method, target, headers, body, stream, background }: HttpRequest): Exchange {
+    // Node would send the body of a DELETE without any framing.
+    if (body !== undefined) headers['content-length'] = String(Buffer.byteLength(body));
+    const request = (this.#isSecure ? https : http).request({
+      agent: this.#agent,
+      host: this.#host,
+      port: this.#port,
+      path: this.#prefix + target,
+      method,
+      headers,
+    });
+    let isConnected = false;
+    request.on('socket', (socket) => {
+      if (background) socket.unref();
+      if (request.reusedSocket) isConnected = true;
+      else socket.once(this.#isSecure ? 'secureConnect' : 'connect', () => (isConnected = true));
+    });
+    const response = new Promise<HttpResponse>((resolve, reject) => {
+      request.on('error', reject);
+      request.on('response', (message) => {
+        const status = message.statusCode ?? 0;
+        message.on('error', reject);
+        if (stream && status === 200) {
+          const chunks = message[Symbol.asyncIterator]() as AsyncIterator<Uint8Array>;
+          resolve({ status, headers: message.headers, body: EMPTY, chunks });
+          return;
+        }
+        const parts: Uint8Array[] = [];
+        message.on('data', (part: Uint8Array) => parts.push(part));
+        message.on('end', () => {
+          const whole = parts.length > 1 ? Buffer.concat(parts) : (parts[0] ?? EMPTY);
+          resolve({ status, headers: message.headers, body: whole });
+        });
+      });
+    });
+    request.end(body);
+    return { response, maybeSent: () => isConnected, cancel: () => request.destroy() };
+  }
+
+  retire(): void {
+    this.#agent.maxFreeSockets = 0;
+    for (const sockets of Object.values(this.#agent.freeSockets)) {
+      for (const socket of [...(sockets ?? [])]) socket.destroy();
+    }
+  }
+}

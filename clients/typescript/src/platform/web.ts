@@ -1,0 +1,59 @@
+/** The platform for browsers and other runtimes with `fetch`. The runtime manages connections and TLS. */
+
+import { InvalidError } from '../errors.js';
+import type { Exchange, HttpRequest, HttpResponse, Platform } from './platform.js';
+
+function needsNode(what: string): InvalidError {
+  return new InvalidError(`${what} is supported only in Node`);
+}
+
+async function receive(url: string, request: HttpRequest, signal: AbortSignal): Promise<HttpResponse> {
+  const { method, headers, body = null } = request;
+  const response = await fetch(url, { method, headers, body, signal, redirect: 'manual' });
+  // A browser hides the status of a redirect that it did not follow.
+  const status = response.type === 'opaqueredirect' ? 302 : response.status;
+  const head = { status, headers: Object.fromEntries(response.headers) };
+  if (request.stream && status === 200 && response.body) {
+    const reader = (response.body as ReadableStream<Uint8Array>).getReader();
+    const next = (): Promise<IteratorResult<Uint8Array>> => reader.read() as Promise<IteratorResult<Uint8Array>>;
+    return { ...head, body: new Uint8Array(), chunks: { next } };
+  }
+  return { ...head, body: new Uint8Array(await response.arrayBuffer()) };
+}
+
+export const platform: Platform = {
+  env: {},
+  defaultUrl: () => (globalThis as { location?: { origin: string } }).location?.origin ?? 'http://127.0.0.1:7070',
+  bootTime: () => undefined,
+
+  unref(timer) {
+    // In a browser, a timer is a number.
+    (timer as { unref?: () => void }).unref?.();
+  },
+
+  readFile(_path, what) {
+    throw needsNode(`reading ${what}`);
+  },
+
+  toBase64: (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')),
+  fromBase64: (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0)),
+
+  createPool(endpoint, tls) {
+    if (Object.values(tls).some(Boolean)) throw needsNode('the tls option');
+    return {
+      send(request): Exchange {
+        const controller = new AbortController();
+        return {
+          response: receive(endpoint + request.target, request, controller.signal),
+          // `fetch` does not reveal how far a failed request got.
+          maybeSent: () => true,
+          cancel: controller.abort.bind(controller, undefined),
+        };
+      },
+      retire: () => undefined,
+    };
+  },
+
+  tlsAdvice: () => undefined,
+  startKeepAliveThread: () => Promise.reject(needsNode('keepAlive: "thread"')),
+};

@@ -1,0 +1,187 @@
+/** Receives from a queue or subscription, and hands out only deliveries that are known to be valid. */
+
+import { isAborted, throwIfAborted } from '../abort.js';
+import { callable, checkOptions, integer } from '../arguments.js';
+import { waitEnd, waitStep } from '../claim/request.js';
+import type { WaitOptions } from '../claim/request.js';
+import { now, settlesWithin } from '../clock.js';
+import { CALL, CLEANUP_GRACE } from '../core.js';
+import type { CallOptions, Core } from '../core.js';
+import { formatDuration, milliseconds, parseDuration } from '../duration.js';
+import type { Duration } from '../duration.js';
+import { CoracleError, ProtocolError, isProblem } from '../errors.js';
+import type * as api from '../generated/types.js';
+import type { KeepAlive } from '../session/keep-alive.js';
+import { header, respondedAt } from '../transport/call.js';
+import type { Call, Reply } from '../transport/call.js';
+import { withQuery } from '../transport/url.js';
+import { Delivery } from './delivery.js';
+import type { Message, Origin } from './delivery.js';
+import { DeliveryRenewals, renewalCall } from './renewals.js';
+
+export interface InboxOptions extends CallOptions {
+  /**
+   * How long a message stays hidden after this process stops renewing it. By default, one extra request reads
+   * the setting of the queue or subscription.
+   */
+  visibility?: Duration | undefined;
+  /** Called when retention has removed messages that a subscription had not received. Default: `console.warn`. */
+  onGap?: ((gap: api.Gap) => void) | undefined;
+}
+
+export interface ReceiveOptions extends InboxOptions, WaitOptions {
+  /** The most messages to return, up to 100. Default: 1. */
+  max?: number | undefined;
+  /** For a barrier queue with `broadcast` delivery, the last generation that was seen. */
+  after?: number | undefined;
+}
+
+export interface InboxSettings {
+  readonly visibility: number;
+  /** Whether the server delays failed messages by itself. */
+  readonly hasRetry: boolean;
+}
+
+/** One receive request. Sending it again returns the same messages. */
+export interface Receive {
+  readonly call: Call;
+  readonly visibility: number;
+}
+
+interface Received<M> {
+  items?: M[];
+  gap?: api.Gap;
+}
+
+export const RECEIVE_STEP = 20_000;
+const SETTINGS_LIFETIME = 60_000;
+
+export class Inbox<M extends Message> {
+  readonly core: Core;
+  readonly #path: string;
+  readonly #origin: Origin;
+  #renewals: DeliveryRenewals[] = [];
+  #settings: (InboxSettings & { readonly readAt: number }) | undefined;
+
+  constructor(core: Core, path: string, origin: Origin) {
+    this.core = core;
+    this.#path = path;
+    this.#origin = origin;
+  }
+
+  /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */
+  async settings(options: CallOptions): Promise<InboxSettings> {
+    if (this.#settings && now() - this.#settings.readAt < SETTINGS_LIFETIME) return this.#settings;
+    type Source = Partial<api.QueueConfig> & { config?: api.QueueConfig };
+    const source = await this.core
+      .fetch<Source>({ method: 'GET', target: this.#path }, options)
+      .catch((error: unknown): Source => {
+        if (isProblem(error, 'queue_not_found', 'permission_denied')) return {};
+        throw error;
+      });
+    const { visibility, retry } = source.config ?? source;
+    this.#settings = { visibility: parseDuration(visibility) ?? 30_000, hasRetry: Boolean(retry), readAt: now() };
+    return this.#settings;
+  }
+
+  forgetSettings(): void {
+    this.#settings = undefined;
+  }
+
+  async receive(options: ReceiveOptions): Promise<Delivery<M>[]> {
+    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'onGap', 'after']);
+    if (options.onGap !== undefined) callable(options.onGap, 'onGap');
+    const end = waitEnd(options);
+    for (;;) {
+      const deliveries = await this.send(await this.prepare(waitStep(end, RECEIVE_STEP), options), options);
+      if (deliveries.length > 0 || now() >= end) return deliveries;
+    }
+  }
+
+  async prepare(wait: number, options: ReceiveOptions): Promise<Receive> {
+    const max = integer(options.max ?? 1, 'max', 1);
+    const visibility = milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
+    const query = { max, visibility: formatDuration(visibility, 'visibility'), after: options.after };
+    const call: Call = { method: 'POST', target: withQuery(`${this.#path}/receive`, query), wait };
+    return { call: this.core.prepare(call, options), visibility };
+  }
+
+  send(receive: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
+    return this.core.track(this.#send(receive, options));
+  }
+
+  async #send({ call, visibility }: Receive, options: InboxOptions): Promise<Delivery<M>[]> {
+    const { core } = this;
+    const signals = [core.closing, options.signal];
+    const keepAlive = await core.keepAlive(options.signal);
+    const timeout = milliseconds(options.timeout ?? core.transport.timeout, 'timeout');
+    let reply: Reply<Received<M> | undefined> | undefined;
+    try {
+      reply = await core.transport.send<Received<M> | undefined>(call, signals, timeout);
+      const { items = [], gap } = reply.data ?? {};
+      if (!Array.isArray(items)) throw new ProtocolError('the response to a receive has no items', 'unknown');
+      if (gap) (options.onGap ?? this.#warnOfGap)(gap);
+      const deadlines = await this.#deadlines(reply, items, visibility, options);
+      throwIfAborted(signals);
+      return items.flatMap((item) => this.#open(item, deadlines, keepAlive, visibility) ?? []);
+    } catch (error) {
+      const mayHaveReceived = error instanceof CoracleError && error.effect === 'unknown';
+      if (reply || (mayHaveReceived && isAborted(signals))) {
+        await settlesWithin(core.track(this.#undo(call, reply?.data)), CLEANUP_GRACE);
+      }
+      throw error;
+    }
+  }
+
+  /** Returns until when each receipt is valid. Stale ones are left out. */
+  async #deadlines(reply: Reply, items: M[], visibility: number, options: CallOptions): Promise<Map<string, number>> {
+    const isReplay = header(reply, 'idempotency-replayed') === 'true';
+    const since = Math.min(respondedAt(reply), now());
+    const deadlines = new Map<string, number>();
+    const doubtful = [];
+    for (const { receipt, valid_for } of items) {
+      if (receipt === undefined) continue;
+      // A replay from an older server does not say how much of the visibility timeout is left.
+      const until = since + (parseDuration(valid_for) ?? (isReplay ? 0 : visibility));
+      if (until - now() > visibility / 3) deadlines.set(receipt, until);
+      else doubtful.push(receipt);
+    }
+    if (doubtful.length === 0) return deadlines;
+    try {
+      const renewed = await this.core.send<api.SettledMany>(renewalCall(this.#path, visibility, doubtful), options);
+      for (const { receipt, ok, valid_for } of renewed.data.items) {
+        if (ok) deadlines.set(receipt, renewed.sent + (parseDuration(valid_for) ?? visibility));
+      }
+    } catch (error) {
+      if (!isProblem(error, 'receipt_stale')) throw error;
+    }
+    return deadlines;
+  }
+
+  #open(item: M, deadlines: Map<string, number>, keepAlive: KeepAlive, visibility: number): Delivery<M> | undefined {
+    const { receipt } = item;
+    const until = receipt === undefined ? Infinity : (deadlines.get(receipt) ?? -Infinity);
+    if (until <= now()) return undefined;
+    const delivery = new Delivery(this.core, this.#path, this.#origin, item);
+    // A broadcast has no receipts, and nothing to renew.
+    if (receipt === undefined) return delivery;
+    this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
+    let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
+    if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.#path, visibility)));
+    renewals.add(delivery, receipt, until);
+    return delivery;
+  }
+
+  /** Requeues what a receive took. If its response was in transit, a replay with the same key reveals it. */
+  async #undo(call: Call, known: Received<M> | undefined): Promise<void> {
+    const received = known ?? (await this.core.cleanUp<Received<M> | undefined>({ ...call, wait: 0 })).data;
+    const receipt = (received?.items ?? []).flatMap((item) => item.receipt ?? []);
+    if (receipt.length === 0) return;
+    const target = withQuery(`${this.#path}/nack`, { receipt, count: false, delay: '0s' });
+    await this.core.cleanUp({ method: 'POST', target });
+  }
+
+  readonly #warnOfGap = ({ from, to }: api.Gap): void => {
+    console.warn(`coracle: ${this.#path} missed the messages after ${from} up to ${to}, which retention has removed`);
+  };
+}

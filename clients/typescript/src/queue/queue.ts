@@ -1,0 +1,254 @@
+/** Work queues and barrier queues. */
+
+import { checkOptions, invalid, isRecord, list, text } from '../arguments.js';
+import { jsonBody, valueBody } from '../body.js';
+import { waitEnd, waitStep } from '../claim/request.js';
+import type { WaitOptions } from '../claim/request.js';
+import { now } from '../clock.js';
+import { CALL, READ, WRITE } from '../core.js';
+import type { Core, ReadOptions, WriteOptions } from '../core.js';
+import { formatDuration } from '../duration.js';
+import type { Duration } from '../duration.js';
+import { InvalidError, ProtocolError } from '../errors.js';
+import type * as api from '../generated/types.js';
+import { liveId } from '../session/session.js';
+import type { Session } from '../session/session.js';
+import type { Call } from '../transport/call.js';
+import { uuid } from '../transport/idempotency.js';
+import { segment, withQuery } from '../transport/url.js';
+import type { Query } from '../transport/url.js';
+import { toValue } from '../value.js';
+import type { ValueInput } from '../value.js';
+import { watch } from '../watch.js';
+import type { Watch, WatchOptions } from '../watch.js';
+import type { Delivery } from './delivery.js';
+import { Inbox } from './inbox.js';
+import type { ReceiveOptions } from './inbox.js';
+import { work } from './worker.js';
+import type { Handler, WorkOptions } from './worker.js';
+
+export interface MessageOptions {
+  headers?: Readonly<Record<string, string>> | undefined;
+  /** Messages of one group are delivered one at a time, in order. */
+  group?: string | undefined;
+  /** Higher priorities are delivered first, in a queue of kind `priority`. */
+  priority?: number | undefined;
+  /** The message is not delivered before this time has passed. */
+  delay?: Duration | undefined;
+  /** The message expires after this time. */
+  ttl?: Duration | undefined;
+  /** A second message with this ID within the queue's `dedup_window` is dropped. */
+  dedupId?: string | undefined;
+  /** The item's ID in a barrier queue. It counts once per generation. */
+  id?: string | undefined;
+}
+
+export interface SendOptions extends MessageOptions, WriteOptions {
+  /** In a barrier queue, withdraws the item if this session ends before the release. */
+  session?: Session | undefined;
+}
+
+/** Options for a barrier queue that has a `guard`. */
+export interface GuardOptions extends WriteOptions {
+  /** The fencing token of the guarding lock or election. */
+  token?: number | undefined;
+}
+
+export type Job = Delivery<api.QueueMessage>;
+
+export const MESSAGE = ['headers', 'group', 'priority', 'delay', 'ttl', 'dedupId', 'id'] as const;
+
+export function checkHeaders(headers: MessageOptions['headers']): MessageOptions['headers'] {
+  if (headers !== undefined && !isRecord(headers)) throw invalid('headers', 'an object of strings', headers);
+  for (const [name, value] of Object.entries(headers ?? {})) text(value, `the header ${text(name, 'a header')}`);
+  return headers;
+}
+
+/** Returns a message as the fields of a batch item or a transaction's operation. */
+export function messageFields(value: ValueInput, options: MessageOptions): object {
+  return { value: toValue(value), headers: checkHeaders(options.headers), ...messageQuery(options) };
+}
+
+function messageQuery({ group, priority, delay, ttl, dedupId, id }: MessageOptions): Query {
+  return {
+    group,
+    priority,
+    delay: delay === undefined ? undefined : formatDuration(delay, 'delay'),
+    ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl'),
+    dedup_id: dedupId,
+    id,
+  };
+}
+
+export class Queue {
+  readonly name: string;
+  readonly #core: Core;
+  readonly #path: string;
+  readonly #inbox: Inbox<api.QueueMessage>;
+
+  /** @internal */
+  constructor(core: Core, name: string) {
+    this.name = name;
+    this.#core = core;
+    this.#path = `/v1/queues/${segment(name)}`;
+    this.#inbox = new Inbox(core, this.#path, { queue: name });
+  }
+
+  async send(value: ValueInput, options: SendOptions = {}): Promise<api.QueueSent> {
+    checkOptions(options, [...WRITE, ...MESSAGE, 'session']);
+    const path = withQuery(`${this.#path}/messages`, { session: liveId(options.session) });
+    if (options.headers === undefined) {
+      const target = withQuery(path, messageQuery(options));
+      return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
+    }
+    // HTTP headers would change the case of names, and cannot carry all text.
+    const { items, revision } = await this.#sendBatch(path, [messageFields(value, options)], options);
+    if (!items[0]) throw new ProtocolError('the response to a send has no items', 'unknown');
+    return { ...items[0], revision };
+  }
+
+  /** Sends several messages atomically and in order. */
+  async sendAll(
+    messages: readonly (MessageOptions & { value: ValueInput })[],
+    options: WriteOptions = {},
+  ): Promise<api.QueueSentMany> {
+    checkOptions(options, WRITE);
+    const items = list(messages, 'the messages').map((message) => {
+      checkOptions(message, [...MESSAGE, 'value']);
+      return messageFields(message.value, message);
+    });
+    return this.#sendBatch(`${this.#path}/messages`, items, options);
+  }
+
+  /**
+   * Adds an item to a barrier queue with `self` delivery, and waits for its turn. The result then has an `ordinal`
+   * and a `receipt` for {@link ack}. If `wait` times out, it has neither, and the item stays in the queue.
+   */
+  async sendAndWait(
+    value: ValueInput,
+    options: WaitOptions & Pick<SendOptions, 'id' | 'session'>,
+  ): Promise<api.QueueSent> {
+    checkOptions(options, [...CALL, 'wait', 'id', 'session']);
+    if (options.wait === undefined) throw new InvalidError('sendAndWait needs the option wait');
+    const end = waitEnd(options);
+    const target = withQuery(`${this.#path}/messages`, { id: options.id, session: liveId(options.session) });
+    // One key for all steps makes them wait for the same item, even if its generation is released in between.
+    const call: Call = { method: 'POST', target, key: uuid(), ...valueBody(value) };
+    for (;;) {
+      const reply = await this.#core.send<api.QueueSent>({ ...call, wait: Math.max(waitStep(end), 1) }, options);
+      if (reply.status !== 202 || now() >= end) return reply.data;
+    }
+  }
+
+  /** Acknowledges the receipt from {@link sendAndWait}. A {@link Job} has its own `ack`. */
+  ack(receipt: string, options: WriteOptions = {}): Promise<api.SettledMany> {
+    return this.#post('ack', options, [], () => ({ receipt: text(receipt, 'receipt') }));
+  }
+
+  /**
+   * Runs `handler` for each message until `signal` aborts. A delivery is renewed while its handler runs. The call
+   * rejects only if the client is closed, or with an error that retrying cannot fix, such as a missing permission.
+   */
+  work(handler: Handler<api.QueueMessage>, options: WorkOptions<api.QueueMessage> = {}): Promise<void> {
+    return work(this.#inbox, handler, options);
+  }
+
+  /** Returns up to `max` messages, or none if `wait` times out. Each must be settled with `ack` or `nack`. */
+  receive(options: ReceiveOptions = {}): Promise<Job[]> {
+    return this.#inbox.receive(options);
+  }
+
+  /** Returns all items of a barrier queue's `batch` job. The job itself has only the first ones. */
+  async batchItems(job: Job, options: ReadOptions = {}): Promise<api.QueueMessage[]> {
+    const { items, size = 0, generation } = job.message;
+    if (!items) throw new InvalidError('the job is not a batch of a barrier queue');
+    if (items.length >= size) return items;
+    const all = [];
+    for await (const item of this.messages({ ...options, generation })) if (!item.role) all.push(item);
+    return all;
+  }
+
+  /** Lists messages without receiving them. The state `dead` lists the dead letters. */
+  messages(
+    options: ReadOptions & { state?: api.QueueMessageState | 'dead' | undefined; generation?: number | undefined } = {},
+  ): AsyncGenerator<api.QueueMessage, void> {
+    checkOptions(options, [...READ, 'state', 'generation']);
+    const { state, generation } = options;
+    return this.#core.pages(withQuery(`${this.#path}/messages`, { state, generation }), options);
+  }
+
+  /** Replaces all settings. Those that are omitted return to their defaults. */
+  async configure(settings: api.QueueConfigRequest, options: WriteOptions = {}): Promise<api.Queue> {
+    const queue = await this.#core.write<api.Queue>(
+      { method: 'PUT', target: this.#path, ...jsonBody(settings) },
+      options,
+    );
+    this.#inbox.forgetSettings();
+    return queue;
+  }
+
+  /** Moves dead letters back to their original queues, or to the queue `to`. */
+  redrive(options: WriteOptions & { to?: string; limit?: number; rate?: number } = {}): Promise<api.QueueCount> {
+    return this.#post('redrive', options, ['to', 'limit', 'rate'], ({ to, limit, rate }) => ({ to, limit, rate }));
+  }
+
+  /** Deletes the waiting messages, and with `inFlight` also those that are being processed. */
+  purge(options: WriteOptions & { inFlight?: boolean } = {}): Promise<api.QueueCount> {
+    return this.#post('purge', options, ['inFlight'], ({ inFlight }) => ({ in_flight: inFlight }));
+  }
+
+  /** Pauses delivery. Messages are still accepted. */
+  pause(options: WriteOptions = {}): Promise<api.QueueControlled> {
+    return this.#post('close', options, [], () => ({}));
+  }
+
+  resume(options: WriteOptions = {}): Promise<api.QueueControlled> {
+    return this.#post('open', options, [], () => ({}));
+  }
+
+  /** Sends one of the `signals` that a barrier queue waits for. */
+  sendSignal(name: string, options: GuardOptions = {}): Promise<api.QueueControlled> {
+    return this.#post('open', options, ['token'], ({ token }) => ({ signal: text(name, 'the signal'), token }));
+  }
+
+  /** Releases a barrier queue's filling generation now, regardless of its conditions. */
+  releaseGeneration(options: GuardOptions = {}): Promise<api.QueueControlled> {
+    return this.#post('open', options, ['token'], ({ token }) => ({ now: true, token }));
+  }
+
+  /** Ends a barrier queue's filling generation without releasing it. */
+  breakGeneration(options: GuardOptions & { reason?: string } = {}): Promise<api.QueueControlled> {
+    return this.#post('break', options, ['token', 'reason'], ({ token, reason }) => ({ token, reason }));
+  }
+
+  /** Returns the settings and message counts. */
+  show(options: ReadOptions = {}): Promise<api.Queue> {
+    return this.#core.read(this.#path, options);
+  }
+
+  /** Deletes the queue with all its messages. */
+  delete(options: WriteOptions = {}): Promise<api.Deleted> {
+    return this.#core.write({ method: 'DELETE', target: this.#path }, options);
+  }
+
+  watch(options: WatchOptions = {}): Watch<api.Queue> {
+    return watch(this.#core, this.#path, options);
+  }
+
+  #sendBatch(path: string, items: object[], options: WriteOptions): Promise<api.QueueSentMany> {
+    return this.#core.fetch(
+      { method: 'POST', target: withQuery(path, { batch: true }), ...jsonBody({ items }) },
+      options,
+    );
+  }
+
+  async #post<T, O extends WriteOptions>(
+    action: string,
+    options: O,
+    known: readonly (keyof O & string)[],
+    query: (options: O) => Query,
+  ): Promise<T> {
+    checkOptions(options, [...WRITE, ...known]);
+    return this.#core.fetch({ method: 'POST', target: withQuery(`${this.#path}/${action}`, query(options)) }, options);
+  }
+}

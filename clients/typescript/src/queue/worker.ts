@@ -1,0 +1,156 @@
+/** Runs a handler for each message of a queue or subscription, and outlasts outages of the cluster. */
+
+import { abortable, isAborted, throwIfAborted } from '../abort.js';
+import { callable, checkOptions, integer } from '../arguments.js';
+import { inForeground, settlesWithin, sleep } from '../clock.js';
+import { CALL, CLEANUP_GRACE } from '../core.js';
+import { milliseconds } from '../duration.js';
+import type { Duration } from '../duration.js';
+import { UnreachableError, isPermanent, isProblem, messageOf } from '../errors.js';
+import type { Loss } from '../errors.js';
+import { Backoff } from '../transport/backoff.js';
+import type { Delivery, Message } from './delivery.js';
+import { RECEIVE_STEP } from './inbox.js';
+import type { Inbox, InboxOptions, Receive } from './inbox.js';
+import { MAX_BATCH } from './renewals.js';
+
+/** Processes one message. Returning acknowledges it, and throwing requeues it. */
+export type Handler<M extends Message> = (job: Delivery<M>) => unknown;
+
+export interface WorkOptions<M extends Message> extends InboxOptions {
+  /** Starts the shutdown. `work` resolves when it is complete. */
+  signal?: AbortSignal | undefined;
+  /** How many handlers may run at once. Default: 1. */
+  concurrency?: number | undefined;
+  /** How long a shutdown waits for handlers, before it aborts them and requeues their messages. Default: 10 s. */
+  gracePeriod?: Duration | undefined;
+  /** Called for each error that the worker survives, with the job if there is one. Default: `console.error`. */
+  onError?: ((error: unknown, job: Delivery<M> | undefined) => void) | undefined;
+}
+
+const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
+const MAX_REASON = 500;
+
+function logError(error: unknown): void {
+  console.error('coracle: a worker continues after an error:', error);
+}
+
+export async function work<M extends Message>(
+  inbox: Inbox<M>,
+  handler: Handler<M>,
+  options: WorkOptions<M>,
+): Promise<void> {
+  checkOptions(options, [...CALL, 'visibility', 'onGap', 'concurrency', 'gracePeriod', 'onError']);
+  callable(handler, 'the handler');
+  callable(options.onError ?? logError, 'onError');
+  await inForeground(new Worker(inbox, handler, options).run());
+}
+
+class Worker<M extends Message> {
+  readonly #inbox: Inbox<M>;
+  readonly #handler: Handler<M>;
+  readonly #options: WorkOptions<M>;
+  readonly #running = new Map<Delivery<M>, Promise<void>>();
+  #onFreeSlot: (() => void) | undefined;
+
+  constructor(inbox: Inbox<M>, handler: Handler<M>, options: WorkOptions<M>) {
+    this.#inbox = inbox;
+    this.#handler = handler;
+    this.#options = options;
+  }
+
+  async run(): Promise<void> {
+    const { signal, concurrency = 1, gracePeriod = '10s' } = this.#options;
+    const grace = milliseconds(gracePeriod, 'gracePeriod');
+    integer(concurrency, 'concurrency', 1);
+    try {
+      await this.#receive(concurrency);
+    } catch (error) {
+      if (!signal?.aborted) throw error;
+    } finally {
+      const finished = Promise.all(this.#running.values());
+      await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
+      await Promise.all(
+        [...this.#running.keys()].map((job) => settlesWithin(job.giveBack(SHUTDOWN), grace + CLEANUP_GRACE)),
+      );
+      await settlesWithin(finished, CLEANUP_GRACE);
+    }
+  }
+
+  async #receive(concurrency: number): Promise<never> {
+    const signals = [this.#inbox.core.closing, this.#options.signal];
+    const backoff = new Backoff();
+    let receive: Receive | undefined;
+    let after: number | undefined;
+    for (;;) {
+      throwIfAborted(signals);
+      const max = Math.min(concurrency - this.#running.size, MAX_BATCH);
+      if (max === 0) {
+        await abortable(new Promise<void>((resolve) => (this.#onFreeSlot = resolve)), signals);
+        continue;
+      }
+      try {
+        receive ??= await this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max, after });
+        const jobs = await this.#inbox.send(receive, this.#options);
+        receive = undefined;
+        backoff.reset();
+        for (const job of jobs) {
+          // A broadcast stays available, so the next receive must ask for a later one.
+          if (job.message.receipt === undefined) after = (job.message as { generation?: number }).generation;
+          // It can also have more items than were asked for.
+          while (this.#running.size >= concurrency) await Promise.race(this.#running.values());
+          this.#running.set(job, this.#process(job));
+        }
+      } catch (error) {
+        if (isAborted(signals) || isPermanent(error)) throw error;
+        // After an outage, the same request recovers the messages of a response that was lost.
+        const isOutage = error instanceof UnreachableError || (isProblem(error) && error.status >= 500);
+        if (!isOutage) receive = undefined;
+        this.#report(error);
+        await sleep(backoff.next(100), signals);
+      }
+    }
+  }
+
+  async #process(job: Delivery<M>): Promise<void> {
+    // The job must be listed as running before its handler can end.
+    await Promise.resolve();
+    try {
+      try {
+        await this.#handler(job);
+      } catch (error) {
+        if (!job.isSettled) job.check();
+        this.#report(error, job);
+        if (!job.isSettled) await this.#requeue(job, error);
+      }
+      if (job.isSettled) return;
+      // A handler that was aborted may have returned early, so its message must not be acknowledged.
+      job.check();
+      await job.ack();
+    } catch (error) {
+      const isShutdown = (error as Partial<Loss>).reason === 'closed' || this.#inbox.core.closing.aborted;
+      if (!isShutdown) this.#report(error, job);
+    } finally {
+      this.#running.delete(job);
+      this.#onFreeSlot?.();
+    }
+  }
+
+  async #requeue(job: Delivery<M>, error: unknown): Promise<void> {
+    const settings = await this.#inbox.settings({ signal: job.signal }).catch(() => undefined);
+    // Without a delay, a message that keeps failing would use up all its deliveries at once.
+    const delay = settings?.hasRetry ? undefined : Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
+    const reason = messageOf(error)
+      .slice(0, MAX_REASON)
+      .replace(/[\p{Surrogate}\p{Control}]/gu, ' ');
+    await job.nack({ reason, delay });
+  }
+
+  #report(error: unknown, job?: Delivery<M>): void {
+    try {
+      (this.#options.onError ?? logError)(error, job);
+    } catch (failure) {
+      logError(failure);
+    }
+  }
+}

@@ -1,0 +1,202 @@
+/** The client's side of an open session: its renewals, its validity, and what the cluster says that it holds. */
+
+import { onAbort } from '../abort.js';
+import { jsonBody } from '../body.js';
+import { now, sleep } from '../clock.js';
+import type { CallOptions, Core } from '../core.js';
+import { parseDuration } from '../duration.js';
+import { ProtocolError, SessionLostError, isPermanent, isProblem } from '../errors.js';
+import type { Loss } from '../errors.js';
+import type * as api from '../generated/types.js';
+import { Backoff } from '../transport/backoff.js';
+import { revisionOf } from '../transport/call.js';
+import type { Call, Reply } from '../transport/call.js';
+import { segment } from '../transport/url.js';
+import { isRejection } from './keep-alive.js';
+import type { KeepAlive, Renewal, RenewalResult } from './keep-alive.js';
+import { Validity } from './validity.js';
+
+export const SESSION_GONE = ['session_expired', 'session_not_found', 'epoch_changed'] as const;
+export const EXPIRED: Loss = { reason: 'expired', detail: 'the cluster has ended the session' };
+const CLOSED: Loss = { reason: 'closed', detail: 'the session was closed' };
+export const CLIENT_CLOSED: Loss = { reason: 'closed', detail: 'the client was closed' };
+
+/** A shorter hold needs no long poll, and a busy session is polled at most twice a second. */
+const POLL_DELAY = 500;
+const POLL_WAIT = 10_000;
+
+/** What a renewal reported. `holds` is the state at `revision`. */
+export interface Holdings {
+  readonly revision: number;
+  readonly holds: ReadonlySet<string>;
+  readonly lost: readonly api.Lost[];
+}
+
+export function holdKey(family: string, name: string, token: number | undefined): string {
+  return `${family}/${token ?? ''}/${name}`;
+}
+
+export class Lease {
+  readonly id: string;
+  readonly ttl: number;
+  /** Called after each renewal, and when the session ends. */
+  readonly observers = new Set<() => void>();
+  holdings: Holdings | undefined;
+  loss: Loss | undefined;
+  readonly #core: Core;
+  readonly #path: string;
+  readonly #validity: Validity;
+  readonly #renewal: Renewal;
+  readonly #stopListening: () => void;
+  #ender: AbortController | undefined;
+  #lossesRevision: number;
+  #progress: Pick<Call, 'headers' | 'body'> | undefined;
+  #watchers = 0;
+  #isPolling = false;
+  #closed: Promise<void> | undefined;
+
+  /** Opens a session. One whose creation is cancelled holds nothing, and expires by itself. */
+  static open(core: Core, settings: api.SessionCreate, options: CallOptions): Promise<Lease> {
+    const open = async (): Promise<Lease> => {
+      const call: Call = { method: 'POST', target: '/v1/sessions', ...jsonBody(settings) };
+      const keepAlive = await core.keepAlive(options.signal);
+      return new Lease(core, keepAlive, await core.send(call, options));
+    };
+    return core.track(open());
+  }
+
+  private constructor(core: Core, keepAlive: KeepAlive, reply: Reply<Partial<api.SessionCreated> | undefined>) {
+    const { id, revision = 0 } = reply.data ?? {};
+    const ttl = parseDuration(reply.data?.ttl);
+    const validFor = parseDuration(reply.data?.valid_for);
+    if (id === undefined || ttl === undefined || validFor === undefined) {
+      throw new ProtocolError('the response to opening a session has no id, ttl or valid_for', 'unknown');
+    }
+    this.id = id;
+    this.ttl = ttl;
+    this.#core = core;
+    this.#path = `/v1/sessions/${segment(id)}`;
+    this.#lossesRevision = revision;
+    const until = reply.sent + validFor;
+    this.#validity = new Validity(keepAlive, ttl, until, (loss) => {
+      this.end(loss);
+    });
+    this.#renewal = keepAlive.start(this.#renewalCall(), ttl, until - (ttl * 2) / 3 - now(), (result) => {
+      this.#onRenewal(result);
+    });
+    this.#stopListening = onAbort([core.closing], () => void this.close(CLIENT_CLOSED));
+    if (core.closing.aborted) void this.close(CLIENT_CLOSED);
+  }
+
+  /** Aborts with a `SessionLostError` when the session ends. */
+  get signal(): AbortSignal {
+    this.#ender ??= new AbortController();
+    if (this.loss && !this.#ender.signal.aborted) this.#ender.abort(new SessionLostError(this.id, this.loss));
+    return this.#ender.signal;
+  }
+
+  get isSuspended(): boolean {
+    return this.#validity.isFailing;
+  }
+
+  /** Returns the milliseconds for which the session is certain to live. It sets `loss` if there are none. */
+  remaining(): number {
+    return this.#validity.remaining();
+  }
+
+  check(): void {
+    this.remaining();
+    if (this.loss) throw new SessionLostError(this.id, this.loss);
+  }
+
+  reportProgress(progress: api.ProgressRequest): void {
+    this.#progress = jsonBody({ progress });
+    this.#renewal.update(this.#renewalCall());
+  }
+
+  /** Detects losses within about a second instead of at the next renewal, until the result is called. */
+  watchForLoss(): () => void {
+    this.#watchers++;
+    if (!this.#isPolling && !this.loss) {
+      this.#isPolling = true;
+      // If the poll is refused, renewals still find every loss.
+      this.#poll().catch(() => undefined);
+    }
+    return () => this.#watchers--;
+  }
+
+  /** Ends the session locally and in the cluster. Closing it again returns the same promise. */
+  close(loss = CLOSED): Promise<void> {
+    const close = async (): Promise<void> => {
+      this.end(loss);
+      if (this.loss?.reason === 'expired') return;
+      try {
+        await this.#core.cleanUp({ method: 'DELETE', target: this.#path });
+      } catch (error) {
+        if (!isProblem(error, ...SESSION_GONE)) throw error;
+      }
+    };
+    return (this.#closed ??= this.#core.track(close()));
+  }
+
+  /** Ends the session locally. */
+  end(loss: Loss): void {
+    if (this.loss) return;
+    this.loss = loss;
+    this.#validity.stop();
+    this.#renewal.stop();
+    this.#stopListening();
+    this.#ender?.abort(new SessionLostError(this.id, loss));
+    for (const observer of this.observers) observer();
+  }
+
+  #renewalCall(): Call {
+    return { method: 'POST', target: `${this.#path}/renew?after=${this.#lossesRevision}`, ...this.#progress };
+  }
+
+  #onRenewal({ outcome, received }: RenewalResult): void {
+    if (!outcome.ok) {
+      this.#validity.noteFailure(outcome);
+      if (SESSION_GONE.some((code) => code === outcome.problem?.code)) this.end(EXPIRED);
+      else if (isRejection(outcome)) this.#renewal.stop();
+      return;
+    }
+    const { valid_for, holds, lost, revision } = (outcome.data ?? {}) as Partial<api.SessionRenewed>;
+    this.#validity.extend(outcome.sent + (parseDuration(valid_for) ?? 0), received);
+    if (this.loss || !Array.isArray(holds) || !Array.isArray(lost) || revision === undefined) return;
+    // A node that is behind must not move the position backwards.
+    if (revision > this.#lossesRevision) {
+      this.#lossesRevision = revision;
+      this.#renewal.update(this.#renewalCall());
+    }
+    const keys = new Set(holds.map((hold) => holdKey(hold.family, hold.name, hold.token)));
+    this.holdings = { revision: revisionOf(outcome) ?? 0, holds: keys, lost };
+    for (const observer of this.observers) observer();
+  }
+
+  /** Long-polls the session. The poll decides nothing: any change only brings the next renewal forward. */
+  async #poll(): Promise<void> {
+    const signals = [this.signal];
+    const backoff = new Backoff();
+    let after = 0;
+    await sleep(POLL_DELAY, signals, true);
+    while (this.#watchers > 0) {
+      after = Math.max(after, this.#lossesRevision);
+      const call: Call = { method: 'GET', target: `${this.#path}?after=${after}`, wait: POLL_WAIT, background: true };
+      const started = now();
+      try {
+        const reply = await this.#core.transport.send(call, signals);
+        backoff.reset();
+        after = Math.max(after, revisionOf(reply) ?? 0);
+        if (reply.status !== 304) this.#renewal.update(this.#renewalCall(), 0);
+        const pause = reply.status === 304 ? started + POLL_DELAY - now() : POLL_DELAY;
+        if (pause > 0) await sleep(pause, signals, true);
+      } catch (error) {
+        if (isProblem(error, ...SESSION_GONE)) this.#renewal.update(this.#renewalCall(), 0);
+        else if (isPermanent(error)) throw error;
+        await sleep(backoff.next(POLL_DELAY), signals, true);
+      }
+    }
+    this.#isPolling = false;
+  }
+}

@@ -1,0 +1,28 @@
+/** The entry point of the keep-alive thread. It has its own connections and event loop. */
+
+import { parentPort, workerData } from 'node:worker_threads';
+import { Transport } from '../transport/transport.js';
+import { LocalKeepAlive } from './keep-alive.js';
+import type { Renewal } from './keep-alive.js';
+import { stamp } from './thread-protocol.js';
+import type { Command, Report, ThreadData } from './thread-protocol.js';
+
+const { settings, port } = workerData as ThreadData;
+const keepAlive = new LocalKeepAlive(new Transport(settings));
+const renewals = new Map<number, Renewal>();
+
+port.on('message', (command: Command) => {
+  const { id } = command;
+  if (command.type === 'start') {
+    const renewal = keepAlive.start(command.call, command.ttl, command.delay, (result) => {
+      port.postMessage({ id, result, stamp: stamp() } satisfies Report);
+    });
+    renewals.set(id, renewal);
+  } else if (command.type === 'update') {
+    renewals.get(id)?.update(command.call, command.delay);
+  } else {
+    renewals.get(id)?.stop();
+    renewals.delete(id);
+  }
+});
+parentPort?.postMessage('ready');

@@ -1,0 +1,79 @@
+/** Durable subscriptions of topics. */
+
+import { checkOptions, integer, invalid } from './arguments.js';
+import { jsonBody } from './body.js';
+import { WRITE } from './core.js';
+import type { Core, ReadOptions, WriteOptions } from './core.js';
+import type * as api from './generated/types.js';
+import type { Delivery } from './queue/delivery.js';
+import { Inbox } from './queue/inbox.js';
+import type { ReceiveOptions } from './queue/inbox.js';
+import { work } from './queue/worker.js';
+import type { Handler, WorkOptions } from './queue/worker.js';
+import { segment, withQuery } from './transport/url.js';
+
+/** Where to start in a topic: at new messages, the first or last retained one, a sequence number, or a time. */
+export type StartPosition = 'new' | 'first' | 'last' | number | Date;
+
+export function formatPosition(position: StartPosition): string {
+  if (typeof position === 'number') return String(integer(position, 'a sequence number'));
+  if (position instanceof Date && !Number.isNaN(position.getTime())) return position.toISOString();
+  if (typeof position === 'string') return position;
+  throw invalid('the position', '"new", "first", "last", a sequence number or a Date', position);
+}
+
+/** Each message goes to one of the subscription's consumers, as in a queue. */
+export class Subscription {
+  readonly name: string;
+  readonly #core: Core;
+  readonly #path: string;
+  readonly #inbox: Inbox<api.TopicDelivery>;
+
+  /** @internal */
+  constructor(core: Core, topic: string, name: string) {
+    this.name = name;
+    this.#core = core;
+    this.#path = `/v1/topics/${segment(topic)}/subscriptions/${segment(name)}`;
+    this.#inbox = new Inbox(core, this.#path, { topic, subscription: name });
+  }
+
+  /** Creates the subscription, or replaces its settings. With `merge`, those that are omitted stay as they are. */
+  async configure(
+    settings: api.SubscriptionConfig = {},
+    options: WriteOptions & { merge?: boolean } = {},
+  ): Promise<api.Subscription> {
+    checkOptions(options, [...WRITE, 'merge']);
+    const target = withQuery(this.#path, { merge: options.merge });
+    const subscription = await this.#core.fetch<api.Subscription>(
+      { method: 'PUT', target, ...jsonBody(settings) },
+      options,
+    );
+    this.#inbox.forgetSettings();
+    return subscription;
+  }
+
+  /** Runs `handler` for each message until `signal` aborts, like a queue's `work`. */
+  work(handler: Handler<api.TopicDelivery>, options: WorkOptions<api.TopicDelivery> = {}): Promise<void> {
+    return work(this.#inbox, handler, options);
+  }
+
+  /** Returns up to `max` messages, or none if `wait` times out. Each must be settled with `ack` or `nack`. */
+  receive(options: Omit<ReceiveOptions, 'after'> = {}): Promise<Delivery<api.TopicDelivery>[]> {
+    return this.#inbox.receive(options);
+  }
+
+  /** Moves the subscription to another position, and discards its outstanding deliveries. */
+  async seek(to: StartPosition, options: WriteOptions = {}): Promise<api.Subscription> {
+    const target = withQuery(`${this.#path}/seek`, { to: formatPosition(to) });
+    return this.#core.write({ method: 'POST', target }, options);
+  }
+
+  /** Returns the position and lag. */
+  show(options: ReadOptions = {}): Promise<api.Subscription> {
+    return this.#core.read(this.#path, options);
+  }
+
+  delete(options: WriteOptions = {}): Promise<api.Deleted> {
+    return this.#core.write({ method: 'DELETE', target: this.#path }, options);
+  }
+}

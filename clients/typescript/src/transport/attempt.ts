@@ -1,0 +1,104 @@
+/** Sends one request to one endpoint, with a time limit that includes the response's body. */
+
+import { platform } from '#platform';
+import { abortError, isAborted, onAbort } from '../abort.js';
+import type { Signals } from '../abort.js';
+import { MAX_DELAY, now } from '../clock.js';
+import { CoracleError, TlsError, messageOf } from '../errors.js';
+import type { Effect } from '../errors.js';
+import type { Exchange, HttpRequest, HttpResponse } from '../platform/platform.js';
+import { kindOf } from './call.js';
+import type { Call, Failure, Reply } from './call.js';
+import type { Route } from './endpoints.js';
+import { classify } from './response.js';
+import { withQuery } from './url.js';
+
+/** The `data` of the reply to a `stream` call. The caller must `cancel` it. */
+export interface OpenStream {
+  readonly chunks: NonNullable<HttpResponse['chunks']>;
+  readonly cancel: () => void;
+}
+
+export interface Attempt {
+  readonly route: Route;
+  /** The time limit in milliseconds, including the call's `wait`. */
+  readonly timeout: number;
+  readonly signals: Signals;
+}
+
+function toRequest(call: Call, token: string | undefined): HttpRequest {
+  const headers: Record<string, string> = { 'coracle-values': 'base64', ...call.headers };
+  if (token !== undefined) headers['authorization'] = `Bearer ${token}`;
+  if (call.key !== undefined) headers['idempotency-key'] = call.key;
+  const target = call.wait ? withQuery(call.target, { wait: `${Math.ceil(call.wait)}ms` }) : call.target;
+  const { method, body, stream = false, background = false } = call;
+  return { method, target, headers, body, stream, background };
+}
+
+function networkFailure(error: unknown, endpoint: string, effect: Effect): Failure {
+  const advice = platform.tlsAdvice(error);
+  // `fetch` and connections to several addresses wrap the error that has the details.
+  const inner: unknown = error instanceof AggregateError ? error.errors[0] : (error as Error).cause;
+  const cause = messageOf(inner ?? error).trim();
+  if (advice !== undefined) {
+    const detail = `TLS with ${endpoint} failed: ${cause}; ${advice}`;
+    // In TLS 1.3, the server rejects a client certificate after the client has sent its request, unread.
+    const isRejected = /alert.*(certificate|unknown ca|access denied|decrypt error)/i.test(cause);
+    return { ok: false, type: 'tls', detail, effect: isRejected ? 'none' : effect, action: 'fail_over' };
+  }
+  const hint = cause.includes('ECONNREFUSED') ? '; start a node there, or correct the URL' : '';
+  const detail = `the request to ${endpoint} failed: ${cause}${hint}`;
+  return { ok: false, type: 'unreachable', detail, effect, action: 'fail_over' };
+}
+
+/** Resolves with the outcome. Rejects only if a signal aborts. */
+export function sendOnce(call: Call, token: string | undefined, attempt: Attempt): Promise<Reply | Failure> {
+  const { route, timeout, signals } = attempt;
+  if (isAborted(signals)) return Promise.reject(abortError(signals));
+  const sent = now();
+  let exchange: Exchange;
+  try {
+    exchange = route.pool.send(toRequest(call, token));
+  } catch (error) {
+    const type = error instanceof TlsError ? 'tls' : 'invalid';
+    const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;
+    return Promise.resolve({ ok: false, type, detail, effect: 'none', action: 'stop' });
+  }
+  const isRead = kindOf(call) === 'read';
+  const effect = (): Effect => (!isRead && exchange.maybeSent() ? 'unknown' : 'none');
+  const cancel = (): void => {
+    exchange.cancel();
+  };
+
+  return new Promise((resolve, reject) => {
+    const finish = (outcome: Reply | Failure | CoracleError): void => {
+      clearTimeout(timer);
+      stopListening();
+      if (outcome instanceof CoracleError) reject(outcome);
+      else resolve(outcome);
+    };
+    const onTimeout = (): void => {
+      const detail = `${route.endpoint} did not respond within ${Math.round(timeout)} ms`;
+      finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'fail_over' });
+      cancel();
+    };
+    const onResponse = (response: HttpResponse): void => {
+      const outcome = classify(response, call, route.endpoint, sent);
+      if (!outcome.ok) {
+        finish(isRead ? { ...outcome, effect: 'none' } : outcome);
+        if (response.chunks) cancel();
+      } else {
+        finish(response.chunks ? { ...outcome, data: { chunks: response.chunks, cancel } } : outcome);
+      }
+    };
+    const timer = setTimeout(onTimeout, Math.min(timeout, MAX_DELAY));
+    if (call.background) platform.unref(timer);
+    const stopListening = onAbort(signals, () => {
+      finish(abortError(signals, effect()));
+      cancel();
+    });
+    exchange.response.then(onResponse, (error: unknown) => {
+      finish(networkFailure(error, route.endpoint, effect()));
+    });
+  });
+}

@@ -1,0 +1,51 @@
+/** Sends a renewal to a second node if the first is slow, because a failover after a timeout could be too late. */
+
+import { platform } from '#platform';
+import { ClosedError } from '../errors.js';
+import type { Call, Failure, Reply } from './call.js';
+import type { Route } from './endpoints.js';
+import type { Transport } from './transport.js';
+
+const SUPERSEDED = new ClosedError('the renewal is no longer needed');
+
+export interface Hedged {
+  /** The first reply or final rejection, or else the last failure. It is `undefined` after `cancel`. */
+  readonly outcome: Promise<Reply | Failure | undefined>;
+  cancel(): void;
+}
+
+export function sendHedged(transport: Transport, call: Call, ttl: number): Hedged {
+  const { endpoints } = transport;
+  const first = endpoints.current;
+  const controller = new AbortController();
+  const signals = [controller.signal, transport.closed];
+  const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
+  let running = 0;
+  let finish: (outcome?: Reply | Failure) => void;
+
+  const start = async (route: Route): Promise<void> => {
+    running++;
+    const outcome = await transport.attempt(call, { route, timeout, signals }).catch(() => undefined);
+    running--;
+    if (outcome?.ok && route !== first) endpoints.failOver(first);
+    if (!outcome || outcome.ok || outcome.action === 'stop' || running === 0) finish(outcome);
+  };
+  const hedge = (): void => void start(endpoints.current === first ? endpoints.next : endpoints.current);
+  const timer = setTimeout(hedge, Math.max(ttl / 12, 250));
+  platform.unref(timer);
+
+  const outcome = new Promise<Reply | Failure | undefined>((resolve) => {
+    finish = (result) => {
+      clearTimeout(timer);
+      resolve(result);
+      if (running > 0) controller.abort(SUPERSEDED);
+    };
+  });
+  void start(first);
+  return {
+    outcome,
+    cancel() {
+      finish();
+    },
+  };
+}
