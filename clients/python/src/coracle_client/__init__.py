@@ -1,0 +1,120 @@
+"""Clients for the Coracle coordination service: `Coracle`, and `AsyncCoracle` for asyncio."""
+
+from .async_client import AsyncCoracle
+from .barrier import AsyncBarrier, AsyncParty, Barrier, Party
+from .client import Coracle
+from .config import Config, Options
+from .counter import AsyncCounter, Counter
+from .duration import Duration
+from .election import AsyncElection, AsyncLeadership, Election, Leadership
+from .errors import (
+    ClaimLostError,
+    ClosedError,
+    CoracleError,
+    InvalidError,
+    NotAcquiredError,
+    ProblemError,
+    ProtocolError,
+    SessionLostError,
+    TlsError,
+    UnreachableError,
+)
+from .fence import AsyncFence, Fence, FencingToken
+from .generated import bodies, codes, models
+from .group import AsyncGroup, AsyncMembership, Group, Membership
+from .held import AsyncHeld, Held
+from .kv import AsyncKv, Kv
+from .latch import AsyncLatch, Latch
+from .lock import AsyncLock, AsyncLocks, Lock, Locks
+from .mirror import AsyncMirror, Mirror
+from .queue.consumer import Jobs
+from .queue.handle import AsyncQueue, Queue
+from .queue.job import AsyncJob, Job
+from .semaphore import AsyncSemaphore, Semaphore
+from .service.handle import AsyncService, Service
+from .service.registration import AsyncRegistration, Registration
+from .service.resolver import AsyncResolver, Resolver
+from .session import AsyncSession, Session
+from .stream import AsyncStream, Stream
+from .topic import AsyncSubscription, AsyncTopic, Subscription, Topic
+from .txn import AsyncTxn, Txn
+from .value import Value
+from .watch import Change, Gap, Snapshot, Update
+
+__all__ = [
+    "AsyncBarrier",
+    "AsyncCoracle",
+    "AsyncCounter",
+    "AsyncElection",
+    "AsyncFence",
+    "AsyncGroup",
+    "AsyncHeld",
+    "AsyncJob",
+    "AsyncKv",
+    "AsyncLatch",
+    "AsyncLeadership",
+    "AsyncLock",
+    "AsyncLocks",
+    "AsyncMembership",
+    "AsyncMirror",
+    "AsyncParty",
+    "AsyncQueue",
+    "AsyncRegistration",
+    "AsyncResolver",
+    "AsyncSemaphore",
+    "AsyncService",
+    "AsyncSession",
+    "AsyncStream",
+    "AsyncSubscription",
+    "AsyncTopic",
+    "AsyncTxn",
+    "Barrier",
+    "Change",
+    "ClaimLostError",
+    "ClosedError",
+    "Config",
+    "Coracle",
+    "CoracleError",
+    "Counter",
+    "Duration",
+    "Election",
+    "Fence",
+    "FencingToken",
+    "Gap",
+    "Group",
+    "Held",
+    "InvalidError",
+    "Job",
+    "Jobs",
+    "Kv",
+    "Latch",
+    "Leadership",
+    "Lock",
+    "Locks",
+    "Membership",
+    "Mirror",
+    "NotAcquiredError",
+    "Options",
+    "Party",
+    "ProblemError",
+    "ProtocolError",
+    "Queue",
+    "Registration",
+    "Resolver",
+    "Semaphore",
+    "Service",
+    "Session",
+    "SessionLostError",
+    "Snapshot",
+    "Stream",
+    "Subscription",
+    "TlsError",
+    "Topic",
+    "Txn",
+    "UnreachableError",
+    "Update",
+    "Value",
+    "bodies",
+    "codes",
+    "models",
+]

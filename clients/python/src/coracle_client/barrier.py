@@ -1,0 +1,169 @@
+"""Gates, and barriers at which parties wait until all have arrived or left."""
+
+from __future__ import annotations
+
+from typing import Self, Unpack
+
+from .claim import Claim, ClaimTarget
+from .duration import Duration, wait_seconds
+from .errors import NotAcquiredError, ProblemError
+from .generated import bodies, codes, models
+from .held import ClaimOptions, leave_block
+from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
+from .resource import AsyncResource, Resource
+from .runtime.blocking import blocking, blocking_as, run
+from .runtime.opening import opening
+from .session import BaseSession
+from .transport.request import Request, utf8, with_query, write
+from .transport.retry import wait_steps
+
+
+class BaseParty:
+    def __init__(self, claim: Claim, wait: float) -> None:
+        self._claim, self._wait = claim, wait
+        entered = claim.grant.decode(models.EnteredOrEntering)
+        self.generation = entered.generation
+        self.index = entered.index
+        """The party's position in the order of arrival, from 0."""
+        if entered.session is None:  # A cyclic barrier has no inside, so nothing is held.
+            claim.start_release(is_needed=False)
+
+    def check(self) -> None:
+        """Raises `ClaimLostError` if the party is no longer inside. It sends no request."""
+        self._claim.check()
+
+    async def _leave(self, wait: float) -> None:
+        claim = self._claim
+        if claim.loss():
+            await claim.release()
+            return
+        claim.end("released")
+        has_left = False
+        try:
+            for step, _ in wait_steps(wait):
+                request = claim.release_request(*claim.target.releases[0])
+                request.wait = step
+                if has_left:  # The claim has ended, and only the wait for the others remains.
+                    request.headers.pop("Coracle-Claim", None)
+                response = await claim.engine.caller.send(request)
+                has_left = True
+                if response.status != 202 or not wait:
+                    return
+        finally:
+            claim.start_release(is_needed=not has_left)
+        raise NotAcquiredError(f"the wait for {claim.target} has ended: other parties are inside")
+
+    async def _leave_block(self, error: BaseException | None) -> None:
+        await (self._leave(self._wait) if error is None else leave_block(self._claim, error))
+
+
+class AsyncParty(BaseParty):
+    """A party that has passed a cyclic barrier, or is inside a double barrier.
+
+    The end of its block leaves a double barrier, and waits for the others unless the block raised.
+    """
+
+    @property
+    def lost(self) -> AsyncLossEvent:
+        return AsyncLossEvent(self._claim)
+
+    async def leave(self, wait: Duration | None = None) -> None:
+        """Leaves a double barrier, and waits for the others unless `wait` is 0."""
+        await self._leave(wait_seconds(wait))
+
+    async def __aenter__(self) -> Self:
+        self._guard = CancelOnLoss(self._claim)
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await self._leave_block(self._guard.finish(error))
+
+
+class Party(BaseParty):
+    """The blocking form of `AsyncParty`."""
+
+    @property
+    def lost(self) -> LossEvent:
+        return LossEvent(self._claim)
+
+    leave = blocking(AsyncParty.leave)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        run(self._leave_block(error))
+
+
+class AsyncBarrier(AsyncResource[models.Barrier]):
+    _family, _model = "barriers", models.Barrier
+
+    async def create(self, **settings: Unpack[bodies.NewBarrier]) -> models.Barrier:
+        """Creates the barrier, for example with `kind="cyclic", parties=3`."""
+        request = write("PUT", self._path).with_json(settings)
+        return (await self._core.send(request)).decode(models.Barrier)
+
+    @opening
+    async def enter(
+        self,
+        id: str,
+        *,
+        wait: Duration | None = None,
+        ttl: Duration | None = None,
+        session: BaseSession | None = None,
+    ) -> AsyncParty:
+        """Arrives as the party `id`, and waits until all parties have arrived.
+
+        A party that gives up or dies breaks a cyclic barrier: the others get the problem
+        `barrier_broken`. See `lock()` for the options.
+        """
+        query = {"id": utf8(id, "the ID")}
+        enter, leave = f"{self._path}/enter", with_query(f"{self._path}/leave", query)
+        target = ClaimTarget(
+            "barriers", (self.name,), ("POST", enter), [("POST", leave)], query, item=id
+        )
+        options = ClaimOptions(wait, ttl, session)
+        return AsyncParty(await options.acquire(self._core, target), options.wait)
+
+    async def open(self) -> None:
+        """Opens a gate, creating it if necessary."""
+        (await self._core.send(write("POST", f"{self._path}/open"))).decode(models.Gate)
+
+    async def close(self) -> None:
+        """Closes a gate, creating it if necessary."""
+        (await self._core.send(write("POST", f"{self._path}/close"))).decode(models.Gate)
+
+    async def wait_open(self, wait: Duration | None = None) -> None:
+        """Waits until a gate opens, even briefly. Raises `NotAcquiredError` after `wait`."""
+        after = None
+        for step, is_last in wait_steps(wait_seconds(wait)):
+            target = with_query(f"{self._path}/await", {"keep": bool(step) or None, "after": after})
+            try:
+                response = await self._core.send(Request("POST", target, wait=step))
+                gate = response.decode(models.Gate)
+                if response.status != 202:
+                    return
+                after = after or gate.revision
+            except ProblemError as error:
+                is_missing = error.code == codes.BARRIER_NOT_FOUND and not is_last
+                if not (is_missing or error.code == codes.BARRIER_WAITING):
+                    raise
+                after = after or error.members.get("revision")
+        raise NotAcquiredError(f"the wait for barriers/{self.name} has ended: the gate is closed")
+
+    async def delete(self) -> None:
+        """Deletes the barrier, which breaks it for the waiting parties."""
+        (await self._core.send(write("DELETE", self._path))).decode(models.Deleted)
+
+
+class Barrier(Resource[models.Barrier]):
+    """The blocking form of `AsyncBarrier`."""
+
+    _family, _model = "barriers", models.Barrier
+
+    create = blocking(AsyncBarrier.create)
+    enter = blocking_as(AsyncBarrier.enter, lambda party: Party(party._claim, party._wait))
+    open = blocking(AsyncBarrier.open)
+    close = blocking(AsyncBarrier.close)
+    wait_open = blocking(AsyncBarrier.wait_open)
+    delete = blocking(AsyncBarrier.delete)

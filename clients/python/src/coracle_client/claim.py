@@ -1,0 +1,309 @@
+"""The life of a claim, from before its first request until its release is confirmed."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import unicodedata
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from typing import Any
+
+from .errors import (
+    ClaimLostError,
+    ClosedError,
+    CoracleError,
+    LossReason,
+    NotAcquiredError,
+    ProblemError,
+    UnreachableError,
+    has_code,
+)
+from .generated import codes
+from .generated.models import Blocker, SessionRenewed
+from .keepalive import SESSION_GONE, KeepAlive
+from .lease import Lease
+from .runtime.background import Task
+from .runtime.engine import Engine
+from .runtime.signal import Signal
+from .transport.request import Request, write
+from .transport.response import Response
+from .transport.retry import Transport, wait_steps
+from .value import Value
+
+_BUSY = (codes.LOCK_HELD, codes.PERMITS_EXHAUSTED, codes.NOT_ELECTED, codes.BARRIER_WAITING)
+_ALREADY_ENDED = (codes.CLAIM_ENDED, codes.NOT_HOLDER, codes.NOT_LEADER, *SESSION_GONE)
+
+BRIEF_WAIT = 1.0
+"""How long a cancelled or failed caller waits for its cleanup, which then continues without it."""
+
+
+def comparable(name: str) -> str:
+    """Removes at least everything that the server's normalization of names can change."""
+    if name.isascii():
+        return name.replace(" ", "")
+    return "".join(
+        it
+        for it in unicodedata.normalize("NFD", name)
+        if unicodedata.category(it)[0] not in "CMZ" and it not in "\u115f\u1160\u3164\uffa0"
+    )
+
+
+@dataclass(frozen=True)
+class ClaimTarget:
+    """What to claim, and the requests that do so."""
+
+    family: str
+    names: tuple[str, ...]
+    acquire: tuple[str, str]
+    """The method and path."""
+    releases: Sequence[tuple[str, str]]
+    query: Mapping[str, object] = field(default_factory=dict)
+    body: Value | None = None
+    item: str | None = None
+    """The ID of a barrier party or group member. Other claims have a fencing token instead."""
+
+    def __str__(self) -> str:
+        return ", ".join(f"{self.family}/{name}" for name in self.names)
+
+
+class Claim(Lease):
+    def __init__(
+        self, engine: Engine, target: ClaimTarget, session: KeepAlive, owns_session: bool
+    ) -> None:
+        super().__init__(engine)
+        self.target, self.session, self._owns_session = target, session, owns_session
+        self.token: int | None = None
+        self.generation: int | None = None
+        self.grant: Response
+        self._name = os.urandom(16).hex()
+        self._release_by_name = True
+        self._needs_release = True
+        self._objects = _objects(target)
+        self._release: Task[bool] | None = None
+
+    @classmethod
+    async def acquire(
+        cls,
+        engine: Engine,
+        transport: Transport,
+        target: ClaimTarget,
+        wait: float,
+        session: KeepAlive | str | None,
+        aborts: Sequence[Signal] = (),
+    ) -> Claim:
+        """Waits for the grant. `session` is a session to share, or the TTL of one to open."""
+        engine.check_open()
+        await _wait_for_releases(engine, transport, target)
+        if isinstance(session, KeepAlive):
+            claim = cls(engine, target, session, owns_session=False)
+        else:
+            opened = await KeepAlive.open(engine, transport, {"ttl": session}, aborts)
+            claim = cls(engine, target, opened, owns_session=True)
+        try:
+            await claim._wait_for_grant(transport, wait, aborts)
+            return claim
+        except BaseException as error:
+            released = claim.start_release().done
+            if not isinstance(error, GeneratorExit):
+                is_answered = isinstance(error, NotAcquiredError | ProblemError)
+                limit = transport.timeout if is_answered else BRIEF_WAIT
+                await transport.wire.wait((released,), limit)
+            raise
+
+    def request(self, method: str, path: str, query: Mapping[str, object]) -> Request:
+        request = write(method, path, {"session": self.session.id, **query})
+        request.headers["Coracle-Claim"] = self._name
+        return request
+
+    def release_request(self, method: str, path: str) -> Request:
+        request = self.request(method, path, {"token": self.token, "generation": self.generation})
+        if not self._release_by_name:
+            del request.headers["Coracle-Claim"]
+        return request
+
+    def start_release(self, *, is_needed: bool = True) -> Task[bool]:
+        """Ends the claim in the background. The result is whether it was still held."""
+        if self._release is None:
+            self._needs_release &= is_needed
+            self.end(self.loss() or "released")
+            pending, done = self.engine.pending_releases, Signal()
+            self._release = self.engine.background.spawn(self._send_releases)
+            pending[done] = self._objects
+            done.subscribe(lambda: pending.pop(done, None))
+            self._release.done.subscribe(done.set)
+        return self._release
+
+    async def release(self, timeout: float | None = None) -> None:
+        """Waits for the release, and raises `ClaimLostError` if the claim had been lost."""
+        reason = self.loss()
+        if reason == "forked" or (reason == "released" and self._is_release_done):
+            return
+        task = self.start_release()
+        if reason and reason != "released":
+            await self.engine.wait(task.done, timeout=BRIEF_WAIT)
+            raise self.error(reason)
+        await self.engine.wait(task.done, timeout=timeout or self.engine.config.timeout)
+        if not task.done.is_set:
+            raise self._unconfirmed()
+        if not task.result():
+            raise self.error("revoked")
+
+    def error(self, reason: LossReason) -> CoracleError:
+        return ClaimLostError(str(self.target), reason)
+
+    def listen(self) -> None:
+        self.session.listen()
+
+    @property
+    def _is_release_done(self) -> bool:
+        return self._release is not None and self._release.done.is_set
+
+    def _expiry(self) -> LossReason | None:
+        return self.session.loss()
+
+    async def _wait_for_grant(
+        self, transport: Transport, wait: float, aborts: Sequence[Signal]
+    ) -> None:
+        target, session = self.target, self.session
+        for step, is_last in wait_steps(wait):
+            query = {**target.query, "keep": bool(wait) or None, "generation": self.generation}
+            request = self.request(*target.acquire, query)
+            request.wait = step
+            if target.body:
+                request.with_value(target.body)
+            try:
+                response = await transport.send(request, aborts=(session.ended, *aborts))
+            except CoracleError as error:
+                raise self._explain(error, has_waited=bool(wait)) from None
+            # An older cluster does not record the name, so a release by name would end nothing.
+            self._release_by_name &= "coracle-claim" in response.headers
+            fields = _fields(response)
+            if target.family == "barriers":
+                self.generation = fields.get("generation")
+            if response.status != 202:
+                self._accept(response, fields)
+                return
+            if is_last:
+                raise _not_acquired(target, fields)
+
+    def _explain(self, error: CoracleError, *, has_waited: bool) -> CoracleError:
+        if has_code(error, *SESSION_GONE):
+            self.session.end("expired")
+        if not self.engine.closed.is_set and (reason := self.session.loss()):
+            lost = self.session.error(reason)
+            lost.effect = error.effect
+            return lost
+        if isinstance(error, ProblemError) and error.effect == "none":
+            self._needs_release = has_waited and error.code != codes.BARRIER_BROKEN
+            if error.code in _BUSY:
+                return _not_acquired(self.target, error.members)
+        return error
+
+    def _accept(self, response: Response, fields: dict[str, Any]) -> None:
+        self.grant = response
+        if self.target.item is None:
+            # Locks that are acquired together share one token.
+            items = fields.get("items")
+            first = items[0] if isinstance(items, list) and items else fields
+            token = first.get("token") if isinstance(first, dict) else None
+            if type(token) is not int:
+                raise response.unexpected()
+            self.token = token
+        self.session.observers[self._on_renewal] = None
+        self.session.ended.subscribe(self._on_session_end)
+        self.ended.subscribe(self._detach)
+        if renewal := self.session.last_renewal:
+            self._on_renewal(*renewal)
+        self.engine.check_open()
+        self.session.check()
+        self.check()
+
+    def _on_renewal(self, renewed: SessionRenewed, revision: int) -> None:
+        item, granted = self.target.item, self.grant.revision or self.token or 0
+        for lost in renewed.lost:
+            if item is None:
+                is_ours = lost.token == self.token
+            else:
+                is_ours = lost.revision > granted and comparable(lost.item or "") == comparable(
+                    item
+                )
+            if is_ours and (lost.family, comparable(lost.name)) in self._objects:
+                self.end("revoked")
+        # A node that is behind the grant does not list the hold yet.
+        if item is None and revision >= granted:
+            held = {
+                (it.family, comparable(it.name)) for it in renewed.holds if it.token == self.token
+            }
+            if not self._objects <= held:
+                self.end("revoked")
+
+    def _on_session_end(self) -> None:
+        self.loss()
+
+    def _detach(self) -> None:
+        self.session.observers.pop(self._on_renewal, None)
+        self.session.ended.unsubscribe(self._on_session_end)
+
+    async def _send_releases(self) -> bool:
+        releases = self.target.releases if self._needs_release else ()
+        try:
+            if len(releases) == 1:
+                return await self._send_release(*releases[0])
+            sends = (self._send_release(*it) for it in releases)
+            results = await asyncio.gather(*sends, return_exceptions=True)
+            for result in results:
+                if isinstance(result, BaseException):
+                    raise result
+            return all(results)
+        finally:
+            if self._owns_session:
+                self.session.close()
+
+    async def _send_release(self, method: str, path: str) -> bool:
+        try:
+            request = self.release_request(method, path)
+            await self.engine.keepalive.persist(request, (self.session.ended,))
+        except ProblemError as error:
+            if error.code in _ALREADY_ENDED or error.status == 404:
+                return False
+            raise
+        except ClosedError:
+            if self.session.loss() != "closed":  # Closing the session releases the claim too.
+                raise self._unconfirmed() from None
+        return True
+
+    def _unconfirmed(self) -> UnreachableError:
+        message = f"the release of {self.target} was not confirmed; it ends with its session"
+        return UnreachableError(message, "unknown")
+
+
+def _objects(target: ClaimTarget) -> frozenset[tuple[str, str]]:
+    return frozenset((target.family, comparable(name)) for name in target.names)
+
+
+def _fields(response: Response) -> dict[str, Any]:
+    fields = response.json()
+    if not isinstance(fields, dict):
+        raise response.unexpected()
+    return fields
+
+
+def _not_acquired(target: ClaimTarget, fields: Mapping[str, Any]) -> NotAcquiredError:
+    blockers = [Blocker.decode(it) for it in fields.get("blockers") or ()]
+    if target.family == "barriers":
+        why = f"{fields.get('waiting')} of {fields.get('parties')} parties have arrived"
+    else:
+        others = [it.owner or f"session {it.session}" for it in blockers[:3]]
+        why = f"it is blocked by {', '.join(others)}" if others else "it is not available"
+    return NotAcquiredError(f"the wait for {target} has ended: {why}", blockers)
+
+
+async def _wait_for_releases(engine: Engine, transport: Transport, target: ClaimTarget) -> None:
+    """Lets this client's earlier releases of the same objects finish, so that none arrives late."""
+    for done, objects in engine.pending_releases.copy().items():
+        if not objects.isdisjoint(_objects(target)):
+            await transport.wire.wait((done, engine.closed), transport.timeout)
+            engine.check_open()
+            if not done.is_set:
+                raise UnreachableError(f"an earlier release of {target} is still unconfirmed")

@@ -1,0 +1,194 @@
+"""What locks, semaphores and elections share: acquiring, and the block that holds the grant."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Hashable
+from typing import Generic, Self, TypeVar
+
+from .claim import BRIEF_WAIT, Claim, ClaimTarget
+from .duration import Duration, milliseconds, wait_seconds
+from .errors import CoracleError, InvalidError
+from .fence import FencingToken
+from .keepalive import DEFAULT_TTL
+from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
+from .runtime.blocking import blocking, run
+from .runtime.engine import Core
+from .session import BaseSession, keepalive_of
+from .transport.request import segment, write
+
+
+class ClaimOptions:
+    """The validated arguments that every kind of claim takes."""
+
+    def __init__(
+        self, wait: Duration | None, ttl: Duration | None, session: BaseSession | None
+    ) -> None:
+        if ttl is not None and session is not None:
+            raise InvalidError("pass either ttl or session, because a session has its own TTL")
+        self.wait = wait_seconds(wait)
+        self.ttl = milliseconds(DEFAULT_TTL if ttl is None else ttl, "ttl")
+        self._session = session
+
+    async def acquire(self, core: Core, target: ClaimTarget) -> Claim:
+        engine = core.engine
+        engine.check_open()
+        session = self.ttl if self._session is None else keepalive_of(self._session)
+        return await Claim.acquire(engine, engine.caller, target, self.wait, session)
+
+
+async def leave_block(claim: Claim, error: BaseException | None) -> None:
+    """Releases the claim. An exception from the block takes precedence over a failure here."""
+    if isinstance(error, GeneratorExit):  # A coroutine that is being destroyed cannot wait.
+        if claim.loss() != "forked":
+            claim.start_release()
+        return
+    try:
+        await claim.release(None if isinstance(error, Exception | None) else BRIEF_WAIT)
+    except CoracleError:
+        if error is None:
+            raise
+
+
+class BaseHeld:
+    def __init__(self, claim: Claim) -> None:
+        assert claim.token is not None
+        self._claim = claim
+        self.token: int = claim.token
+        """The fencing token, which is greater than those of all earlier grants."""
+        self.session_id = claim.session.id
+
+    @property
+    def fence(self) -> FencingToken:
+        """The claim in a form that can be passed to another process."""
+        return FencingToken(self._claim.target.family, self._claim.target.names, self.token)
+
+    def check(self) -> None:
+        """Raises `ClaimLostError` if the claim is no longer held. It sends no request."""
+        self._claim.check()
+
+    def _only_path(self) -> str:
+        target = self._claim.target
+        if len(target.names) > 1:
+            raise InvalidError("locks that were acquired together cannot be transferred")
+        return f"/v1/{target.family}/{segment(target.names[0])}"
+
+    def __repr__(self) -> str:
+        state = self._claim.loss() or "held"
+        return f"<{type(self).__name__} {self._claim.target} token={self.token} {state}>"
+
+
+class AsyncHeld(BaseHeld):
+    """A granted claim, which is renewed until it is released or lost.
+
+    If it is lost inside `async with`, the block is cancelled and raises `ClaimLostError`.
+    """
+
+    @property
+    def lost(self) -> AsyncLossEvent:
+        return AsyncLossEvent(self._claim)
+
+    async def release(self) -> None:
+        """Releases the claim, even if interrupted. Raises `ClaimLostError` if it had been lost."""
+        await self._claim.release()
+
+    async def transfer(self, to: str) -> None:
+        """Passes the claim to the session with the ID `to`."""
+        self.check()
+        claim = self._claim
+        query = {"session": self.session_id, "token": self.token, "to": to}
+        request = write("POST", f"{self._only_path()}/transfer", query)
+        claim.end("released")
+        try:
+            await claim.engine.caller.send(request)
+        except BaseException:
+            # The claim is given up in any case, because the transfer may have been applied.
+            claim.start_release()
+            raise
+        claim.start_release(is_needed=False)
+
+    async def __aenter__(self) -> Self:
+        self._guard = CancelOnLoss(self._claim)
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await leave_block(self._claim, self._guard.finish(error))
+
+
+class Held(BaseHeld):
+    """A granted claim, which is renewed until it is released or lost.
+
+    A thread cannot be cancelled, so long work must call `check()` or watch `lost`. If the claim
+    was lost inside `with`, leaving the block raises `ClaimLostError`.
+    """
+
+    @property
+    def lost(self) -> LossEvent:
+        return LossEvent(self._claim)
+
+    release = blocking(AsyncHeld.release)
+    transfer = blocking(AsyncHeld.transfer)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        run(leave_block(self._claim, error))
+
+
+H = TypeVar("H", bound=Held)
+A = TypeVar("A", bound=AsyncHeld)
+T = TypeVar("T")
+
+
+class _Claimable(Generic[T]):
+    def __init__(self, core: Core, target: ClaimTarget, options: ClaimOptions) -> None:
+        self._core, self._target, self._options = core, target, options
+        self._entered: dict[Hashable, list[T]] = {}
+        """The open blocks of each thread or task, so that they can share this object."""
+
+    def _pop(self, owner: Hashable) -> T:
+        # Another thread or task may leave a block, as test fixtures do, if that is unambiguous.
+        if owner not in self._entered and len(self._entered) == 1:
+            (owner,) = self._entered
+        blocks = self._entered[owner]
+        if len(blocks) == 1:
+            del self._entered[owner]
+        return blocks.pop()
+
+
+class AsyncClaimable(_Claimable[A]):
+    """Something to acquire with `async with`, or with `acquire()`. Each use is a new claim."""
+
+    _held: type[A]
+
+    async def acquire(self) -> A:
+        """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
+        return self._held(await self._options.acquire(self._core, self._target))
+
+    async def __aenter__(self) -> A:
+        held = await self.acquire()
+        self._entered.setdefault(asyncio.current_task(), []).append(held)
+        return await held.__aenter__()
+
+    async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        await self._pop(asyncio.current_task()).__aexit__(kind, error, trace)
+
+
+class Claimable(_Claimable[H]):
+    """Something to acquire with `with`, or with `acquire()`. Each use is a new claim."""
+
+    _held: type[H]
+
+    def acquire(self) -> H:
+        """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
+        return self._held(run(self._options.acquire(self._core, self._target)))
+
+    def __enter__(self) -> H:
+        held = self.acquire()
+        self._entered.setdefault(threading.current_thread(), []).append(held)
+        return held
+
+    def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
+        self._pop(threading.current_thread()).__exit__(kind, error, trace)

@@ -1,0 +1,179 @@
+"""Renews a session on the keep-alive thread, and decides when it is lost."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Mapping, Sequence
+
+from .clock import now
+from .errors import CoracleError, LossReason, ProblemError, SessionLostError, has_code
+from .generated import codes
+from .generated.models import SessionCreated, SessionRenewed
+from .lease import Lease
+from .runtime.background import Task
+from .runtime.engine import Engine
+from .runtime.signal import Signal, wait_async
+from .transport.hedge import hedge_delay, send_hedged
+from .transport.request import read, renewal, segment, write
+from .transport.retry import WAIT_STEP, Backoff, Transport
+
+DEFAULT_TTL = 15.0
+SESSION_GONE = (codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND, codes.EPOCH_CHANGED)
+
+MAX_LOSS_POLLS = 256
+"""Each poll takes a file descriptor. Further sessions learn of a loss at their next renewal."""
+_POLL_DELAY = 0.5
+"""A shorter hold needs no poll, and a busy session is polled at most twice a second."""
+
+Observer = Callable[[SessionRenewed, int], None]
+"""Receives each renewal, and the revision at which the node read its `holds`."""
+
+
+def auth_rejection(error: CoracleError) -> LossReason | None:
+    status = error.status if isinstance(error, ProblemError) else 0
+    return "unauthenticated" if status == 401 else "forbidden" if status == 403 else None
+
+
+class KeepAlive(Lease):
+    """One open session."""
+
+    def __init__(self, engine: Engine, created: SessionCreated, sent: float) -> None:
+        super().__init__(engine)
+        self.id = created.id
+        self.ttl = created.ttl.total_seconds()
+        self.valid_until = sent + created.valid_for.total_seconds()
+        self.observers: dict[Observer, None] = {}
+        self.last_renewal: tuple[SessionRenewed, int] | None = None
+        self.progress: Mapping[str, object] | None = None
+        self._path = f"/v1/sessions/{segment(self.id)}"
+        self._revision = created.revision
+        self._due = self.valid_until - 2 * self.ttl / 3
+        self._has_failed = False
+        self._rejection: LossReason | None = None
+        self._renew_now = Signal()
+        self._poll: Task[None] | None = None
+        self.task = engine.background.spawn(self._run)
+        engine.closed.subscribe(self.close)
+
+    @classmethod
+    async def open(
+        cls,
+        engine: Engine,
+        transport: Transport,
+        settings: Mapping[str, object],
+        aborts: Sequence[Signal] = (),
+    ) -> KeepAlive:
+        request = write("POST", "/v1/sessions").with_json(settings)
+        response = await transport.send(request, aborts=aborts)
+        return cls(engine, response.decode(SessionCreated), response.sent)
+
+    @property
+    def is_suspended(self) -> bool:
+        return self._has_failed or now() > self._due + hedge_delay(self.ttl)
+
+    def close(self) -> None:
+        """Stops renewing. The task then deletes the session."""
+        if self.loss() is None:
+            self.end("closed")
+
+    def error(self, reason: LossReason) -> CoracleError:
+        return SessionLostError(self.id, reason)
+
+    def listen(self) -> None:
+        if self._poll is None and self.loss() is None:
+            self._poll = self.engine.background.spawn(self._poll_for_changes)
+
+    def _expiry(self) -> LossReason | None:
+        return (self._rejection or "out_of_time") if now() >= self.valid_until else None
+
+    async def _run(self) -> None:
+        try:
+            await self._keep_renewing()
+        finally:
+            self.end("out_of_time")
+            self.engine.closed.unsubscribe(self.close)
+        # A lost session is left to expire. Closing it would skip its `lock_delay`.
+        if self.loss() == "closed":
+            timeout = min(max(self.valid_until - now(), 1.0), self.engine.config.timeout)
+            try:
+                await self.engine.keepalive.send(write("DELETE", self._path), timeout=timeout)
+            except ProblemError as error:
+                if error.code not in SESSION_GONE:
+                    raise
+
+    async def _keep_renewing(self) -> None:
+        backoff, retry_at = Backoff(), None
+        while True:
+            if retry_at is None:
+                pause = min(self._due, self.valid_until) - now()
+                await wait_async((self.ended, self._renew_now), pause)
+            else:
+                await wait_async((self.ended,), min(retry_at, self.valid_until) - now())
+            if self.loss():
+                return
+            self._renew_now = Signal()
+            try:
+                await self._renew()
+                backoff, retry_at = Backoff(), None
+            except CoracleError as error:
+                self._has_failed = True
+                if has_code(error, *SESSION_GONE):
+                    self.end("expired")
+                pause = max(min(backoff.next(), self.ttl / 6), error.retry_after)
+                if rejection := auth_rejection(error):
+                    # Only new credentials can help. The session remains valid until it runs out.
+                    self._rejection = rejection
+                    is_replaceable = self.engine.keepalive.credentials.is_replaceable
+                    pause = min(self.ttl / 6, 1.0) if is_replaceable else math.inf
+                retry_at = now() + pause
+
+    async def _renew(self) -> None:
+        request = renewal(f"{self._path}/renew", {"after": self._revision})
+        if progress := self.progress:
+            request.with_json({"progress": progress})
+        limit = self.valid_until - now()
+        response = await send_hedged(self.engine.keepalive, request, self.ttl, limit, (self.ended,))
+        renewed = response.decode(SessionRenewed)
+        if self.loss():
+            return
+        valid_until = response.sent + renewed.valid_for.total_seconds()
+        self.valid_until = max(self.valid_until, valid_until)
+        self._due = response.sent + self.ttl / 3
+        self._has_failed, self._rejection = False, None
+        self._revision = max(self._revision, renewed.revision)
+        self.last_renewal = (renewed, response.revision or 0)
+        for observer in list(self.observers):
+            observer(*self.last_renewal)
+
+    async def _poll_for_changes(self) -> None:
+        """Brings the renewal forward when the session changes. Only renewals decide on a loss."""
+        engine, ended, after = self.engine, (self.ended,), 0
+        pause = _POLL_DELAY
+        while True:
+            await wait_async(ended, pause)
+            if self.loss():
+                return
+            pause = self.ttl / 3
+            if engine.loss_polls >= MAX_LOSS_POLLS:
+                continue
+            engine.loss_polls += 1
+            try:
+                after = await self._wait_for_change(after)
+                pause = _POLL_DELAY
+                self._renew_now.set()
+            except CoracleError as error:
+                pause = max(pause, error.retry_after)
+                if has_code(error, *SESSION_GONE):
+                    self._renew_now.set()
+            finally:
+                engine.loss_polls -= 1
+
+    async def _wait_for_change(self, after: int) -> int:
+        while True:
+            after = max(after, self._revision)
+            request = read(self._path, {"after": after}, WAIT_STEP)
+            response = await self.engine.keepalive.send(request, aborts=(self.ended,))
+            after = response.revision or after
+            if response.status != 304:
+                return after
+            await wait_async((self.ended,), response.sent + _POLL_DELAY - now())

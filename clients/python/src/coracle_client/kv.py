@@ -1,0 +1,211 @@
+"""The key-value store."""
+
+from __future__ import annotations
+
+import builtins
+from collections.abc import Mapping
+from typing import Any, Literal, TypeVar
+from urllib.parse import quote_from_bytes
+
+from .duration import Duration, milliseconds
+from .errors import InvalidError, ProblemError
+from .fence import Fencing, fenced
+from .generated import codes
+from .generated.models import Deleted, Entry, KvHistory, KvList, KvVersion, Put
+from .mirror import AsyncMirror, KeyCopy, Mirror
+from .runtime.blocking import blocking, blocking_as
+from .runtime.engine import Core
+from .runtime.opening import opening
+from .session import BaseSession, session_id
+from .stream import AsyncStream, Reader, Stream
+from .transport.request import read, utf8, with_query, write
+from .value import ValueLike
+from .watch import Update, open_watch
+
+Key = str | bytes
+"""Keys are bytes. Responses use `str`, with surrogates for any bytes that are not UTF-8."""
+Consistency = Literal["linearizable", "stale"]
+P = TypeVar("P", KvList, KvHistory)
+
+_PAGE_SIZE = 1000
+
+
+def key_target(key: Key) -> str:
+    raw = utf8(key, "the key")
+    if not raw:
+        raise InvalidError("the key cannot be empty")
+    # Proxies and URL libraries would rewrite a path with such a segment.
+    if any(part in (b"", b".", b"..") for part in raw.split(b"/")):
+        return with_query("/v1/kv", {"key": raw})
+    return f"/v1/kv/{quote_from_bytes(raw, safe='/')}"
+
+
+def _range(prefix: Key | None, start: Key | None = None, end: Key | None = None) -> dict[str, Any]:
+    given = {"prefix": prefix, "start": start, "end": end}
+    return {name: utf8(key, name) for name, key in given.items() if key is not None}
+
+
+class _Kv:
+    def __init__(self, core: Core) -> None:
+        self._core = core
+
+    async def _pages(self, target: str, model: type[P], query: Mapping[str, object]) -> list[P]:
+        pages: list[P] = []
+        position = {"revision": query.get("revision")}
+        while True:
+            request = read(target, {**query, "revision": None, "limit": _PAGE_SIZE, **position})
+            pages.append((await self._core.send(request)).decode(model))
+            if pages[-1].next_cursor is None:
+                return pages
+            position = {"cursor": pages[-1].next_cursor}
+
+    def _watch(
+        self, key: Key | None, prefix: Key | None, after: int | None, heartbeat: Duration | None
+    ) -> Reader[Update[Entry]]:
+        if (key is None) == (prefix is None):
+            raise InvalidError("pass either a key or a prefix to watch")
+        target = with_query("/v1/kv", _range(prefix)) if key is None else key_target(key)
+        return open_watch(self._core, target, Entry, after, heartbeat)
+
+
+class AsyncKv(_Kv):
+    """Reads, writes and watches keys."""
+
+    async def get(
+        self, key: Key, *, revision: int | None = None, consistency: Consistency | None = None
+    ) -> Entry | None:
+        """Returns the key's value and revisions, or `None` if it does not exist."""
+        query = {"format": "json", "revision": revision, "consistency": consistency}
+        try:
+            return (await self._core.send(read(key_target(key), query))).decode(Entry)
+        except ProblemError as error:
+            if error.code == codes.KEY_NOT_FOUND:
+                return None
+            raise
+
+    async def put(
+        self,
+        key: Key,
+        value: ValueLike,
+        *,
+        if_match: int | None = None,
+        if_absent: bool = False,
+        fence: Fencing | None = None,
+        session: BaseSession | None = None,
+        ttl: Duration | None = None,
+        keep_session: bool = False,
+    ) -> Put:
+        """Writes a key.
+
+        `if_match` requires that `mod_revision`, and `if_absent` requires a new key. The key is
+        deleted when `session` ends, or after `ttl`, which the client does not renew.
+        """
+        query = {
+            "if_match": if_match,
+            "if_none_match": "*" if if_absent else None,
+            "session": session_id(session),
+            "ttl": milliseconds(ttl, "ttl"),
+            "keep_session": keep_session or None,
+        }
+        request = write("PUT", key_target(key), query).with_value(value)
+        return (await self._core.send(fenced(request, fence))).decode(Put)
+
+    async def append(
+        self,
+        prefix: Key,
+        value: ValueLike,
+        *,
+        fence: Fencing | None = None,
+        session: BaseSession | None = None,
+        ttl: Duration | None = None,
+    ) -> Put:
+        """Writes a new key under a prefix that ends with `/`. Such keys sort in write order."""
+        query = {"session": session_id(session), "ttl": milliseconds(ttl, "ttl")}
+        request = write("POST", key_target(prefix), query).with_value(value)
+        return (await self._core.send(fenced(request, fence))).decode(Put)
+
+    async def delete(
+        self, key: Key, *, if_match: int | None = None, fence: Fencing | None = None
+    ) -> bool:
+        """Deletes a key, and returns whether it existed."""
+        request = write("DELETE", key_target(key), {"if_match": if_match})
+        return (await self._core.send(fenced(request, fence))).decode(Deleted).deleted > 0
+
+    async def delete_range(
+        self,
+        *,
+        prefix: Key | None = None,
+        start: Key | None = None,
+        end: Key | None = None,
+        all: bool = False,
+        fence: Fencing | None = None,
+    ) -> int:
+        """Deletes many keys, not atomically, and returns how many. All keys need `all=True`."""
+        request = write("DELETE", "/v1/kv", {**_range(prefix, start, end), "all": all or None})
+        return (await self._core.send(fenced(request, fence))).decode(Deleted).deleted
+
+    async def list(
+        self,
+        prefix: Key | None = None,
+        *,
+        start: Key | None = None,
+        end: Key | None = None,
+        revision: int | None = None,
+        consistency: Consistency | None = None,
+    ) -> builtins.list[Entry]:
+        """Returns all keys in the range at one revision. Use `api.kv_list` for single pages."""
+        query = {**_range(prefix, start, end), "revision": revision, "consistency": consistency}
+        return [it for page in await self._pages("/v1/kv", KvList, query) for it in page.items]
+
+    async def keys(self, prefix: Key | None = None) -> builtins.list[str]:
+        """Returns the keys under a prefix, without transferring their values."""
+        pages = await self._pages("/v1/kv", KvList, {**_range(prefix), "keys_only": True})
+        return [entry.key for page in pages for entry in page.items]
+
+    async def history(self, key: Key) -> builtins.list[KvVersion]:
+        """Returns the versions of a key that have not been compacted, oldest first."""
+        pages = await self._pages(key_target(key), KvHistory, {"history": True})
+        return [version for page in reversed(pages) for version in page.items]
+
+    @opening
+    async def mirror(self, prefix: Key) -> AsyncMirror:
+        """Loads the keys under a prefix into a mapping that stays current until it is closed."""
+        copy = KeyCopy(self._core, with_query("/v1/kv", {"prefix": utf8(prefix, "the prefix")}))
+        await copy.load()
+        return AsyncMirror(copy)
+
+    def watch(
+        self,
+        key: Key | None = None,
+        *,
+        prefix: Key | None = None,
+        after: int | None = None,
+        heartbeat: Duration | None = None,
+    ) -> AsyncStream[Update[Entry]]:
+        """Streams a snapshot and then each change, or only the changes after a revision."""
+        return AsyncStream(self._watch(key, prefix, after, heartbeat))
+
+
+class Kv(_Kv):
+    """The blocking form of `AsyncKv`."""
+
+    get = blocking(AsyncKv.get)
+    put = blocking(AsyncKv.put)
+    append = blocking(AsyncKv.append)
+    delete = blocking(AsyncKv.delete)
+    delete_range = blocking(AsyncKv.delete_range)
+    list = blocking(AsyncKv.list)
+    keys = blocking(AsyncKv.keys)
+    history = blocking(AsyncKv.history)
+    mirror = blocking_as(AsyncKv.mirror, lambda mirror: Mirror(mirror._copy))
+
+    def watch(
+        self,
+        key: Key | None = None,
+        *,
+        prefix: Key | None = None,
+        after: int | None = None,
+        heartbeat: Duration | None = None,
+    ) -> Stream[Update[Entry]]:
+        """Streams a snapshot and then each change, or only the changes after a revision."""
+        return Stream(self._watch(key, prefix, after, heartbeat))

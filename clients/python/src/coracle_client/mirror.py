@@ -1,0 +1,114 @@
+"""A read-only mapping of the keys under a prefix that stays current."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, ItemsView, Iterator, Mapping, ValuesView
+from typing import Self
+
+from .generated.models import Entry
+from .local_copy import LocalCopy
+from .runtime.blocking import blocking
+from .runtime.engine import Core, Engine
+from .runtime.signal import Signal
+from .stream import Reader
+from .value import Value
+from .watch import Change, Snapshot, Update, WatchFrames
+
+
+class _Keys:
+    def __init__(self, snapshot: Snapshot[Entry]) -> None:
+        self.values = {entry.key: entry.value for entry in snapshot.items}
+        self.revision = snapshot.revision
+
+
+class KeyCopy(LocalCopy[_Keys]):
+    def __init__(self, core: Core, target: str) -> None:
+        super().__init__(core)
+        self._target = target
+        self._mutexes: dict[Engine, threading.RLock] = {}
+
+    def mutex(self) -> threading.RLock:
+        """Makes a revision appear at once. A forked child gets its own, which no thread holds."""
+        engine = self._core.engine
+        return self._mutexes.get(engine) or self._mutexes.setdefault(engine, threading.RLock())
+
+    async def _follow(self, engine: Engine, stop: Signal, publish: Callable[[_Keys], None]) -> None:
+        frames = WatchFrames(Entry, None)
+        reader: Reader[Update[Entry]] = Reader(engine, engine.keepalive, self._target, frames, None)
+        stop.subscribe(reader.stopped.set)
+        try:
+            while update := await reader.next():
+                if isinstance(update, Snapshot):
+                    publish(_Keys(update))
+                elif isinstance(update, Change):
+                    self._apply(update)
+        finally:
+            reader.disconnect()
+
+    def _apply(self, change: Change) -> None:
+        with self.mutex():
+            for event in change.events:
+                if event.key is not None and event.op == "delete":
+                    self._state.values.pop(event.key, None)
+                elif event.key is not None and event.value is not None:
+                    self._state.values[event.key] = event.value
+            self._state.revision = change.revision
+
+
+class BaseMirror(Mapping[str, Value]):
+    def __init__(self, copy: KeyCopy) -> None:
+        self._copy = copy
+
+    @property
+    def revision(self) -> int:
+        """The revision of the last snapshot or change that was applied."""
+        return self._copy.current().revision
+
+    def snapshot(self) -> dict[str, Value]:
+        """Returns all keys at one revision. Use it to read keys that change together."""
+        with self._copy.mutex():
+            return dict(self._copy.current().values)
+
+    def items(self) -> ItemsView[str, Value]:
+        return self.snapshot().items()
+
+    def values(self) -> ValuesView[Value]:
+        return self.snapshot().values()
+
+    def __getitem__(self, key: str) -> Value:
+        with self._copy.mutex():
+            return self._copy.current().values[key]
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self.snapshot())
+
+    def __len__(self) -> int:
+        with self._copy.mutex():
+            return len(self._copy.current().values)
+
+
+class AsyncMirror(BaseMirror):
+    """Maps full keys to their values. Reads send no request, and keep working during an outage.
+
+    If the watch ends with an error, such as `permission_denied`, every read raises that error.
+    """
+
+    async def close(self) -> None:
+        self._copy.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        self._copy.close()
+
+
+class Mirror(BaseMirror):
+    """The blocking form of `AsyncMirror`."""
+
+    close = blocking(AsyncMirror.close)
+    __exit__ = blocking(AsyncMirror.__aexit__)
+
+    def __enter__(self) -> Self:
+        return self

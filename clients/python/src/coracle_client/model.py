@@ -1,0 +1,108 @@
+"""The base class of the generated response types, which decodes JSON by their annotations."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Mapping
+from datetime import datetime, timedelta
+from types import NoneType, UnionType
+from typing import Any, ClassVar, Self, get_args, get_origin, get_type_hints
+
+from .duration import seconds
+from .errors import ProtocolError
+from .value import Value, read_value
+
+_Decoder = Callable[[Any], Any]
+_Plan = list[tuple[str, str, _Decoder, bool]]
+"""The attribute, JSON name and decoder of each field, and whether it is optional."""
+
+
+class Model:
+    """An object from a response. Fields that this version does not know are in `raw`."""
+
+    _secrets: ClassVar[tuple[str, ...]] = ()
+    raw: Mapping[str, Any]
+    """The JSON object as the server sent it."""
+
+    @classmethod
+    def decode(cls, document: Any) -> Self:
+        """Converts a parsed JSON object, or raises `ProtocolError`."""
+        if not isinstance(document, dict):
+            raise ProtocolError(f"expected a JSON object for {cls.__name__}")
+        self = cls()
+        fields = self.__dict__
+        fields["raw"] = document
+        for name, wire_name, decoder, optional in _PLANS.get(cls) or _PLANS.setdefault(
+            cls, _plan(cls)
+        ):
+            try:
+                found = document if decoder is read_value else document.get(wire_name)
+                if found is None and name in ("key", "prefix") and f"{name}_base64" in document:
+                    exact = base64.b64decode(document[f"{name}_base64"], validate=True)
+                    found = exact.decode(errors="surrogateescape")
+                if found is not None:
+                    found = decoder(found)
+            except (TypeError, ValueError, AttributeError):
+                raise ProtocolError(f"the response has an invalid {cls.__name__}.{name}") from None
+            if found is not None or optional:
+                fields[name] = found
+            elif decoder is not read_value:
+                raise ProtocolError(f"the response lacks {cls.__name__}.{name}")
+            # An omitted value, as with `keys_only`, stays unset so that it cannot pass as empty.
+        return self
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, type(self)) and self.raw == other.raw
+
+    def __repr__(self) -> str:
+        shown = (
+            f"{name}={'<redacted>' if name in self._secrets else repr(value)}"
+            for name, value in self.__dict__.items()
+            if name != "raw" and value is not None
+        )
+        return f"{type(self).__name__}({', '.join(shown)})"
+
+
+_PLANS: dict[type[Model], _Plan] = {}
+
+
+def _plan(model: type[Model]) -> _Plan:
+    plan = []
+    for name, hint in get_type_hints(model).items():
+        if name not in ("raw", "_secrets"):
+            optional = isinstance(hint, UnionType) and NoneType in get_args(hint)
+            decoder = _decoder(get_args(hint)[0] if optional else hint)
+            plan.append((name, name.removesuffix("_"), decoder, optional or hint is Any))
+    return plan
+
+
+def _exactly(*types: type) -> _Decoder:
+    def check(found: Any) -> Any:
+        if type(found) not in types:
+            raise TypeError
+        return found
+
+    return check
+
+
+_SCALARS: Mapping[object, _Decoder] = {
+    str: _exactly(str),
+    int: _exactly(int),
+    float: _exactly(float, int),
+    bool: _exactly(bool),
+    bytes: base64.b64decode,
+    timedelta: lambda text: timedelta(seconds=seconds(text, "the duration")),
+    datetime: datetime.fromisoformat,
+    Value: read_value,
+    Any: lambda found: found,
+}
+
+
+def _decoder(hint: Any) -> _Decoder:
+    if get_origin(hint) is list:
+        item, array = _decoder(get_args(hint)[0]), _exactly(list)
+        return lambda found: [item(one) for one in array(found)]
+    if get_origin(hint) is dict:
+        item = _decoder(get_args(hint)[1])
+        return lambda found: {key: item(one) for key, one in found.items()}
+    return _SCALARS.get(hint) or hint.decode

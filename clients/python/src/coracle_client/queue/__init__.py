@@ -1,0 +1,1 @@
+"""Queues and barrier queues, and the workers that queues and subscriptions share."""

@@ -1,0 +1,163 @@
+"""Sends to a queue, and manages it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import Literal, Unpack
+
+from ..duration import Duration, milliseconds, wait_seconds
+from ..fence import Fencing, fenced
+from ..generated import bodies, models
+from ..resource import AsyncResource, Resource
+from ..runtime.blocking import blocking
+from ..runtime.engine import Core
+from ..session import BaseSession, session_id
+from ..transport.request import read, write
+from ..transport.retry import wait_steps
+from ..value import ValueLike, as_value, batch_items
+from .consumer import AsyncConsumer, Consumer
+from .source import Source
+
+MessageState = Literal["ready", "delayed", "blocked", "in_flight", "held", "dead"]
+
+
+class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
+    """A queue or barrier queue. Delivery is at least once."""
+
+    _family, _model = "queues", models.Queue
+
+    def __init__(self, core: Core, name: str) -> None:
+        AsyncResource.__init__(self, core, name)
+        AsyncConsumer.__init__(self, core, Source(self._path, {"queue": name}))
+
+    async def send(
+        self,
+        value: ValueLike,
+        *,
+        headers: Mapping[str, str] | None = None,
+        group: str | None = None,
+        priority: int | None = None,
+        delay: Duration | None = None,
+        ttl: Duration | None = None,
+        dedup_id: str | None = None,
+        id: str | None = None,
+        session: BaseSession | None = None,
+        fence: Fencing | None = None,
+    ) -> models.QueueSent:
+        """Sends a message. In a barrier queue, an `id` counts once and `session` withdraws it."""
+        fields = {"group": group, "priority": priority, "dedup_id": dedup_id, "id": id}
+        fields |= {"delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl")}
+        path, query = f"{self._path}/messages", {"session": session_id(session)}
+        if not headers:
+            request = write("POST", path, {**fields, **query}).with_value(value)
+            return (await self._core.send(fenced(request, fence))).decode(models.QueueSent)
+        # HTTP headers would not preserve upper case or text outside ASCII.
+        item = {**fields, "headers": headers, "value": as_value(value)}
+        request = write("POST", path, {**query, "batch": True}).with_json({"items": [item]})
+        sent = (await self._core.send(fenced(request, fence))).decode(models.QueueSentMany)
+        return models.QueueSent.decode({**sent.items[0].raw, "revision": sent.revision})
+
+    async def send_many(
+        self, messages: Sequence[ValueLike | bodies.QueueSend], *, fence: Fencing | None = None
+    ) -> models.QueueSentMany:
+        """Sends messages atomically. Each is a value, or a dict with `value` and its options."""
+        request = write("POST", f"{self._path}/messages", {"batch": True})
+        request.with_json({"items": batch_items(messages)})
+        return (await self._core.send(fenced(request, fence))).decode(models.QueueSentMany)
+
+    async def send_and_wait(
+        self, value: ValueLike, *, id: str, wait: Duration | None = None
+    ) -> models.QueueSent:
+        """Sends an item to a barrier queue with `delivery="self"`, and waits for its release.
+
+        Pass the result's `receipt` to `ack`. If it is `None`, the item is still waiting.
+        """
+        # All steps share one idempotency key, or a late one would start the next generation.
+        request = write("POST", f"{self._path}/messages", {"id": id}).with_value(value)
+        for step, _ in wait_steps(wait_seconds(wait)):
+            request.wait = step
+            response = await self._core.send(request)
+            if response.status != 202:
+                break
+        return response.decode(models.QueueSent)
+
+    async def ack(self, receipt: str) -> None:
+        """Acknowledges a delivery by its receipt. Jobs have their own `ack`."""
+        request = write("POST", f"{self._path}/ack", {"receipt": receipt})
+        (await self._core.send(request)).decode(models.SettledMany)
+
+    async def configure(self, **settings: Unpack[bodies.QueueConfigRequest]) -> models.Queue:
+        """Replaces the queue's settings. Omitted settings return to their defaults."""
+        self._source.forget_settings()
+        request = write("PUT", self._path).with_json(settings)
+        return (await self._core.send(request)).decode(models.Queue)
+
+    async def messages(
+        self, state: MessageState | None = None, *, generation: int | None = None
+    ) -> list[models.QueueMessage]:
+        """Lists messages without receiving them. `state="dead"` lists the dead letters."""
+        found: list[models.QueueMessage] = []
+        query: dict[str, object] = {"state": state, "generation": generation, "limit": 1000}
+        while True:
+            response = await self._core.send(read(f"{self._path}/messages", query))
+            page = response.decode(models.QueueMessagePage)
+            found += page.items
+            if page.next_cursor is None:
+                return found
+            query["cursor"] = page.next_cursor
+
+    async def redrive(self, *, to: str | None = None, limit: int | None = None) -> int:
+        """Moves dead letters back to their queues, and returns how many."""
+        request = write("POST", f"{self._path}/redrive", {"to": to, "limit": limit})
+        return (await self._core.send(request)).decode(models.QueueCount).count
+
+    async def purge(self, *, in_flight: bool = False) -> int:
+        """Deletes the waiting messages, and returns how many."""
+        request = write("POST", f"{self._path}/purge", {"in_flight": in_flight or None})
+        return (await self._core.send(request)).decode(models.QueueCount).count
+
+    async def pause(self) -> None:
+        """Stops delivery. The queue still accepts messages."""
+        (await self._core.send(write("POST", f"{self._path}/close"))).decode(models.QueueControlled)
+
+    async def open(
+        self, *, signal: str | None = None, now: bool = False, token: int | None = None
+    ) -> models.QueueControlled:
+        """Resumes delivery, or signals or releases the filling generation of a barrier queue."""
+        query = {"signal": signal, "now": now or None, "token": token}
+        request = write("POST", f"{self._path}/open", query)
+        return (await self._core.send(request)).decode(models.QueueControlled)
+
+    async def break_generation(
+        self, reason: str | None = None, *, token: int | None = None
+    ) -> models.QueueControlled:
+        """Ends the filling generation of a barrier queue without releasing it."""
+        request = write("POST", f"{self._path}/break", {"reason": reason, "token": token})
+        return (await self._core.send(request)).decode(models.QueueControlled)
+
+    async def delete(self) -> None:
+        """Deletes the queue with all its messages."""
+        (await self._core.send(write("DELETE", self._path))).decode(models.Deleted)
+
+
+class Queue(Consumer, Resource[models.Queue]):
+    """The blocking form of `AsyncQueue`."""
+
+    _family, _model = "queues", models.Queue
+
+    def __init__(self, core: Core, name: str) -> None:
+        Resource.__init__(self, core, name)
+        Consumer.__init__(self, core, Source(self._path, {"queue": name}))
+
+    send = blocking(AsyncQueue.send)
+    send_many = blocking(AsyncQueue.send_many)
+    send_and_wait = blocking(AsyncQueue.send_and_wait)
+    ack = blocking(AsyncQueue.ack)
+    configure = blocking(AsyncQueue.configure)
+    messages = blocking(AsyncQueue.messages)
+    redrive = blocking(AsyncQueue.redrive)
+    purge = blocking(AsyncQueue.purge)
+    pause = blocking(AsyncQueue.pause)
+    open = blocking(AsyncQueue.open)
+    break_generation = blocking(AsyncQueue.break_generation)
+    delete = blocking(AsyncQueue.delete)

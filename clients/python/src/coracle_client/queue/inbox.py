@@ -1,0 +1,246 @@
+"""Receives, renews and settles deliveries. All its requests run on the keep-alive thread."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections.abc import Mapping, Sequence
+
+from ..clock import now
+from ..duration import milliseconds
+from ..errors import (
+    ClaimLostError,
+    ClosedError,
+    CoracleError,
+    LossReason,
+    ProblemError,
+    UnreachableError,
+    has_code,
+)
+from ..generated import codes
+from ..generated.models import SettledMany
+from ..keepalive import auth_rejection
+from ..lease import Lease
+from ..runtime.engine import Engine
+from ..runtime.signal import Signal, any_set, wait_async
+from ..transport.hedge import send_hedged
+from ..transport.request import Request, renewal, write
+from ..transport.response import Response
+from ..transport.retry import Backoff
+from ..watch import Gap
+from .source import Message, Source
+
+RECEIVE_STEP = 20.0
+MAX_MESSAGES = 100
+"""The server's limit for the messages of a receive, and the receipts of a renewal or `nack`."""
+_RECOVERY_TIMEOUT = 2.0
+
+GIVE_BACK: Mapping[str, object] = {"count": False, "delay": "0s"}
+"""The parameters of a `nack` that does not count as a failed delivery."""
+
+
+class Delivery(Lease):
+    """One received message.
+
+    `ended` notifies its handler. A delivery that a shutdown has interrupted is still renewed until
+    the handler returns, which `finished` marks.
+    """
+
+    def __init__(self, inbox: Inbox, message: Message, valid_until: float) -> None:
+        super().__init__(inbox.engine)
+        self.inbox, self.message, self.valid_until = inbox, message, valid_until
+        self.receipt = message.receipt or ""
+        self.finished = Signal()
+        self.is_settling = False
+
+    def finish(self, reason: LossReason) -> None:
+        self.end(reason)
+        self.finished.set()
+
+    def error(self, reason: LossReason) -> CoracleError:
+        return ClaimLostError(f"the delivery from the {self.inbox.source}", reason)
+
+    def _expiry(self) -> LossReason | None:
+        return "out_of_time" if now() >= self.valid_until else None
+
+
+class Inbox:
+    """The open deliveries from one source with one visibility timeout."""
+
+    def __init__(self, engine: Engine, source: Source, visibility: float) -> None:
+        self.engine, self.source, self._visibility = engine, source, visibility
+        self._open: list[Delivery] = []
+        self._changed = Signal()
+        self._is_renewing = False
+
+    async def receive(
+        self, query: Mapping[str, object], wait: float, timeout: float | None, stop: Signal
+    ) -> tuple[list[Delivery], Gap | None]:
+        """Makes one receive. Raises `ClosedError` if `stop` is set or the client is closed."""
+        query = {**query, "visibility": milliseconds(self._visibility)}
+        request = write("POST", f"{self.source.path}/receive", query, wait)
+        aborts = (stop, self.engine.closed)
+        try:
+            response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
+        except ClosedError as error:
+            if error.effect == "unknown":
+                await self._recover(request)
+            raise
+        deliveries, gap = self._accept(response)
+        try:
+            # A replayed response may be old, so only a renewal shows that a message is still ours.
+            if response.headers.get("idempotency-replayed") == "true":
+                await self._confirm([it for it in deliveries if it.receipt], timeout, aborts)
+            if any_set(aborts):
+                raise ClosedError
+        except CoracleError:
+            await self.give_back(deliveries)
+            raise
+        deliveries = [it for it in deliveries if not it.loss()]
+        self._track([it for it in deliveries if it.receipt])
+        return deliveries, gap
+
+    async def settle(self, delivery: Delivery, verb: str, query: Mapping[str, object]) -> None:
+        """Sends an `ack` or `nack`, and retries it for as long as the delivery is valid."""
+        if delivery.finished.is_set or not delivery.receipt:
+            delivery.finish("released")
+            if (reason := delivery.loss()) and reason != "released":
+                raise delivery.error(reason)
+            return
+        delivery.is_settling = True
+        request = write(
+            "POST", f"{self.source.path}/{verb}", {"receipt": delivery.receipt, **query}
+        )
+        try:
+            response = await self.engine.keepalive.persist(request, (delivery.finished,))
+            response.decode(SettledMany)
+        except ClosedError as error:
+            message = f"the {verb} to the {self.source} was not confirmed in time"
+            raise UnreachableError(message, error.effect) from None
+        except ProblemError as error:
+            if error.code == codes.RECEIPT_STALE or error.status == 404:
+                delivery.finish("revoked")
+                raise delivery.error("revoked") from None
+            raise
+        else:
+            delivery.finish("released")
+        finally:
+            delivery.is_settling = False
+
+    async def give_back(self, deliveries: Sequence[Delivery]) -> None:
+        """Requeues messages without counting a failure. If that fails, they time out instead."""
+        deliveries = [it for it in deliveries if it.receipt and not it.finished.is_set]
+        for delivery in deliveries:
+            delivery.finish("closed")
+        for batch in _batches(deliveries):
+            request = write("POST", f"{self.source.path}/nack", GIVE_BACK)
+            request.with_json({"receipts": [it.receipt for it in batch]})
+            with contextlib.suppress(CoracleError):
+                timeout = min(self._visibility, self.engine.config.timeout)
+                await self.engine.keepalive.send(request, timeout=timeout)
+
+    async def _recover(self, request: Request) -> None:
+        """Repeats an aborted receive to requeue the messages whose response was in transit."""
+        request.wait = 0.0
+        with contextlib.suppress(CoracleError):
+            response = await self.engine.keepalive.send(request, timeout=_RECOVERY_TIMEOUT)
+            await self.give_back(self._accept(response)[0])
+
+    def _accept(self, response: Response) -> tuple[list[Delivery], Gap | None]:
+        messages, gap = self.source.decode(response)
+        start = min(response.sent + response.waited, now())
+        deliveries = []
+        for message in messages:
+            valid_for = message.valid_for
+            left = self._visibility if valid_for is None else valid_for.total_seconds()
+            deliveries.append(
+                Delivery(self, message, start + left if message.receipt else math.inf)
+            )
+        return deliveries, gap
+
+    async def _confirm(
+        self, deliveries: list[Delivery], timeout: float | None, aborts: Sequence[Signal]
+    ) -> None:
+        if deliveries:
+            try:
+                request = self._renewal(deliveries)
+                response = await self.engine.keepalive.send(request, timeout=timeout, aborts=aborts)
+                self._apply_renewal(deliveries, response)
+            except ProblemError as error:
+                self._apply_rejection(deliveries, error)
+
+    def _track(self, deliveries: list[Delivery]) -> None:
+        self._open += deliveries
+        self._wake()
+        for delivery in deliveries:
+            delivery.finished.subscribe(self._wake)
+        if deliveries and not self._is_renewing:
+            self._is_renewing = True
+            self.engine.background.spawn(self._keep_renewing)
+
+    def _wake(self) -> None:
+        self._changed.set()
+
+    async def _keep_renewing(self) -> None:
+        backoff, retry_at, closed = Backoff(), 0.0, self.engine.closed
+        while not closed.is_set:
+            self._changed = Signal()
+            for delivery in self._open:
+                if now() >= delivery.valid_until:
+                    delivery.finish("out_of_time")
+            self._open = [it for it in self._open if not it.finished.is_set]
+            if not self._open:
+                break
+            expiry = min(it.valid_until for it in self._open)
+            due = min(max(expiry - 2 * self._visibility / 3, retry_at), expiry)
+            if now() < due:
+                await wait_async((self._changed, closed), due - now())
+                continue
+            try:
+                for batch in _batches(self._open):
+                    await self._renew(batch, expiry)
+                backoff, retry_at = Backoff(), now() + self._visibility / 12
+            except CoracleError as error:
+                pause = 1.0 if auth_rejection(error) else backoff.next()
+                retry_at = now() + max(min(pause, self._visibility / 6), error.retry_after)
+        self._is_renewing = False
+        await self.give_back([it for it in self._open if not it.is_settling])
+
+    async def _renew(self, deliveries: list[Delivery], expiry: float) -> None:
+        transport, request = self.engine.keepalive, self._renewal(deliveries)
+        try:
+            response = await send_hedged(
+                transport, request, self._visibility, expiry - now(), (self.engine.closed,)
+            )
+            # A loss by the local clock is final, even if this renewal succeeded.
+            self._apply_renewal([it for it in deliveries if now() < it.valid_until], response)
+        except ProblemError as error:
+            self._apply_rejection(deliveries, error)
+
+    def _renewal(self, deliveries: list[Delivery]) -> Request:
+        request = renewal(
+            f"{self.source.path}/renew", {"visibility": milliseconds(self._visibility)}
+        )
+        return request.with_json({"receipts": [it.receipt for it in deliveries]})
+
+    def _apply_renewal(self, deliveries: list[Delivery], response: Response) -> None:
+        results = {it.receipt: it for it in response.decode(SettledMany).items}
+        for delivery in deliveries:
+            result = results.get(delivery.receipt)
+            if result and result.ok:
+                valid_for = result.valid_for
+                left = self._visibility if valid_for is None else valid_for.total_seconds()
+                delivery.valid_until = response.sent + left
+            elif not delivery.is_settling:
+                delivery.finish("revoked")
+
+    def _apply_rejection(self, deliveries: list[Delivery], error: ProblemError) -> None:
+        if not (has_code(error, codes.RECEIPT_STALE, codes.EPOCH_CHANGED) or error.status == 404):
+            raise error
+        for delivery in deliveries:
+            if not delivery.is_settling:
+                delivery.finish("revoked")
+
+
+def _batches(deliveries: list[Delivery]) -> list[list[Delivery]]:
+    return [deliveries[at : at + MAX_MESSAGES] for at in range(0, len(deliveries), MAX_MESSAGES)]

@@ -1,0 +1,168 @@
+"""A received message, and the ways to settle it."""
+
+from __future__ import annotations
+
+import contextlib
+import traceback
+from collections.abc import Mapping
+from typing import Any, Self
+
+from ..claim import BRIEF_WAIT
+from ..duration import Duration, milliseconds
+from ..errors import CoracleError, UnreachableError
+from ..generated.models import QueueMessage
+from ..lease import AsyncLossEvent, CancelOnLoss, LossEvent
+from ..runtime.blocking import blocking, run
+from ..value import Value
+from .inbox import GIVE_BACK, Delivery
+from .source import Message
+
+_MAX_RETRY_DELAY = 60
+_MAX_REASON_BYTES = 256
+
+
+async def conclude(delivery: Delivery, error: BaseException | None) -> None:
+    """Settles a delivery by the outcome of its handler. It runs on the keep-alive thread."""
+    inbox = delivery.inbox
+    try:
+        # An interrupted handler may have returned early, so its return does not mean success.
+        if delivery.loss() == "closed" or not isinstance(error, Exception | None):
+            await inbox.settle(delivery, "nack", GIVE_BACK)
+        elif error is None:
+            await inbox.settle(delivery, "ack", {})
+        else:
+            with contextlib.suppress(CoracleError):
+                await inbox.source.load_settings(delivery.engine, (delivery.finished,))
+            # Without a delay, a failing message would use up its deliveries at once.
+            attempt = min(delivery.message.deliveries or 1, 10)
+            delay = None if inbox.source.has_retry else min(2 ** (attempt - 1), _MAX_RETRY_DELAY)
+            query = {"reason": _describe(error), "delay": milliseconds(delay)}
+            await inbox.settle(delivery, "nack", query)
+    finally:
+        delivery.finish("released")
+
+
+def _describe(error: Exception) -> str:
+    text = traceback.format_exception_only(error)[0].strip()[:_MAX_REASON_BYTES]
+    line = "".join(it if it.isprintable() else " " for it in text)
+    return line.encode()[:_MAX_REASON_BYTES].decode(errors="ignore")
+
+
+class BaseJob:
+    def __init__(self, delivery: Delivery) -> None:
+        self._delivery = delivery
+        self.message: Message = delivery.message
+        """All fields of the message."""
+
+    @property
+    def id(self) -> str:
+        """The same for every delivery of a message. For a topic it is `TOPIC:SEQ`."""
+        message = self.message
+        return message.id if isinstance(message, QueueMessage) else f"{message.topic}:{message.seq}"
+
+    @property
+    def value(self) -> Value:
+        return self.message.value
+
+    @property
+    def headers(self) -> Mapping[str, str]:
+        return self.message.headers or {}
+
+    @property
+    def deliveries(self) -> int:
+        """How often the message has been delivered, including this time."""
+        return self.message.deliveries or 1
+
+    @property
+    def items(self) -> list[QueueMessage]:
+        """The items of a barrier queue's batch. `message.size` is greater if some are left out."""
+        return (self.message.items or []) if isinstance(self.message, QueueMessage) else []
+
+    def text(self) -> str:
+        return self.value.text()
+
+    def json(self) -> Any:
+        return self.value.json()
+
+    def check(self) -> None:
+        """Raises `ClaimLostError` if the work should stop. It sends no request."""
+        self._delivery.check()
+
+    async def _settle(self, verb: str, query: Mapping[str, object]) -> None:
+        delivery = self._delivery
+        delivery.engine.check_open()
+        task = delivery.engine.background.spawn(
+            lambda: delivery.inbox.settle(delivery, verb, query)
+        )
+        await delivery.engine.wait(task.done, timeout=delivery.engine.config.timeout)
+        if not task.done.is_set:
+            raise UnreachableError(f"the {verb} of message {self.id} was not confirmed", "unknown")
+        task.result()
+
+    async def _leave_block(self, error: BaseException | None) -> None:
+        delivery, engine = self._delivery, self._delivery.engine
+        if engine.is_inherited:
+            return
+        task = engine.background.spawn(lambda: conclude(delivery, error))
+        if error is None:
+            await engine.join(task)
+        elif not isinstance(error, GeneratorExit):
+            limit = engine.config.timeout if isinstance(error, Exception) else BRIEF_WAIT
+            await engine.wait(task.done, timeout=limit)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id} from the {self._delivery.inbox.source}>"
+
+
+class AsyncJob(BaseJob):
+    """A delivery that is renewed until it is settled.
+
+    As a context manager, it is acknowledged when the block ends and requeued if the block raises.
+    The block is cancelled if the delivery is lost.
+    """
+
+    @property
+    def lost(self) -> AsyncLossEvent:
+        return AsyncLossEvent(self._delivery)
+
+    async def ack(self) -> None:
+        """Removes the message. Raises `ClaimLostError` if another worker may have received it."""
+        await self._settle("ack", {})
+
+    async def nack(
+        self,
+        reason: str | None = None,
+        *,
+        delay: Duration | None = None,
+        fatal: bool = False,
+        count: bool = True,
+    ) -> None:
+        """Requeues the message. `fatal` makes it a dead letter, and `count=False` is no failure."""
+        flags = {"fatal": fatal or None, "count": None if count else False}
+        await self._settle(
+            "nack", {"reason": reason, "delay": milliseconds(delay, "delay"), **flags}
+        )
+
+    async def __aenter__(self) -> Self:
+        self._guard = CancelOnLoss(self._delivery)
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await self._leave_block(self._guard.finish(error))
+
+
+class Job(BaseJob):
+    """The blocking form of `AsyncJob`. Long work must call `check()` or watch `lost`."""
+
+    @property
+    def lost(self) -> LossEvent:
+        return LossEvent(self._delivery)
+
+    ack = blocking(AsyncJob.ack)
+    nack = blocking(AsyncJob.nack)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
+        run(self._leave_block(error))

@@ -1,0 +1,239 @@
+"""Runs a handler for each message, in threads or tasks, until it is stopped."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+import threading
+from collections.abc import Awaitable, Callable
+from queue import SimpleQueue
+from typing import Protocol
+
+from ..errors import (
+    ClosedError,
+    CoracleError,
+    InvalidError,
+    ProtocolError,
+    TlsError,
+    has_code,
+)
+from ..generated import codes
+from ..lease import CancelOnLoss
+from ..runtime.background import log
+from ..runtime.blocking import run
+from ..runtime.engine import Engine
+from ..runtime.signal import Signal, on_loop, wait_async
+from ..session import BaseSession, session_id
+from ..transport.retry import Backoff, is_transient
+from ..value import InexactValueError
+from ..watch import Gap
+from .inbox import MAX_MESSAGES, RECEIVE_STEP, Delivery, Inbox
+from .job import AsyncJob, Job, conclude
+from .source import Source
+
+_STOP_POLL = 0.1
+_RETRY_WITH_NEW_KEY = (codes.IDEMPOTENCY_KEY_EXPIRED, codes.REPLY_FORGOTTEN, codes.EPOCH_CHANGED)
+
+
+class StopFlag(Protocol):
+    """A `threading.Event` or an `asyncio.Event`."""
+
+    def is_set(self) -> bool: ...
+
+
+class Worker:
+    """Receives on the keep-alive thread, and passes each delivery to `dispatch`."""
+
+    def __init__(
+        self,
+        engine: Engine,
+        source: Source,
+        concurrency: int,
+        visibility: float | None,
+        session: BaseSession | None,
+        on_gap: Callable[[Gap], object] | None,
+    ) -> None:
+        if type(concurrency) is not int or concurrency < 1:
+            raise InvalidError(f"concurrency must be an int of at least 1, not {concurrency!r}")
+        engine.check_open()
+        self.concurrency = concurrency
+        self._engine, self._source, self._visibility = engine, source, visibility
+        self._session, self._on_gap = session_id(session), on_gap
+        self._active: set[Delivery] = set()
+        self._gaps: SimpleQueue[Gap] = SimpleQueue()
+        self._slot_freed, self._stop = Signal(), Signal()
+
+    async def supervise(
+        self, dispatch: Callable[[Delivery], object], stop: StopFlag | None, grace: float
+    ) -> None:
+        """Runs in the caller's thread or task until the worker has stopped and settled its jobs."""
+        engine = self._engine
+        task = engine.background.spawn(lambda: self._run(dispatch))
+        try:
+            while not (self._stop.is_set or (stop and stop.is_set())):
+                await engine.wait(self._stop, timeout=_STOP_POLL)
+                self._report_gaps()
+            self._stop.set()
+            await engine.wait(task.done, timeout=grace)
+        finally:
+            self._stop.set()
+            for delivery in self._active.copy():
+                delivery.end("closed")
+            await engine.wait(task.done)
+        self._report_gaps()
+        engine.check_open()
+        task.result()
+
+    def finish(self, delivery: Delivery, error: BaseException | None) -> None:
+        """Reports the outcome of a handler, from any thread."""
+        if isinstance(error, Exception) and delivery.loss() in (None, "released"):
+            log.error("a handler of the %s failed", self._source, exc_info=error)
+        if not self._engine.closed.is_set:  # Closing has given the message back.
+            self._engine.background.spawn(lambda: self._conclude(delivery, error))
+
+    def _report_gaps(self) -> None:
+        while not self._gaps.empty():
+            gap = self._gaps.get()
+            if self._on_gap:
+                self._on_gap(gap)
+            else:
+                log.warning("retention removed messages before the %s read them", self._source)
+
+    async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
+        try:
+            await conclude(delivery, error)
+        except CoracleError as failure:
+            log.warning("a message may be delivered again: %s", failure)
+        finally:
+            self._active.discard(delivery)
+            self._slot_freed.set()
+
+    async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
+        closed = self._engine.closed
+        try:
+            await self._keep_receiving(dispatch)
+        finally:
+            self._stop.set()
+            while self._active and not closed.is_set:
+                self._slot_freed = Signal()
+                await wait_async((self._slot_freed, closed))
+
+    async def _keep_receiving(self, dispatch: Callable[[Delivery], object]) -> None:
+        engine, aborts = self._engine, (self._stop, self._engine.closed)
+        inbox, backoff, has_received = None, Backoff(), False
+        while not (self._stop.is_set or engine.closed.is_set):
+            free = self.concurrency - len(self._active)
+            if not free:
+                self._slot_freed = Signal()
+                await wait_async((self._slot_freed, *aborts))
+                continue
+            try:
+                if inbox is None:
+                    if self._visibility is None:
+                        await self._source.load_settings(engine, aborts)
+                    visibility = (
+                        self._source.visibility if self._visibility is None else self._visibility
+                    )
+                    inbox = Inbox(engine, self._source, visibility)
+                query = {"max": min(free, MAX_MESSAGES), "session": self._session}
+                deliveries, gap = await inbox.receive(query, RECEIVE_STEP, None, self._stop)
+            except ClosedError:
+                return
+            except CoracleError as error:
+                if not _may_pass(error, has_received):
+                    raise
+                log.warning("cannot receive from the %s yet: %s", self._source, error)
+                await wait_async(aborts, backoff.next(error))
+                continue
+            backoff, has_received = Backoff(), True
+            if gap:
+                self._gaps.put(gap)
+            for delivery in deliveries:
+                if not delivery.receipt:
+                    raise InvalidError(f"the {self._source} broadcasts; use receive(after=...)")
+                self._active.add(delivery)
+                dispatch(delivery)
+
+
+def _may_pass(error: CoracleError, has_received: bool) -> bool:
+    if isinstance(error, ProtocolError | TlsError):
+        # Before the first success, these point to a wrong URL instead of an outage.
+        return has_received and not isinstance(error, InexactValueError)
+    return is_transient(error) or has_code(error, *_RETRY_WITH_NEW_KEY)
+
+
+def work_in_threads(
+    worker: Worker, handler: Callable[[Job], object], stop: StopFlag | None, grace: float
+) -> None:
+    if not callable(handler) or inspect.iscoroutinefunction(handler):
+        raise InvalidError("the handler must be a plain function; use AsyncCoracle for coroutines")
+    pending: SimpleQueue[Delivery | None] = SimpleQueue()
+
+    def serve() -> None:
+        while delivery := pending.get():
+            try:
+                delivery.check()
+                result = handler(Job(delivery))
+                if inspect.isawaitable(result) or inspect.isgenerator(result):
+                    raise InvalidError(f"the handler returned {result!r} instead of doing its work")
+            except Exception as error:
+                worker.finish(delivery, error)
+            except BaseException as error:
+                # A handler that calls `sys.exit` has failed, or its message would return forever.
+                worker.finish(delivery, RuntimeError(f"the handler raised {error!r}"))
+            else:
+                worker.finish(delivery, None)
+
+    threads: list[threading.Thread] = []
+    try:
+        for _ in range(worker.concurrency):
+            thread = threading.Thread(target=serve, name="coracle-worker", daemon=True)
+            thread.start()
+            threads.append(thread)
+        run(worker.supervise(pending.put, stop, grace))
+    finally:
+        for _ in threads:
+            pending.put(None)
+    for thread in threads:
+        thread.join()
+
+
+async def work_in_tasks(
+    worker: Worker,
+    handler: Callable[[AsyncJob], Awaitable[object]],
+    stop: StopFlag | None,
+    grace: float,
+) -> None:
+    if not callable(handler):
+        raise InvalidError("the handler must be an async function that takes a job")
+    loop = asyncio.get_running_loop()
+    tasks: set[asyncio.Task[None]] = set()
+    context = contextvars.copy_context()
+
+    async def handle(delivery: Delivery) -> None:
+        delivery.check()
+        guard = CancelOnLoss(delivery)
+        try:
+            if inspect.isawaitable(result := handler(AsyncJob(delivery))):
+                await result
+        finally:
+            guard.finish(None)
+
+    def start(delivery: Delivery) -> None:
+        def finished(task: asyncio.Task[None]) -> None:
+            tasks.discard(task)
+            worker.finish(
+                delivery, asyncio.CancelledError() if task.cancelled() else task.exception()
+            )
+
+        task = loop.create_task(handle(delivery), context=context.copy())
+        tasks.add(task)
+        task.add_done_callback(finished)
+
+    try:
+        await worker.supervise(lambda it: on_loop(loop, lambda: start(it))(), stop, grace)
+    except ClosedError:
+        if tasks:
+            await asyncio.wait(tasks)
+        raise

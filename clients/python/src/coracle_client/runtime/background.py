@@ -1,0 +1,144 @@
+"""The keep-alive thread: an event loop that application code cannot block or cancel."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import logging
+import math
+import threading
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Generic, TypeVar
+
+from ..clock import TICK, now
+from ..errors import ClosedError, CoracleError
+from .signal import Signal
+
+T = TypeVar("T")
+log = logging.getLogger("coracle_client")
+
+IDLE_TIMEOUT = 5.0
+"""The thread ends after this many seconds without work, so an unclosed client leaves none."""
+
+
+class Task(Generic[T]):
+    """Work on the background thread. Any thread can wait for `done` and then read the result."""
+
+    def __init__(self) -> None:
+        self.done = Signal()
+        self.error: BaseException | None = None
+        self._value: T
+
+    def result(self) -> T:
+        if self.error is not None:
+            raise self.error
+        return self._value
+
+    def finish(self, future: asyncio.Future[T]) -> None:
+        if future.cancelled():
+            self.error = ClosedError(effect="unknown")
+        elif (error := future.exception()) is None:
+            self._value = future.result()
+        else:
+            self.error = error
+            if not isinstance(error, CoracleError):
+                log.error("a background task failed", exc_info=error)
+        self.done.set()
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    def time(self) -> float:
+        return now()
+
+
+class Background:
+    """Runs tasks on a daemon thread that starts on demand."""
+
+    def __init__(self, on_idle: Callable[[], Awaitable[None]]) -> None:
+        self._on_idle = on_idle
+        self._mutex = threading.RLock()
+        self._loop: _Loop | None = None
+        self._thread: threading.Thread | None = None
+        self._stopped = Signal()
+        self._stopped.set()
+        self._running: set[asyncio.Task[Any]] = set()
+        self._unfinished: set[Task[Any]] = set()
+        self._idle_since = 0.0
+        self._deadline = math.inf
+
+    def spawn(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Task[T]:
+        """Starts `work`. Any thread may call this."""
+        task = Task[T]()
+        with self._mutex:
+            if self._loop is None:
+                self._start_thread()
+            assert self._loop
+            # The empty context keeps the caller's trace and request state out of long-lived tasks.
+            self._loop.call_soon_threadsafe(self._start, work, task, context=contextvars.Context())
+            self._unfinished.add(task)
+        return task
+
+    def stop(self, grace: float) -> Signal:
+        """Lets the tasks finish for `grace` seconds, cancels the rest, and ends the thread."""
+        with self._mutex:
+            self._deadline = min(self._deadline, now() + grace)
+            if self._loop:
+                self._loop.call_soon_threadsafe(self._stop_if_idle)
+            return self._stopped
+
+    def join(self) -> None:
+        """Waits for the last instructions of a thread that has reported that it stopped."""
+        if self._thread and self._stopped.is_set:
+            self._thread.join(1)
+
+    def _start_thread(self) -> None:
+        loop, stopped = _Loop(), Signal()
+        thread = threading.Thread(
+            target=self._run, args=(loop, self._stopped, stopped), name="coracle-keepalive"
+        )
+        thread.daemon = True
+        self._idle_since = now()
+        thread.start()
+        self._loop, self._thread, self._stopped = loop, thread, stopped
+
+    def _run(self, loop: _Loop, previous_stopped: Signal, stopped: Signal) -> None:
+        # The previous thread may still be closing the connections that both would use.
+        ready = threading.Event()
+        previous_stopped.subscribe(ready.set)
+        ready.wait()
+        try:
+            loop.call_later(TICK, self._tick, loop)
+            loop.run_forever()
+            loop.run_until_complete(self._on_idle())
+        finally:
+            loop.close()
+            stopped.set()
+
+    def _start(self, work: Callable[[], Coroutine[Any, Any, T]], task: Task[T]) -> None:
+        def finished(future: asyncio.Task[T]) -> None:
+            self._running.discard(future)
+            task.finish(future)
+            with self._mutex:
+                self._unfinished.discard(task)
+            self._idle_since = now()
+            self._stop_if_idle()
+
+        future = asyncio.create_task(work())
+        self._running.add(future)
+        future.add_done_callback(finished)
+
+    def _tick(self, loop: _Loop) -> None:
+        # Waking up also fires the timers that came due during a suspend.
+        loop.call_later(TICK, self._tick, loop)
+        if now() >= self._deadline:
+            for future in self._running:
+                future.cancel()
+        self._stop_if_idle()
+
+    def _stop_if_idle(self) -> None:
+        with self._mutex:
+            is_due = self._deadline < math.inf or now() >= self._idle_since + IDLE_TIMEOUT
+            loop = asyncio.get_running_loop()
+            if is_due and not self._unfinished and self._loop is loop:
+                self._loop = None
+                loop.stop()

@@ -1,0 +1,103 @@
+"""The connections, thread and shutdown state of one client in one process."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Callable
+from typing import TypeVar
+
+from ..config import Config
+from ..errors import ClosedError
+from ..transport.background_wire import BackgroundWire
+from ..transport.credentials import Credentials
+from ..transport.endpoints import Routes
+from ..transport.idempotency import IdempotencyKeys
+from ..transport.request import Request
+from ..transport.response import Response
+from ..transport.retry import Transport
+from ..transport.wire import Wire
+from .background import Background, Task
+from .signal import Signal
+
+T = TypeVar("T")
+
+CLOSE_TIMEOUT = 5.0
+"""How many seconds `close()` spends on releasing what the client holds."""
+
+_inherited: list[Engine] = []
+"""The engines of parent processes. Their finalizers would disturb the parent's connections."""
+
+
+class Engine:
+    """Everything that a forked child must not share with its parent."""
+
+    def __init__(self, config: Config, wire: Wire) -> None:
+        self.pid = os.getpid()
+        self.config = config
+        self.closed = Signal()
+        """Aborts the application's calls. Sessions and other holders subscribe to clean up."""
+        self.pending_releases: dict[Signal, frozenset[tuple[str, str]]] = {}
+        """The objects that each unfinished release refers to."""
+        self.loss_polls = 0
+        background_wire = BackgroundWire()
+        self.background = Background(background_wire.close)
+        routes, keys = Routes(config), IdempotencyKeys()
+        credentials = Credentials(config, self.background, background_wire)
+        self.caller = Transport(wire, routes, keys, credentials, config.timeout, self.closed)
+        """The transport for the application's threads or event loop."""
+        self.caller.traceparent = config.traceparent
+        self.keepalive = Transport(background_wire, routes, keys, credentials, config.timeout, None)
+        """The transport for the background thread, which keeps working during `close()`."""
+
+    @property
+    def is_inherited(self) -> bool:
+        return self.pid != os.getpid()
+
+    def check_open(self) -> None:
+        if self.closed.is_set:
+            raise ClosedError
+        if self.is_inherited:
+            raise ClosedError("this object belongs to the parent process; create it after the fork")
+
+    async def wait(self, *signals: Signal, timeout: float = math.inf) -> None:
+        """Waits in the application's thread or task."""
+        await self.caller.wire.wait(signals, timeout)
+
+    async def join(self, task: Task[T]) -> T:
+        """Returns the result of a background task, which continues if the caller is cancelled."""
+        await self.wait(task.done)
+        return task.result()
+
+    async def close(self) -> None:
+        self.closed.set()
+        try:
+            await self.wait(self.background.stop(CLOSE_TIMEOUT), timeout=2 * CLOSE_TIMEOUT)
+            self.background.join()
+        finally:
+            await self.caller.wire.close()
+
+
+class Core:
+    """What all handles of one client share. It replaces the engine after a fork."""
+
+    def __init__(self, config: Config, new_wire: Callable[[], Wire]) -> None:
+        self.config = config
+        self._new_wire = new_wire
+        self._latest = Engine(config, new_wire())
+        self._engines = {self._latest.pid: self._latest}
+
+    @property
+    def engine(self) -> Engine:
+        # Some servers, such as uWSGI, fork without running Python's fork handlers.
+        pid, engine = os.getpid(), self._latest
+        if engine.pid != pid:
+            _inherited.append(engine)
+            fresh = Engine(self.config, self._new_wire())
+            if engine.closed.is_set:
+                fresh.closed.set()
+            engine = self._latest = self._engines.setdefault(pid, fresh)
+        return engine
+
+    async def send(self, request: Request) -> Response:
+        return await self.engine.caller.send(request)

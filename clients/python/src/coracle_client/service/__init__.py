@@ -1,0 +1,1 @@
+"""Service discovery: registering instances, and picking one to call."""

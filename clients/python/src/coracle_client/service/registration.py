@@ -1,0 +1,224 @@
+"""Keeps a service instance registered, and registers it again when the cluster has lost it."""
+
+from __future__ import annotations
+
+from typing import Literal, Self, get_args
+
+from ..claim import BRIEF_WAIT
+from ..clock import now
+from ..duration import milliseconds
+from ..errors import (
+    ClaimLostError,
+    CoracleError,
+    InvalidError,
+    LossReason,
+    ProblemError,
+    UnreachableError,
+    has_code,
+)
+from ..generated import codes
+from ..generated.models import Instance, InstanceRenewed
+from ..keepalive import SESSION_GONE, auth_rejection
+from ..lease import AsyncLossEvent, Lease, LossEvent
+from ..runtime.background import log
+from ..runtime.blocking import blocking
+from ..runtime.engine import Engine
+from ..runtime.signal import Signal, wait_async
+from ..transport.hedge import send_hedged
+from ..transport.request import renewal, write
+from ..transport.retry import Backoff
+
+Status = Literal["starting", "passing", "warning", "critical", "draining", "maintenance"]
+State = Literal[
+    "registered", "suspended", "draining", "deregistered", "drained", "replaced", "rejected"
+]
+
+
+class Registrar(Lease):
+    """Runs on the keep-alive thread, so that a cancelled caller leaves no instance behind."""
+
+    def __init__(
+        self, engine: Engine, path: str, id: str, fields: dict[str, object], ttl: float
+    ) -> None:
+        super().__init__(engine)
+        self.id, self._path, self._fields, self._ttl = id, path, fields, ttl
+        self.state: State = "suspended"
+        self.generation: int | None = None
+        self.registered = Signal()
+        self._updates: dict[str, object] = {}
+        self._renew_now = Signal()
+        self._is_gone = False
+        self.task = engine.background.spawn(self._run)
+
+    def update(self, changes: dict[str, object]) -> None:
+        """Sends `changes` with the next renewal, and keeps them for a new registration."""
+        self.check()
+        kept = {name: it for name, it in changes.items() if name != "load"}
+        self._fields = self._fields | kept
+        self._updates = self._updates | changes
+        if kept:
+            self._renew_now.set()
+
+    def error(self, reason: LossReason) -> CoracleError:
+        return ClaimLostError(f"the registration of the instance {self.id!r}", reason)
+
+    def _expiry(self) -> LossReason | None:
+        return "closed" if self.engine.closed.is_set else None
+
+    async def _run(self) -> None:
+        try:
+            due = await self._register()
+            self.registered.set()
+            await self._keep_renewing(due)
+        finally:
+            self.end("closed")
+        if self.loss() in ("closed", "released"):
+            self.state = "deregistered"
+            # The generation protects a successor that has taken over the ID.
+            request = write("DELETE", self._path, {"generation": self.generation})
+            try:
+                await self.engine.keepalive.send(request)
+            except ProblemError as error:
+                if error.code not in (codes.INSTANCE_NOT_FOUND, codes.INSTANCE_REPLACED):
+                    raise
+
+    async def _register(self) -> float:
+        """Returns when the first renewal is due. It is not aborted, to learn the generation."""
+        request = write("PUT", self._path, {"ttl": milliseconds(self._ttl)}).with_json(self._fields)
+        timeout = max(self._ttl, 6.0) if self.registered.is_set else None
+        response = await self.engine.keepalive.send(request, timeout=timeout)
+        instance = response.decode(Instance)
+        self.generation, self.state, self._is_gone = instance.generation, "registered", False
+        left = self._ttl if instance.valid_for is None else instance.valid_for.total_seconds()
+        return response.sent + left - 2 * self._ttl / 3
+
+    async def _keep_renewing(self, due: float) -> None:
+        backoff, aborts = Backoff(), (self.ended, self.engine.closed)
+        while True:
+            await wait_async((self._renew_now, *aborts), due - now())
+            if self.loss():
+                return
+            self._renew_now = Signal()
+            try:
+                due = await (self._register() if self._is_gone else self._renew())
+                backoff = Backoff()
+            except CoracleError as error:
+                if self.loss():
+                    return
+                self._handle_failure(error)
+                pause = 1.0 if auth_rejection(error) else backoff.next()
+                due = now() + max(min(pause, self._ttl / 6), error.retry_after)
+
+    async def _renew(self) -> float:
+        updates, aborts = self._updates, (self.ended, self.engine.closed)
+        request = renewal(f"{self._path}/renew", {"generation": self.generation, **updates})
+        response = await send_hedged(self.engine.keepalive, request, self._ttl, self._ttl, aborts)
+        renewed = response.decode(InstanceRenewed)
+        if self._updates is updates:
+            self._updates = {}
+        self.state = "draining" if renewed.leaves else "registered"
+        return response.sent + self._ttl / 3
+
+    def _handle_failure(self, error: CoracleError) -> None:
+        was_draining = self.state == "draining"
+        ended = error.members.get("ended") if isinstance(error, ProblemError) else None
+        is_gone = has_code(error, codes.INSTANCE_NOT_FOUND, *SESSION_GONE)
+        rejection = auth_rejection(error)
+        if has_code(error, codes.INSTANCE_REPLACED):
+            self._stop("replaced", "revoked")
+        elif ended == "deregistered":
+            self._stop("deregistered", "revoked")
+        elif ended == "drained" or (is_gone and was_draining):
+            self._stop("drained", "revoked")
+        elif rejection and not self.engine.keepalive.credentials.is_replaceable:
+            self._stop("rejected", rejection)
+        else:
+            self._is_gone |= is_gone
+            if self.state == "registered":
+                self.state = "suspended"
+                log.warning("the instance %r could not be renewed: %s", self.id, error)
+
+    def _stop(self, state: State, reason: LossReason) -> None:
+        log.warning("the registration of the instance %r has ended: %s", self.id, state)
+        self.state = state
+        self.end(reason)
+
+
+class BaseRegistration:
+    def __init__(self, registrar: Registrar, linger: float) -> None:
+        self._registrar, self._linger = registrar, linger
+        self.id = registrar.id
+
+    @property
+    def state(self) -> State:
+        """`registered`, `suspended` and `draining` can change. The other states are final."""
+        return self._registrar.state
+
+    def update(
+        self, *, status: Status | None = None, weight: int | None = None, load: float | None = None
+    ) -> None:
+        """Sends a status or weight in the background, and a load with the next renewal."""
+        # An invalid value would make every renewal fail.
+        if status not in (None, *get_args(Status)):
+            raise InvalidError(f"status must be one of {get_args(Status)}, not {status!r}")
+        if weight is not None and not (type(weight) is int and 0 <= weight <= 1000):
+            raise InvalidError(f"weight must be an int from 0 to 1000, not {weight!r}")
+        if load is not None and not (type(load) in (int, float) and 0 <= load <= 1):
+            raise InvalidError(f"load must be a number from 0 to 1, not {load!r}")
+        changes = {
+            "status": status,
+            "weight": weight,
+            "load": None if load is None else f"{load:.3f}",
+        }
+        self._registrar.update({name: it for name, it in changes.items() if it is not None})
+
+    async def _close(self, limit: float | None = None) -> None:
+        registrar, engine = self._registrar, self._registrar.engine
+        if registrar.loss():
+            return
+        registrar.end("released")
+        await engine.wait(registrar.task.done, timeout=limit or engine.config.timeout)
+        if not registrar.task.done.is_set:
+            message = f"the removal of the instance {self.id!r} was not confirmed"
+            raise UnreachableError(message, "unknown")
+        registrar.task.result()
+        await engine.wait(engine.closed, timeout=self._linger)
+
+
+class AsyncRegistration(BaseRegistration):
+    """An instance that is renewed in the background, and registered again after an outage.
+
+    It ends for good, and sets `lost`, when it is drained, deregistered or replaced.
+    """
+
+    @property
+    def lost(self) -> AsyncLossEvent:
+        return AsyncLossEvent(self._registrar)
+
+    async def close(self) -> None:
+        """Deregisters, then waits for `linger` so that callers notice before the port closes."""
+        await self._close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        try:
+            await self._close(None if isinstance(error, Exception | None) else BRIEF_WAIT)
+        except CoracleError:
+            if error is None:
+                raise
+
+
+class Registration(BaseRegistration):
+    """The blocking form of `AsyncRegistration`."""
+
+    @property
+    def lost(self) -> LossEvent:
+        return LossEvent(self._registrar)
+
+    close = blocking(AsyncRegistration.close)
+    __exit__ = blocking(AsyncRegistration.__aexit__)
+
+    def __enter__(self) -> Self:
+        return self

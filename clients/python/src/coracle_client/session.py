@@ -1,0 +1,113 @@
+"""Sessions: lifetimes that several keys and claims can share."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Literal, Self
+
+from .clock import now
+from .errors import CoracleError, InvalidError
+from .keepalive import KeepAlive
+from .lease import AsyncLossEvent, LossEvent
+from .runtime.blocking import blocking
+
+
+class BaseSession:
+    def __init__(self, keepalive: KeepAlive) -> None:
+        self._keepalive = keepalive
+        self.id = keepalive.id
+
+    @property
+    def state(self) -> Literal["active", "suspended", "lost"]:
+        """A session is `suspended` while it is still valid but its renewals do not succeed."""
+        if self._keepalive.loss():
+            return "lost"
+        return "suspended" if self._keepalive.is_suspended else "active"
+
+    @property
+    def valid_for(self) -> timedelta:
+        """How long the session is certain to last without another renewal."""
+        left = 0.0 if self._keepalive.loss() else self._keepalive.valid_until - now()
+        return timedelta(seconds=max(left, 0.0))
+
+    def check(self) -> None:
+        """Raises `SessionLostError` if the session has ended. It sends no request."""
+        self._keepalive.check()
+
+    def report(self, percent: int, note: str | None = None) -> None:
+        """Sets the progress that the following renewals report, for `stall_after`."""
+        # An invalid report would make every renewal fail.
+        if type(percent) is not int or not 0 <= percent <= 100:
+            raise InvalidError(f"percent must be an int from 0 to 100, not {percent!r}")
+        if note is not None and not (
+            isinstance(note, str) and note.isprintable() and len(note.encode()) <= 256
+        ):
+            raise InvalidError("note must be one line of text of at most 256 bytes")
+        self._keepalive.progress = {"percent": percent, "note": note}
+
+    async def _close(self) -> None:
+        keepalive = self._keepalive
+        keepalive.close()
+        if keepalive.loss() == "closed":
+            await keepalive.engine.join(keepalive.task)
+
+    async def _leave(self, error: BaseException | None) -> None:
+        reason = self._keepalive.loss()
+        try:
+            await self._close()
+        except CoracleError:
+            if error is None:
+                raise
+        if error is None and reason and reason not in ("closed", "forked"):
+            raise self._keepalive.error(reason)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.id} {self.state}>"
+
+
+class AsyncSession(BaseSession):
+    """A session that is renewed in the background.
+
+    Leaving its block closes it, and raises `SessionLostError` if it was lost before.
+    """
+
+    @property
+    def lost(self) -> AsyncLossEvent:
+        return AsyncLossEvent(self._keepalive)
+
+    async def close(self) -> None:
+        """Ends the session, which releases its claims and deletes its keys."""
+        await self._close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await self._leave(error)
+
+
+class Session(BaseSession):
+    """The blocking form of `AsyncSession`."""
+
+    @property
+    def lost(self) -> LossEvent:
+        return LossEvent(self._keepalive)
+
+    close = blocking(AsyncSession.close)
+
+    def __enter__(self) -> Self:
+        return self
+
+    __exit__ = blocking(AsyncSession.__aexit__)
+
+
+def keepalive_of(session: BaseSession) -> KeepAlive:
+    """Returns the state of a `session` argument, which must still be valid."""
+    if not isinstance(session, BaseSession):
+        raise InvalidError(f"session must come from client.session(), not {type(session).__name__}")
+    session.check()
+    return session._keepalive
+
+
+def session_id(session: BaseSession | None) -> str | None:
+    return None if session is None else keepalive_of(session).id

@@ -1,0 +1,250 @@
+"""Reads a stream of JSON lines, and resumes it on any node when its connection fails."""
+
+from __future__ import annotations
+
+import json
+import math
+from collections import deque
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
+from typing import Any, Generic, Protocol, Self, TypeVar
+
+from .clock import now
+from .duration import Duration, milliseconds, seconds
+from .errors import (
+    ClosedError,
+    CoracleError,
+    ProblemError,
+    ProtocolError,
+    TlsError,
+    UnreachableError,
+    has_code,
+)
+from .generated import codes
+from .runtime.background import log
+from .runtime.blocking import blocking, run
+from .runtime.engine import Engine
+from .runtime.signal import Signal
+from .transport.endpoints import Route
+from .transport.request import read
+from .transport.retry import ATTEMPT_TIMEOUT, Backoff, Transport, is_transient
+from .transport.wire import Body
+
+U = TypeVar("U")
+U_co = TypeVar("U_co", covariant=True)
+
+
+class FrameHandler(Protocol[U_co]):
+    """Converts the frames of one kind of stream to updates, and tracks where to resume."""
+
+    def resume(self) -> Mapping[str, object]:
+        """Returns the query parameters for a new connection."""
+
+    def handle(self, frame: Mapping[str, Any]) -> Sequence[U_co]: ...
+
+    def recover_from_restore(self) -> bool:
+        """Prepares to resume from a position before a restore, if that is possible."""
+
+
+class Reader(Generic[U]):
+    def __init__(
+        self,
+        engine: Engine,
+        transport: Transport,
+        target: str,
+        handler: FrameHandler[U],
+        heartbeat: Duration | None,
+    ) -> None:
+        self._engine, self._transport = engine, transport
+        self._target, self._handler = target, handler
+        self._heartbeat = seconds(15 if heartbeat is None else heartbeat, "heartbeat")
+        self.stopped = Signal()
+        self._aborts = (self.stopped, engine.closed)
+        self._connection: tuple[Route, Body] | None = None
+        self._partial_line = bytearray()
+        self._updates: deque[U] = deque()
+        self._backoff = Backoff()
+        self._error: CoracleError | None = None
+        self._is_established = self._is_reading = False
+
+    async def next(self) -> U | None:
+        """Returns the next update, or `None` once the reader has been stopped."""
+        while not self.stopped.is_set:
+            if self._updates:
+                return self._updates.popleft()
+            await self._advance(math.inf)
+        return None
+
+    async def establish(self) -> None:
+        """Waits for the first frame, which fixes the position at which the stream starts."""
+        deadline = now() + self._transport.timeout
+        while not (self._is_established or self.stopped.is_set):
+            await self._advance(deadline)
+
+    def stop(self) -> None:
+        self.stopped.set()
+        self.disconnect()
+
+    def disconnect(self) -> None:
+        """Closes an idle connection. A later read resumes from the same position."""
+        if self._connection and not self._is_reading and not self._engine.is_inherited:
+            (_, body), self._connection = self._connection, None
+            self._engine.closed.unsubscribe(self.disconnect)
+            body.close()
+
+    async def _advance(self, deadline: float) -> None:
+        if not self._is_established and deadline == math.inf:
+            await self.establish()
+            return
+        if self._error:
+            raise self._error
+        self._engine.check_open()
+        try:
+            await self._read_frames(deadline)
+        except CoracleError as error:
+            error.effect = "none"
+            if self.stopped.is_set:
+                return
+            if self._engine.closed.is_set:
+                raise ClosedError from None
+            pause = self._backoff.next(error)
+            if self._may_resume(error) and (self._is_established or now() + pause < deadline):
+                log.info("reconnecting the stream %s: %s", self._target, error)
+                await self._transport.wire.wait(self._aborts, pause)
+            else:
+                self._error = error  # The updates that arrived before it are returned first.
+
+    def _may_resume(self, error: CoracleError) -> bool:
+        if has_code(error, codes.EPOCH_CHANGED):
+            return self._handler.recover_from_restore()
+        if is_transient(error):
+            return True
+        # The node may still count the broken connection toward its limit.
+        is_passing = isinstance(error, TlsError) or has_code(error, codes.LIMIT_REACHED)
+        return self._is_established and is_passing
+
+    async def _read_frames(self, deadline: float) -> None:
+        is_usable, self._is_reading = False, True
+        try:
+            route, body = self._connection or await self._connect(deadline)
+            silence = max(2.5 * self._heartbeat, 1.0)
+            if not self._is_established:
+                silence = min(silence, deadline - now())
+            try:
+                chunk = await body.read(silence, self._aborts)
+                if not chunk:
+                    raise UnreachableError(f"{route.endpoint} closed the stream")
+                is_usable = self._handle_lines(chunk)
+            except CoracleError as error:
+                if is_transient(error) and not self.stopped.is_set:
+                    self._transport.routes.fail_over(route)
+                raise
+        finally:
+            self._is_reading = False
+            if not is_usable or self.stopped.is_set or self._engine.closed.is_set:
+                self.disconnect()
+
+    async def _connect(self, deadline: float) -> tuple[Route, Body]:
+        query = {"watch": True, "heartbeat": milliseconds(self._heartbeat)}
+        request = read(self._target, {**query, **self._handler.resume()})
+        request.headers["Accept"] = "application/x-ndjson"
+        route, limit = self._transport.routes.current, min(ATTEMPT_TIMEOUT, deadline - now())
+        response = await self._transport.attempt(
+            route, request, limit, self._aborts, is_stream=True
+        )
+        if response.stream:
+            self._connection = (route, response.stream)
+            self._partial_line.clear()
+            self._engine.closed.subscribe(self.disconnect)
+        if not self._connection or "json" not in response.headers.get("content-type", ""):
+            raise response.unexpected()
+        return self._connection
+
+    def _handle_lines(self, chunk: bytes) -> bool:
+        """Returns whether the connection has more frames. Only the byte `\\n` ends a line."""
+        *lines, rest = chunk.split(b"\n")
+        if lines:
+            lines[0] = bytes(self._partial_line) + lines[0]
+            self._partial_line.clear()
+        self._partial_line += rest
+        return all(self._handle_frame(line) for line in lines if line.strip())
+
+    def _handle_frame(self, line: bytes) -> bool:
+        try:
+            frame = json.loads(line)
+            kind = frame["type"]
+            if kind == "error":
+                return self._handle_problem(ProblemError(frame["problem"]))
+            self._updates.extend(self._handler.handle(frame))
+        except (ValueError, KeyError, TypeError, RecursionError):
+            raise ProtocolError(f"the stream {self._target} has an invalid frame") from None
+        self._is_established = True
+        if kind == "bye":
+            raise UnreachableError(f"the node ended the stream: {frame.get('reason')}")
+        self._backoff = Backoff()
+        return bool(kind != "lagged")
+
+    def _handle_problem(self, problem: ProblemError) -> bool:
+        # Reconnecting replaces an expired token, and fails if the new one is rejected too.
+        if problem.status == 401 and self._transport.credentials.is_replaceable:
+            return False
+        raise problem
+
+
+class AsyncStream(Generic[U]):
+    """An endless iterator that resumes after failures without skipping or repeating an update.
+
+    It ends only when it is closed or cancelled, or with an error. It connects on first use.
+    Entering it as a context manager waits until its starting position is fixed.
+    """
+
+    def __init__(self, reader: Reader[U]) -> None:
+        self._reader = reader
+
+    async def close(self) -> None:
+        """Ends the stream, and any iteration that is waiting on it."""
+        self._reader.stop()
+
+    async def __aenter__(self) -> Self:
+        await self._reader.establish()
+        return self
+
+    async def __aexit__(self, *exc_info: object) -> None:
+        self._reader.stop()
+
+    async def __anext__(self) -> U:
+        if (update := await self._reader.next()) is None:
+            raise StopAsyncIteration
+        return update
+
+    async def __aiter__(self) -> AsyncIterator[U]:
+        try:
+            while (update := await self._reader.next()) is not None:
+                yield update
+        finally:
+            self._reader.disconnect()
+
+
+class Stream(Generic[U]):
+    """The blocking form of `AsyncStream`. Another thread may call `close()`."""
+
+    def __init__(self, reader: Reader[U]) -> None:
+        self._reader = reader
+
+    close = blocking(AsyncStream.close)
+    __exit__ = blocking(AsyncStream.__aexit__)
+
+    def __enter__(self) -> Self:
+        run(self._reader.establish())
+        return self
+
+    def __next__(self) -> U:
+        if (update := run(self._reader.next())) is None:
+            raise StopIteration
+        return update
+
+    def __iter__(self) -> Iterator[U]:
+        try:
+            while (update := run(self._reader.next())) is not None:
+                yield update
+        finally:
+            self._reader.disconnect()

@@ -1,0 +1,1 @@
+"""Sends requests: endpoints, retries, idempotency keys, credentials, TLS and HTTP."""

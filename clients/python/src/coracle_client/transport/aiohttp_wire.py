@@ -1,0 +1,122 @@
+"""The asyncio client's wire. This is the only module that needs aiohttp."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+
+import aiohttp
+from yarl import URL
+
+from ..errors import InvalidError
+from ..runtime.signal import Signal, wait_async
+from .endpoints import Route
+from .response import Response
+from .wire import Attempt, failure, within
+
+_FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
+_NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
+
+
+async def _send_once(
+    request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """Stops aiohttp from silently repeating a request, which would hide an unknown effect."""
+    try:
+        return await handler(request)
+    except _NOT_CONNECTED:
+        raise
+    except aiohttp.ServerDisconnectedError:
+        raise aiohttp.ClientConnectionResetError("the connection was closed") from None
+    except aiohttp.ClientOSError as error:
+        raise aiohttp.ClientConnectionResetError(str(error)) from error
+
+
+class _Pool:
+    """The connections of one route."""
+
+    def __init__(self) -> None:
+        self.users = 0
+        self.session = aiohttp.ClientSession(
+            connector=aiohttp.TCPConnector(limit=0, use_dns_cache=False),
+            cookie_jar=aiohttp.DummyCookieJar(),
+            skip_auto_headers=("Accept-Encoding", "Content-Type"),
+            middlewares=(_send_once,),
+        )
+
+
+class _Body:
+    def __init__(self, route: Route, pool: _Pool, reply: aiohttp.ClientResponse) -> None:
+        self._route, self._pool, self._reply = route, pool, reply
+        pool.users += 1
+
+    async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
+        try:
+            return await within(self._reply.content.readany(), timeout, aborts)
+        except _FAILURES as error:
+            failed = failure(self._route, error, may_have_sent=True)
+        raise failed
+
+    def close(self) -> None:
+        self._pool.users -= 1
+        self._reply.close()
+
+
+class AiohttpWire:
+    def __init__(self) -> None:
+        self._pools: dict[Route, _Pool] = {}
+        self._loop: asyncio.AbstractEventLoop | None = None
+
+    async def exchange(self, attempt: Attempt) -> Response:
+        loop = asyncio.get_running_loop()
+        if self._loop not in (None, loop):
+            raise InvalidError("an AsyncCoracle works on one event loop; create one for each loop")
+        self._loop = loop
+        pool = self._pools.get(attempt.route)
+        if pool is None:
+            pool = self._pools[attempt.route] = _Pool()
+        pool.users += 1
+        try:
+            if len(self._pools) > 1:
+                await self._close_failed_pools()
+            return await within(self._request(pool, attempt), attempt.timeout, attempt.aborts)
+        except _FAILURES as error:
+            may_have_sent = not isinstance(error, _NOT_CONNECTED)
+            failed = failure(attempt.route, error, may_have_sent=may_have_sent)
+        finally:
+            pool.users -= 1
+        # Raised here so that it does not refer to aiohttp's error, whose repr shows the token.
+        raise failed
+
+    async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
+        await wait_async(signals, timeout)
+
+    async def close(self) -> None:
+        while self._pools:
+            await self._pools.popitem()[1].session.close()
+
+    async def _request(self, pool: _Pool, attempt: Attempt) -> Response:
+        route, endpoint = attempt.route, attempt.route.endpoint
+        scheme = "https" if endpoint.is_tls else "http"
+        reply = await pool.session.request(
+            attempt.method,
+            URL(f"{scheme}://{endpoint.authority}{attempt.target}", encoded=True),
+            headers=attempt.headers,
+            data=attempt.body and aiohttp.BytesPayload(attempt.body),
+            allow_redirects=False,
+            ssl=route.tls.get() if endpoint.is_tls else True,
+            # A failed connection has no effect, so it must be reported before the overall timeout.
+            timeout=aiohttp.ClientTimeout(
+                connect=0.9 * attempt.connect_timeout, ceil_threshold=float("inf")
+            ),
+        )
+        headers = {name.lower(): text for name, text in reply.headers.items()}
+        if attempt.is_stream and reply.status == 200:
+            return Response(200, headers, stream=_Body(route, pool, reply))
+        return Response(reply.status, headers, await reply.read())
+
+    async def _close_failed_pools(self) -> None:
+        for route, pool in list(self._pools.items()):
+            if route.has_failed and not pool.users and route in self._pools:
+                del self._pools[route]
+                await pool.session.close()

@@ -1,0 +1,121 @@
+"""The nodes' URLs, and which of them is in use."""
+
+from __future__ import annotations
+
+import ipaddress
+import re
+import socket
+import threading
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlsplit
+
+from ..errors import InvalidError
+from ..runtime.signal import Signal
+from .tls import TlsContexts
+
+if TYPE_CHECKING:
+    from ..config import Config
+
+Address = tuple[socket.AddressFamily, Any]
+
+
+@dataclass(frozen=True, repr=False)
+class Endpoint:
+    """The base URL of a node or load balancer."""
+
+    is_tls: bool
+    host: str
+    port: int
+    authority: str
+    prefix: str
+
+    @classmethod
+    def parse(cls, text: str) -> Endpoint:
+        if "@" in text:
+            # The URL is not quoted, because it may contain a password.
+            raise InvalidError("a URL must not contain a user or password; set user and password")
+        invalid = InvalidError(f"invalid URL {text!r}: expected one such as http://127.0.0.1:7070")
+        try:
+            url = urlsplit(text if "://" in text else f"http://{text}")
+            host, port = url.hostname or "", url.port
+            host.encode("idna")
+            if re.fullmatch(r"[0-9.]*", host):
+                # The resolver would read `7070` or `10.0.1` as some other address.
+                ipaddress.IPv4Address(host)
+        except ValueError:
+            raise invalid from None
+        is_plain = re.fullmatch(r"[A-Za-z0-9._~%:/\[\]-]+", text)
+        if not is_plain or url.scheme not in ("http", "https") or port == 0:
+            raise invalid
+        prefix = url.path.rstrip("/")
+        if prefix == "/v1" or prefix.startswith("/v1/"):
+            raise InvalidError(f"invalid URL {text!r}: a base URL must end before /v1")
+        is_tls = url.scheme == "https"
+        return cls(is_tls, host, port or (443 if is_tls else 80), url.netloc, prefix)
+
+    def __repr__(self) -> str:
+        return f"{'https' if self.is_tls else 'http'}://{self.authority}{self.prefix}"
+
+
+class Lookup:
+    """Resolves a host name on a thread of its own, because `getaddrinfo` has no timeout."""
+
+    def __init__(self, endpoint: Endpoint) -> None:
+        self.done = Signal()
+        self._endpoint = endpoint
+        self._result: list[Address] | str = "the host name lookup timed out"
+        try:
+            ipaddress.ip_address(endpoint.host)
+        except ValueError:
+            threading.Thread(target=self._resolve, name="coracle-dns", daemon=True).start()
+        else:
+            self._resolve()
+
+    def _resolve(self) -> None:
+        host, port = self._endpoint.host, self._endpoint.port
+        try:
+            found = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+            self._result = [(family, address) for family, _, _, _, address in found]
+        except OSError as error:
+            self._result = f"the host name does not resolve: {error}"
+        finally:
+            self.done.set()
+
+    def addresses(self) -> list[Address]:
+        if isinstance(self._result, str):
+            raise OSError(self._result)
+        return self._result
+
+
+class Route:
+    """One period of using an endpoint. Its connections and addresses end with it."""
+
+    def __init__(self, number: int, endpoint: Endpoint, tls: TlsContexts) -> None:
+        self.number, self.endpoint, self.tls = number, endpoint, tls
+        self.has_failed = False
+        self._lookup: Lookup | None = None
+
+    def lookup(self) -> Lookup:
+        if self._lookup is None:
+            self._lookup = Lookup(self.endpoint)
+        return self._lookup
+
+
+class Routes:
+    """Stays with one endpoint until it fails, and then moves to the next."""
+
+    def __init__(self, config: Config) -> None:
+        self.endpoints = config.endpoints
+        self.current = Route(0, self.endpoints[0], TlsContexts(config))
+        self._mutex = threading.RLock()
+
+    def fail_over(self, failed: Route) -> None:
+        """Leaves `failed`, unless a concurrent call has already done so."""
+        with self._mutex:
+            if self.current is failed:
+                number = failed.number + 1
+                self.current = Route(
+                    number, self.endpoints[number % len(self.endpoints)], failed.tls
+                )
+                failed.has_failed = True

@@ -1,0 +1,65 @@
+"""Sends a renewal to the next node as well while the first one has not responded.
+
+A silent node cannot be distinguished from a slow one. Waiting for it would use up the TTL, but
+aborting it early would never succeed on a cluster that is slow everywhere.
+"""
+
+import asyncio
+from collections.abc import Sequence
+
+from ..clock import now
+from ..errors import CoracleError
+from ..runtime.signal import Signal, any_set
+from .request import Request
+from .response import Response
+from .retry import ATTEMPT_TIMEOUT, Transport, is_transient
+
+_MAX_ATTEMPTS = 4
+
+
+def hedge_delay(ttl: float) -> float:
+    return max(ttl / 12, 0.25)
+
+
+async def send_hedged(
+    transport: Transport, request: Request, ttl: float, limit: float, aborts: Sequence[Signal]
+) -> Response:
+    """Renews something that lasts for `ttl`. Fails when all attempts have, or at `limit`."""
+    loop, routes, delay = asyncio.get_running_loop(), transport.routes, hedge_delay(ttl)
+    end = now() + min(limit, ATTEMPT_TIMEOUT)
+    first: asyncio.Future[Response] = loop.create_future()
+    attempts: list[asyncio.Task[None]] = []
+    route, running = routes.current, 0
+    timer: asyncio.TimerHandle | None = None
+
+    async def attempt(timeout: float) -> None:
+        nonlocal running
+        try:
+            response = await transport.attempt(route, request, timeout, aborts)
+        except Exception as error:
+            running -= 1
+            may_pass = running and isinstance(error, CoracleError) and is_transient(error)
+            if not (may_pass or first.done()):
+                first.set_exception(error)
+        else:
+            if not first.done():
+                first.set_result(response)
+
+    def start() -> None:
+        nonlocal route, running, timer
+        if attempts:
+            if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
+                return
+            routes.fail_over(route)
+        route, running = routes.current, running + 1
+        attempts.append(loop.create_task(attempt(end - now())))
+        timer = loop.call_later(delay, start)
+
+    start()
+    try:
+        return await first
+    finally:
+        if timer:
+            timer.cancel()
+        if unfinished := [task for task in attempts if task.cancel()]:
+            await asyncio.wait(unfinished)

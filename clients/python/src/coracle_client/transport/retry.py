@@ -1,0 +1,216 @@
+"""Sends a call: retries it with one idempotency key, and fails over between the endpoints."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Callable, Iterator, Sequence
+
+from ..clock import now
+from ..duration import milliseconds
+from ..errors import (
+    ClosedError,
+    CoracleError,
+    Effect,
+    ProblemError,
+    ProtocolError,
+    TlsError,
+    UnreachableError,
+    has_code,
+)
+from ..generated import codes
+from ..runtime.signal import Signal, any_set
+from .credentials import Credentials
+from .endpoints import Route, Routes
+from .idempotency import IdempotencyKeys
+from .request import Request, with_query
+from .response import Response
+from .wire import Attempt, Wire
+
+ATTEMPT_TIMEOUT = 6.0
+WAIT_STEP = 10.0
+"""Longer waits are split into requests of this many seconds, to notice a silent node."""
+
+_KNOWN_CODES = frozenset(code for name, code in vars(codes).items() if name.isupper())
+
+
+class Backoff:
+    """Exponential backoff with full jitter, from 50 ms to 5 s."""
+
+    def __init__(self) -> None:
+        self._ceiling = 0.05
+
+    def next(self, error: CoracleError | None = None) -> float:
+        delay = random.uniform(0, self._ceiling)
+        self._ceiling = min(2 * self._ceiling, 5.0)
+        return max(delay, error.retry_after if error else 0.0)
+
+
+def wait_steps(wait: float, step: float = WAIT_STEP) -> Iterator[tuple[float, bool]]:
+    """Splits a wait. Yields the `wait` of each request, and whether that request is the last."""
+    end = now() + wait
+    while wait > step:
+        yield step, False
+        wait = max(end - now(), 0.001)
+    yield wait, True
+
+
+def is_transient(error: CoracleError) -> bool:
+    """Returns whether the same request can succeed later or on another node."""
+    if isinstance(error, ProblemError):
+        return error.retry in ("same_request", "other_node")
+    return isinstance(error, UnreachableError)
+
+
+def _needs_other_node(error: CoracleError) -> bool:
+    if isinstance(error, ProblemError):
+        # A node that was just partitioned does not know it yet, and times out instead.
+        return error.retry == "other_node" or error.code == codes.COMMIT_TIMEOUT
+    return isinstance(error, UnreachableError | TlsError)
+
+
+def _settles_earlier_attempts(error: CoracleError) -> bool:
+    """Returns whether the rejection comes from the log, which knows every attempt of the key."""
+    if not isinstance(error, ProblemError) or error.code not in _KNOWN_CODES:
+        return False
+    if error.code in (codes.ROUTE_NOT_FOUND, codes.IDEMPOTENCY_KEY_EXPIRED, codes.EPOCH_CHANGED):
+        return False
+    return error.code == codes.QUOTA_EXCEEDED or error.status in (404, 409, 410, 412)
+
+
+class Transport:
+    def __init__(
+        self,
+        wire: Wire,
+        routes: Routes,
+        keys: IdempotencyKeys,
+        credentials: Credentials,
+        timeout: float,
+        closed: Signal | None,
+    ) -> None:
+        self.wire, self.routes, self.keys, self.credentials = wire, routes, keys, credentials
+        self.timeout = timeout
+        self.aborts = (closed,) if closed else ()
+        self.traceparent: Callable[[], str | None] | None = None
+
+    async def send(
+        self, request: Request, *, timeout: float | None = None, aborts: Sequence[Signal] = ()
+    ) -> Response:
+        """Returns a successful response. Raises `ClosedError` as soon as one of `aborts` is set."""
+        aborts = (*self.aborts, *aborts)
+        wait_end = now() + request.wait
+        deadline = wait_end + (self.timeout if timeout is None else timeout)
+        if request.needs_key and "Idempotency-Key" not in request.headers:
+            request.headers["Idempotency-Key"] = self.keys.generate()
+        effect: Effect = "none"
+        backoff, failures, tls_failures = Backoff(), 0, 0
+        wait = request.wait
+        while not any_set(aborts):
+            route = self.routes.current
+            limit = min(ATTEMPT_TIMEOUT + wait, deadline - now())
+            try:
+                return await self.attempt(route, request, limit, aborts, wait=wait)
+            except CoracleError as error:
+                failures += 1
+                tls_failures += isinstance(error, TlsError)
+                if request.method != "GET" and (
+                    effect == "none" or _settles_earlier_attempts(error)
+                ):
+                    effect = error.effect
+                error.effect = effect
+                if failures == 1 and self._corrected_clock(request, error):
+                    continue
+                if any_set(aborts):
+                    break
+                pause = backoff.next(error)
+                may_try_next = isinstance(error, TlsError) and tls_failures < len(
+                    self.routes.endpoints
+                )
+                left = deadline - now()
+                if not (is_transient(error) or may_try_next) or error.retry_after >= left:
+                    raise
+                # The last pause is shortened, so that the whole timeout is used.
+                await self.wire.wait(aborts, max(min(pause, left - 0.25), error.retry_after, 0.01))
+                if deadline - now() < 0.2 and not any_set(aborts):
+                    raise
+            wait = max(wait_end - now(), 0.001) if request.wait else 0.0
+        raise ClosedError(effect=effect)
+
+    async def persist(self, request: Request, aborts: Sequence[Signal]) -> Response:
+        """Sends a cleanup call until Coracle itself responds or one of `aborts` is set."""
+        backoff = Backoff()
+        while True:
+            try:
+                return await self.send(request, timeout=math.inf, aborts=aborts)
+            except (ProtocolError, TlsError) as error:
+                await self.wire.wait(aborts, backoff.next(error))
+
+    async def attempt(
+        self,
+        route: Route,
+        request: Request,
+        timeout: float,
+        aborts: Sequence[Signal],
+        *,
+        wait: float = 0.0,
+        is_stream: bool = False,
+    ) -> Response:
+        """Sends the request to one endpoint, and leaves that endpoint if it fails."""
+        target = route.endpoint.prefix + request.target
+        if wait:
+            target = with_query(target, {"wait": milliseconds(wait)})
+        headers = self._headers(route, request)
+        end = now() + timeout
+        may_replace_token = request.authenticated
+        effect: Effect = "none"
+        try:
+            while True:
+                token = None
+                if request.authenticated:
+                    token = await self.credentials.token(self.wire, route, end - now(), aborts)
+                if token:
+                    headers["Authorization"] = f"Bearer {token}"
+                sent = now()
+                left = end - sent
+                connect = min(left, ATTEMPT_TIMEOUT)
+                attempt = Attempt(
+                    route, request.method, target, headers, request.body, left, connect, aborts
+                )
+                attempt.is_stream = is_stream
+                response = await self.wire.exchange(attempt)
+                response.sent = sent
+                response.effect = "none" if request.method == "GET" else "unknown"
+                if response.status < 300 or response.status == 304:
+                    return response
+                rejection = response.error(route.endpoint)
+                if not (
+                    response.status == 401 and may_replace_token and self.credentials.replace(token)
+                ):
+                    raise rejection
+                may_replace_token, effect = False, rejection.effect
+        except CoracleError as error:
+            if effect == "unknown":
+                error.effect = effect
+            if _needs_other_node(error) and not any_set(aborts):
+                self.routes.fail_over(route)
+            raise
+
+    def _headers(self, route: Route, request: Request) -> dict[str, str]:
+        headers = {"Host": route.endpoint.authority, "Coracle-Values": "base64", **request.headers}
+        if request.method != "GET":
+            headers["Content-Length"] = str(len(request.body or b""))
+        trace = self.traceparent() if self.traceparent else None
+        # Like the server, ignore an invalid trace instead of failing the call.
+        if isinstance(trace, str) and trace.isascii() and trace.isprintable() and trace:
+            headers["traceparent"] = trace
+        return headers
+
+    def _corrected_clock(self, request: Request, error: CoracleError) -> bool:
+        """Replaces a key that was too old for its first attempt, which means a wrong clock."""
+        if not (request.needs_key and has_code(error, codes.IDEMPOTENCY_KEY_EXPIRED)):
+            return False
+        assert isinstance(error, ProblemError)
+        if not self.keys.correct_clock(error):
+            return False
+        request.headers["Idempotency-Key"] = self.keys.generate()
+        return True

@@ -1,0 +1,89 @@
+"""The interface to an HTTP library. It is all that differs between sync and asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Sequence
+from dataclasses import dataclass
+from typing import Protocol, TypeVar
+
+from ..errors import CoracleError, TlsError, UnreachableError
+from ..runtime.signal import OnAny, Signal, on_loop
+from .endpoints import Route
+from .response import Response
+from .tls import tls_rejection
+
+T = TypeVar("T")
+
+MAX_IDLE_CONNECTIONS = 64
+"""How many unused connections a pool keeps. The number in use has no limit."""
+
+
+@dataclass(slots=True, repr=False)
+class Attempt:
+    """One HTTP request to one endpoint."""
+
+    route: Route
+    method: str
+    target: str
+    headers: dict[str, str]
+    body: bytes | None
+    timeout: float
+    """The limit for connecting, sending and reading the whole response."""
+    connect_timeout: float
+    aborts: Sequence[Signal]
+    """Any of these makes the attempt fail immediately."""
+    is_stream: bool = False
+
+
+class Body(Protocol):
+    """The body of a streaming response."""
+
+    async def read(self, timeout: float, aborts: Sequence[Signal]) -> bytes:
+        """Returns the next bytes, or none at the end. Raises `UnreachableError` on failure."""
+
+    def close(self) -> None: ...
+
+
+class Wire(Protocol):
+    async def exchange(self, attempt: Attempt) -> Response:
+        """Makes exactly one attempt. Raises `UnreachableError` or `TlsError` on failure."""
+
+    async def wait(self, signals: Sequence[Signal], timeout: float) -> None:
+        """Returns when a signal is set or the timeout has passed."""
+
+    async def close(self) -> None: ...
+
+
+def failure(route: Route, error: BaseException, *, may_have_sent: bool) -> CoracleError:
+    """Converts an exception of a socket or an HTTP library."""
+    if rejection := tls_rejection(error):
+        return TlsError(f"TLS with {route.endpoint} failed: {rejection}")
+    if isinstance(error, TimeoutError):
+        detail = "timed out"
+    elif isinstance(error, OSError):
+        detail = str(error) or type(error).__name__
+    else:
+        # Parser errors quote the response, which may echo the request's credentials.
+        detail = f"the HTTP response is incomplete or invalid ({type(error).__name__})"
+    if may_have_sent:
+        return UnreachableError(f"no complete response from {route.endpoint}: {detail}", "unknown")
+    return UnreachableError(
+        f"cannot connect to {route.endpoint}: {detail}; check the URL and that the node is running"
+    )
+
+
+async def within(work: Awaitable[T], timeout: float, aborts: Sequence[Signal]) -> T:
+    """Awaits `work`, and raises `TimeoutError` at the timeout or when a signal is set."""
+    is_running = True
+
+    def expire() -> None:
+        if is_running and not scope.expired():
+            scope.reschedule(0)
+
+    async with asyncio.timeout(timeout) as scope:
+        try:
+            with OnAny(aborts, on_loop(asyncio.get_running_loop(), expire)):
+                return await work
+        finally:
+            is_running = False

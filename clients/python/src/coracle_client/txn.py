@@ -1,0 +1,164 @@
+"""Transactions: conditions, and operations that are applied together or not at all."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Mapping
+from typing import Literal, Self
+
+from .duration import Duration, milliseconds
+from .errors import InvalidError
+from .fence import Fencing, HasFence, fenced
+from .generated.models import TxnResult
+from .kv import Key
+from .queue.inbox import Delivery
+from .queue.job import BaseJob
+from .runtime.blocking import blocking
+from .runtime.engine import Core
+from .session import BaseSession, session_id
+from .transport.request import utf8, write
+from .value import ValueLike, as_value
+
+Comparison = Literal["equal", "not_equal", "less", "greater"]
+
+
+def _key(key: Key, field: str = "key") -> dict[str, object]:
+    raw = utf8(key, f"the {field}")
+    try:
+        return {field: raw.decode()}
+    except UnicodeDecodeError:
+        return {f"{field}_base64": base64.b64encode(raw).decode()}
+
+
+class BaseTxn:
+    def __init__(self, core: Core) -> None:
+        self._core = core
+        self._body: dict[str, list[dict[str, object]]] = {"if": [], "then": [], "else": []}
+        self._branch = "then"
+        self._acked: list[tuple[str, Delivery]] = []
+
+    def when_value(self, key: Key, value: ValueLike, is_: Comparison = "equal") -> Self:
+        """Compares the key's bytes."""
+        return self._when({**_key(key), "value": as_value(value), "is": is_})
+
+    def when_exists(self, key: Key, exists: bool = True) -> Self:
+        return self._when({**_key(key), "exists": exists})
+
+    def when_revision(self, key: Key, mod_revision: int, is_: Comparison = "equal") -> Self:
+        return self._when({**_key(key), "mod_revision": mod_revision, "is": is_})
+
+    def when_version(self, key: Key, version: int, is_: Comparison = "equal") -> Self:
+        return self._when({**_key(key), "version": version, "is": is_})
+
+    def when_counter(self, name: str, value: int, is_: Comparison = "equal") -> Self:
+        return self._when({"counter": name, "value": value, "is": is_})
+
+    def when_held(self, claim: HasFence) -> Self:
+        """Requires that a lock, permit or leadership is still held."""
+        fence = claim.fence
+        for name in fence.names:
+            self._when({"held": f"{fence.family}/{name}", "token": fence.token})
+        return self
+
+    def when_alive(self, session: BaseSession) -> Self:
+        return self._when({"session": session.id})
+
+    def otherwise(self) -> Self:
+        """Makes the following operations run only if a condition is false."""
+        self._branch = "else"
+        return self
+
+    def get(self, key: Key) -> Self:
+        return self._add("get", _key(key))
+
+    def put(
+        self,
+        key: Key,
+        value: ValueLike,
+        *,
+        session: BaseSession | None = None,
+        keep_session: bool = False,
+    ) -> Self:
+        fields = {"session": session_id(session), "keep_session": keep_session or None}
+        return self._add("put", {**_key(key), "value": as_value(value), **fields})
+
+    def delete(self, key: Key) -> Self:
+        return self._add("delete", _key(key))
+
+    def delete_prefix(self, prefix: Key) -> Self:
+        return self._add("delete", _key(prefix, "prefix"))
+
+    def add(
+        self, counter: str, delta: int = 1, *, min: int | None = None, max: int | None = None
+    ) -> Self:
+        return self._add("add", {"counter": counter, "delta": delta, "min": min, "max": max})
+
+    def send(
+        self,
+        queue: str,
+        value: ValueLike,
+        *,
+        headers: Mapping[str, str] | None = None,
+        group: str | None = None,
+        priority: int | None = None,
+        delay: Duration | None = None,
+        ttl: Duration | None = None,
+        dedup_id: str | None = None,
+    ) -> Self:
+        fields = {"queue": queue, "value": as_value(value), "headers": headers, "group": group}
+        times = {"delay": milliseconds(delay, "delay"), "ttl": milliseconds(ttl, "ttl")}
+        return self._add("send", {**fields, **times, "priority": priority, "dedup_id": dedup_id})
+
+    def publish(
+        self,
+        topic: str,
+        value: ValueLike,
+        *,
+        headers: Mapping[str, str] | None = None,
+        key: str | None = None,
+        ttl: Duration | None = None,
+    ) -> Self:
+        fields = {"topic": topic, "value": as_value(value), "headers": headers}
+        return self._add("publish", {**fields, "message_key": key, "ttl": milliseconds(ttl, "ttl")})
+
+    def ack(self, job: BaseJob) -> Self:
+        """Acknowledges a delivery. If it is stale, the transaction fails and changes nothing."""
+        if not isinstance(job, BaseJob):
+            raise InvalidError(f"ack takes a job, not {type(job).__name__}")
+        delivery = job._delivery
+        self._acked.append((self._branch, delivery))
+        return self._add("ack", {**delivery.inbox.source.identity, "receipt": delivery.receipt})
+
+    def _when(self, condition: dict[str, object]) -> Self:
+        self._body["if"].append(condition)
+        return self
+
+    def _add(self, op: str, fields: Mapping[str, object]) -> Self:
+        self._body[self._branch].append({"op": op, **fields})
+        return self
+
+
+class AsyncTxn(BaseTxn):
+    """A builder. Add conditions with `when_…`, then operations, and finish with `commit()`."""
+
+    async def commit(self, *, fence: Fencing | None = None) -> TxnResult:
+        """Runs the transaction. False conditions are not an error, so check `succeeded`."""
+        request = fenced(write("POST", "/v1/txn").with_json(self._body), fence)
+        # A renewal that overtakes the response must not take the stale receipt for a loss.
+        for _, delivery in self._acked:
+            delivery.is_settling = True
+        try:
+            result = (await self._core.send(request)).decode(TxnResult)
+            for branch, delivery in self._acked:
+                if (branch == "then") == result.succeeded:
+                    delivery.finish("released")
+            return result
+        finally:
+            for _, delivery in self._acked:
+                delivery.is_settling = False
+
+
+class Txn(BaseTxn):
+    """The blocking form of `AsyncTxn`."""
+
+    commit = blocking(AsyncTxn.commit)

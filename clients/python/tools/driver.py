@@ -1,0 +1,107 @@
+"""What the two conformance drivers share: the JSON-lines protocol of api/conformance."""
+
+import asyncio
+import base64
+import contextvars
+import json
+import sys
+import threading
+import traceback
+from typing import Any
+
+import coracle_client as cc
+
+Command = dict[str, Any]
+Fields = dict[str, Any]
+
+trace: contextvars.ContextVar[str | None] = contextvars.ContextVar("trace", default=None)
+
+_KINDS = {
+    cc.ProblemError: "problem",
+    cc.UnreachableError: "unreachable",
+    cc.NotAcquiredError: "not_acquired",
+    cc.ClaimLostError: "claim_lost",
+    cc.SessionLostError: "session_lost",
+    cc.InvalidError: "invalid",
+    cc.TlsError: "tls",
+    cc.ProtocolError: "protocol",
+    cc.ClosedError: "closed",
+    asyncio.CancelledError: "cancelled",
+}
+_output = threading.Lock()
+
+
+def write(**line: Any) -> None:
+    with _output:
+        sys.stdout.write(json.dumps(line) + "\n")
+        sys.stdout.flush()
+
+
+def describe_error(error: BaseException) -> Fields:
+    kind = next((kind for cls, kind in _KINDS.items() if isinstance(error, cls)), "other")
+    fields: Fields = {"kind": kind, "message": f"{error!r} {vars(error)!r}\n"}
+    fields["message"] += "".join(traceback.format_exception(error))
+    if isinstance(error, cc.CoracleError):
+        fields["effect"] = error.effect
+    if isinstance(error, cc.ProblemError):
+        fields |= {"code": error.code, "members": error.members}
+    return fields
+
+
+def duration(command: Command, name: str) -> float | None:
+    return command[name] / 1000 if name in command else None
+
+
+def value_of(command: Command) -> cc.Value:
+    return cc.Value(base64.b64decode(command["value"]), command["content_type"])
+
+
+def show_value(value: cc.Value | None) -> Fields:
+    if value is None:
+        return {}
+    return {"value": base64.b64encode(value.data).decode(), "content_type": value.content_type}
+
+
+def show_entry(entry: cc.models.Entry | None) -> Fields:
+    if entry is None:
+        return {"found": False}
+    return {"found": True, "key": entry.key, "revision": entry.mod_revision} | show_value(
+        entry.value
+    )
+
+
+def show_update(update: cc.Update[cc.models.Entry] | cc.models.TopicMessage) -> Fields:
+    match update:
+        case cc.Snapshot():
+            return {"event": "snapshot", "items": [show_entry(it) for it in update.items]}
+        case cc.Change():
+            events = [{"op": it.op, "key": it.key} | show_value(it.value) for it in update.events]
+            return {"event": "change", "revision": update.revision, "events": events}
+        case cc.Gap():
+            return {"event": "gap"}
+        case _:
+            fields = {"topic": update.topic, "seq": update.seq, "headers": update.headers or {}}
+            return {"event": "message", **fields, **show_value(update.value)}
+
+
+def claim_options(command: Command, handles: dict[Any, Any]) -> Fields:
+    session = handles[command["session"]] if "session" in command else None
+    return {
+        "wait": duration(command, "wait_ms"),
+        "ttl": duration(command, "ttl_ms"),
+        "session": session,
+    }
+
+
+def registration_options(command: Command) -> Fields:
+    fields = {"id": command["instance"], "port": command["port"], "address": "127.0.0.1"}
+    return {**fields, "ttl": duration(command, "ttl_ms")}
+
+
+def pick(resolver: cc.Resolver | cc.AsyncResolver) -> Fields:
+    try:
+        return {"instance": resolver.pick().id}
+    except cc.ProblemError as error:
+        if error.code == cc.codes.NO_HEALTHY_INSTANCE:
+            return {"instance": None}
+        raise
