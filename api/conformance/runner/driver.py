@@ -68,7 +68,7 @@ class Driver:
         }
         self._timeline.record("command", show({"id": command.id, "op": op, **fields}))
         if "text" in fields:
-            fields["value"] = base64.b64encode(fields.pop("text").encode()).decode()
+            fields["value"] = base64.b64encode(str(fields.pop("text")).encode()).decode()
             fields.setdefault("content_type", "text/plain; charset=utf-8")
         assert self.process.stdin
         self.process.stdin.write(
