@@ -102,6 +102,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
 fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
     match command {
         Command::Serve(serve) => commands::serve::run(&serve),
+        Command::Dev(dev) if dev.fixture => commands::dev::fixture::run(),
         Command::Cert(cert) => commands::cert::run(connection.output(), cert),
         Command::Completion { shell } => {
             let mut script = Vec::new();

@@ -4,6 +4,8 @@
 mod commit;
 #[path = "../../rust/tests/it/document.rs"]
 mod document;
+#[path = "program/fixture.rs"]
+mod fixture;
 
 use std::process::{Command, Output};
 

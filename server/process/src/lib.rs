@@ -5,6 +5,7 @@ mod auth;
 pub mod backup;
 mod bootstrap;
 mod error;
+mod fixture;
 mod lifecycle;
 mod runtime;
 mod signals;
@@ -20,6 +21,7 @@ pub use bootstrap::restore::{
 pub use coracle_host::{Config, config, logging};
 pub use coracle_http::{JsonBody, document as openapi};
 pub use error::RunError;
+pub use fixture::serve_fixture;
 pub use lifecycle::{Server, run};
 pub use runtime::serve;
 pub use systemd::NOTIFY_SOCKET;

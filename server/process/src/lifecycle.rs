@@ -44,12 +44,22 @@ const REMOVED: &str = "removed from the cluster";
 /// # Errors
 /// See [`RunError`].
 pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> Result<(), RunError> {
+    run_with(config, Systemd::of, shutdown, |_| {}).await
+}
+
+/// Like [`run`]. Calls `started` once the ports are open.
+pub(crate) async fn run_with(
+    config: Config,
+    systemd: fn(&Config) -> Systemd,
+    shutdown: impl Future<Output = ()> + Send,
+    started: impl FnOnce(&Server) + Send,
+) -> Result<(), RunError> {
     logging::start(&config)?;
     let _written = logging::LogFlushGuard;
     let config = file_limit::raise_and_cap_connections(config);
     disable_huge_pages();
     let (mut shutdown, mut signals) = (pin!(shutdown), Signals::listen());
-    let systemd = Systemd::of(&config);
+    let systemd = systemd(&config);
     // A node that is waiting to join must react to signals too.
     let server = tokio::select! {
         biased;
@@ -58,6 +68,7 @@ pub async fn run(config: Config, shutdown: impl Future<Output = ()> + Send) -> R
         never = systemd.starting() => match never {},
         server = Server::start(config) => server.inspect_err(|error| systemd.ended(error))?,
     };
+    started(&server);
     let node = server.node.clone();
     tokio::select! {
         () = shutdown => {}

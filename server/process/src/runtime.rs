@@ -15,8 +15,16 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// # Errors
 /// See [`RunError`].
 pub fn serve(config: Config) -> Result<(), RunError> {
-    let runtime = runtime(config.threads).map_err(RunError::Threads)?;
-    let ended = runtime.block_on(crate::run(config, std::future::pending()));
+    block_on(config.threads, crate::run(config, std::future::pending()))
+}
+
+/// Runs `server` on a new runtime with this many threads, or with the default number for 0.
+pub(crate) fn block_on(
+    threads: usize,
+    server: impl Future<Output = Result<(), RunError>>,
+) -> Result<(), RunError> {
+    let runtime = runtime(threads).map_err(RunError::Threads)?;
+    let ended = runtime.block_on(server);
     shut_down(runtime);
     ended
 }

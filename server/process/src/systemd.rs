@@ -54,6 +54,11 @@ impl Systemd {
         }
     }
 
+    /// Sends no notifications, whatever the environment says.
+    pub fn absent() -> Self {
+        Self { socket: None, is_bootstrapping: false, stop_within: Duration::ZERO }
+    }
+
     /// Keeps extending the start timeout while the node loads its data or waits to join.
     pub async fn starting(&self) -> Infallible {
         while self.socket.is_some() {

@@ -1,5 +1,6 @@
 //! The `dev` command, which runs a development cluster of real server processes on this machine.
 
+pub mod fixture;
 mod ports;
 mod temp_dir;
 mod tls;
@@ -41,6 +42,10 @@ pub struct DevArgs {
     /// Delete the data on exit
     #[arg(long)]
     ephemeral: bool,
+    /// Run one temporary node on free ports for a test suite. Prints {"url":...} when it is ready, and stops when
+    /// standard input ends
+    #[arg(long, conflicts_with_all = ["nodes", "ephemeral", "respawn", "tls", "base_port", "data"])]
+    pub fixture: bool,
     /// Restart a node one second after it exits
     #[arg(long)]
     respawn: bool,
@@ -81,7 +86,7 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
     let data = match (&dev.data, dev.ephemeral) {
         (Some(data), _) => data.clone(),
         (None, false) => PathBuf::from("coracle-dev"),
-        (None, true) => temporary.insert(EphemeralDir::new()?).path().to_owned(),
+        (None, true) => temporary.insert(EphemeralDir::new(report_removal)?).path().to_owned(),
     };
     // A temporary directory is locked already.
     let _occupied = temporary.is_none().then(|| lock_directory(&data)).transpose()?;
@@ -118,6 +123,10 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
         }
     }
     result
+}
+
+fn report_removal(folder: &Path) {
+    println!("removed {}, left by a cluster that was killed", folder.display());
 }
 
 /// Creates and locks the directory, so that a second `dev` cannot overwrite its logs, PID files and data. File systems

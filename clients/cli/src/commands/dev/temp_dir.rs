@@ -18,12 +18,12 @@ pub struct EphemeralDir {
 }
 
 impl EphemeralDir {
-    /// Creates the directory, after removing those that killed clusters left behind.
-    pub fn new() -> std::io::Result<Self> {
+    /// Creates the directory, after removing those that killed clusters left behind. Calls `removed` for each of them.
+    pub fn new(removed: impl Fn(&Path)) -> std::io::Result<Self> {
         let all = std::env::temp_dir();
         for folder in abandoned(&all) {
             if fs::remove_dir_all(&folder).is_ok() {
-                println!("removed {}, left by a cluster that was killed", folder.display());
+                removed(&folder);
             }
         }
         Self::in_folder(&all)
