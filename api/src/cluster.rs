@@ -181,7 +181,7 @@ pub struct MemberAdded {
 
 /// Response of `GET /version`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "ServerVersion"))]
 pub struct Version {
     /// The software version, such as `0.1.0`.
     pub version: String,

@@ -41,7 +41,7 @@ pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,
 };
 pub use recipes::counter::{Counted, Counter};
-pub use recipes::delivery::{Overflow, Receipts, Settled, SettledMany};
+pub use recipes::delivery::{Overflow, Receipts, Settled, SettledMany, SettledManyV2, SettledV2};
 pub use recipes::election::{Candidate, Elected, Election, Leader, Resigned};
 pub use recipes::fence::{Fence, FencePassed};
 pub use recipes::group::{Group, GroupMember, Joined, Left};
@@ -60,8 +60,8 @@ pub use recipes::service::{
 };
 pub use recipes::topic::{
     DeadLetter, Gap, PublishBatch, PublishItem, Published, Subscription, SubscriptionConfig,
-    SubscriptionMode, Topic, TopicConfig, TopicDeleted, TopicDelivery, TopicFrame, TopicMessage,
-    TopicMessages, TopicReceived,
+    SubscriptionMode, Topic, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryV2, TopicFrame,
+    TopicMessage, TopicMessages, TopicReceived, TopicReceivedV2,
 };
 pub use session::{
     Attached, Claim, Hold, Lost, OnExpire, Progress, Session, SessionClosed, SessionCreate, SessionCreated,
@@ -78,3 +78,4 @@ pub use types::key::Key;
 pub use types::session_id::{InvalidSessionId, SessionId};
 pub use types::trace::{InvalidTraceParent, TraceParent, trace_state};
 pub use types::value::{InvalidValue, OCTET_STREAM, TEXT, Value, is_json};
+pub use types::value_encoding::{ValueEncoding, escape_line_separators};

@@ -6,9 +6,9 @@ mod message;
 use serde::{Deserialize, Serialize};
 
 pub use barrier::{Barrier, BarrierMode, Delivery, Draining, Filling, Finalizer, Names, OnBreak, OnDeadline};
-pub use message::{DeadLetter, Message, MessageRole, MessageState, Send, SendMany};
+pub use message::{DeadLetter, Message, MessageRole, MessageState, MessageV2, Send, SendMany};
 
-use crate::{Instant, Overflow, SessionId, Settled, Span};
+use crate::{Instant, Overflow, SessionId, Settled, SettledV2, Span};
 
 /// The order in which a queue delivers messages. The default is `fifo`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +235,33 @@ pub struct Received {
     /// The results for the request's `acks`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub acks: Vec<Settled>,
+    /// The session that the deliveries are attached to, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<SessionId>,
+    /// Time until `session` expires unless it is renewed. Absent if there is no session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+    /// The generation that the items belong to. Only present for a barrier queue with `delivery=broadcast`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generation: Option<u64>,
+    /// True if the generation has more items. Read them from `GET /v1/queues/{name}/messages?generation=N`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+}
+
+/// Response to a receive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueReceived"))]
+#[non_exhaustive]
+pub struct ReceivedV2 {
+    /// The delivered messages. Empty if none were available.
+    #[cfg_attr(feature = "schema", schemars(with = "Vec<Message>"))]
+    pub items: Vec<MessageV2>,
+    /// The results for the request's `acks`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acks: Vec<SettledV2>,
     /// The session that the deliveries are attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<SessionId>,

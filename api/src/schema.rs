@@ -6,7 +6,10 @@ use std::borrow::Cow;
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 
-use crate::{ByeReason, Code, Effect, Event, Frame, Instant, Problem, Ratio, Retry, SessionId, Span};
+use crate::{
+    ByeReason, Code, Effect, Event, Frame, Instance, Instant, Problem, Ratio, Retry, ServiceConfig,
+    SessionId, Span,
+};
 
 /// The schema of a size in bytes, which a request may also give as a string such as `64MiB`.
 pub(crate) fn bytes(generator: &mut SchemaGenerator) -> Schema {
@@ -129,19 +132,30 @@ impl<I: JsonSchema> JsonSchema for Frame<I> {
         let events = ("events", generator.subschema_for::<Vec<Event>>());
         let time = ("time", generator.subschema_for::<Instant>());
         let reason = ("reason", generator.subschema_for::<ByeReason>());
+        let degraded =
+            "Only in a watch of a service: true if fewer instances are healthy than `protect` requires.";
+        let degraded = ("degraded", described(flag.clone(), degraded));
+        let mut of_snapshot = vec![("more", flag)];
+        if I::schema_id() == Instance::schema_id() {
+            let config = described(
+                generator.subschema_for::<ServiceConfig>(),
+                "The service's settings, if it has any.",
+            );
+            of_snapshot.extend([degraded.clone(), ("config", config)]);
+        }
         let frames = [
             frame(
                 "snapshot",
                 "The state at `revision`. If it is split into frames, all but the last have `more` set.",
                 &[at[0].clone(), items],
-                &[("more", flag)],
+                &of_snapshot,
             ),
             frame("synced", "The watch has caught up. Later frames are live changes.", &at, &[]),
             frame(
                 "change",
                 "All changes of one revision to the watched objects. A revision is never split.",
                 &[at[0].clone(), time, events],
-                &[],
+                &[degraded],
             ),
             frame("progress", "There are no further changes up to `revision`.", &at, &[]),
             frame(

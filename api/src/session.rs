@@ -160,7 +160,7 @@ pub struct Attached {
 
 /// A claim that a session holds.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SessionHold"))]
 pub struct Hold {
     /// The resource type, such as `locks` or `kv`.
     #[doc(alias = "resource type")]
@@ -176,7 +176,7 @@ pub struct Hold {
 
 /// A claim with which a session is waiting in a wait queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SessionWait"))]
 pub struct Wait {
     /// The resource type, such as `locks` or `kv`.
     pub family: String,
@@ -188,7 +188,7 @@ pub struct Wait {
 
 /// Identifies something that a session holds or held.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SessionClaim"))]
 pub struct Claim {
     /// The resource type, such as `locks` or `kv`.
     pub family: String,

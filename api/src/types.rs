@@ -6,3 +6,4 @@ pub(crate) mod key;
 pub(crate) mod session_id;
 pub(crate) mod trace;
 pub(crate) mod value;
+pub(crate) mod value_encoding;

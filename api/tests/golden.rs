@@ -407,6 +407,24 @@ fn cluster_and_limits() {
 }
 
 #[test]
+fn deliveries_with_their_time_left() {
+    let value = r#""value":"a","content_type":"text/plain; charset=utf-8""#;
+    let time = r#""2026-11-22T05:40:11Z""#;
+    let left = format!(r#""until":{time},"valid_for":"29.5s""#);
+    let message =
+        format!(r#"{{"id":"8-0","receipt":"r1:8-0.9",{value},"deliveries":1,"sent":{time},{left}}}"#);
+    let received = format!(r#"{{"items":[{message}],"revision":9}}"#);
+    golden::<queue::ReceivedV2>(&received);
+    assert_eq!(serde_json::from_str::<queue::Received>(&received).unwrap().items.len(), 1);
+    golden::<TopicReceivedV2>(&format!(
+        r#"{{"items":[{{"receipt":"r1:x","deliveries":1,{left},"topic":"t","seq":1,"revision":8,"time":{time},{value}}}],"revision":9}}"#
+    ));
+    golden::<SettledManyV2>(
+        r#"{"items":[{"receipt":"r1:x","ok":true,"valid_for":"29.5s"}],"visibility":"30s","revision":9}"#,
+    );
+}
+
+#[test]
 fn frames() {
     golden::<Frame>(
         r#"{"type":"snapshot","revision":42,"items":[{"key":"a","create_revision":1,"mod_revision":1,"version":1}],"more":true}"#,

@@ -74,7 +74,7 @@ pub use pagination::{MessageQuery, messages, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
     Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, find, in_flight_keys,
-    is_current, is_message_event, receipts, sent_value, state_transition, waiting_receivers,
+    is_current, is_message_event, receipts, sent_value, state_transition, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
 pub use state::{BarrierMessageRole, QueueReceiveOptions};

@@ -50,7 +50,7 @@ use crate::shared::names;
 use crate::{EventDescription, check_bounds};
 pub use delivery::{
     DeadLetterInfo, Delivery, MAX_RECEIPTS, MAX_RECEIVE_BATCH, Nack, Receipt, Receive, Received, Settle,
-    is_current, receipts,
+    is_current, receipts, visibility_end,
 };
 pub use lag::{Lag, LagBatch, LagCounter, MAX_LAG};
 use log::TopicHandle;

@@ -200,9 +200,39 @@ pub struct Message {
     pub items: Option<Vec<Message>>,
 }
 
+/// A [`Message`] with the fields that were added after version 0.1.1.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "MessageWire", try_from = "MessageWire")]
+#[non_exhaustive]
+pub struct MessageV2 {
+    pub message: Message,
+    /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    pub valid_for: Option<Span>,
+}
+
+impl From<Message> for MessageV2 {
+    fn from(message: Message) -> Self {
+        Self { message, valid_for: None }
+    }
+}
+
+impl From<MessageV2> for MessageWire {
+    fn from(MessageV2 { message, valid_for }: MessageV2) -> Self {
+        Self { valid_for, ..message.into() }
+    }
+}
+
+impl TryFrom<MessageWire> for MessageV2 {
+    type Error = String;
+
+    fn try_from(wire: MessageWire) -> Result<Self, String> {
+        Ok(Self { valid_for: wire.valid_for, message: wire.try_into()? })
+    }
+}
+
 /// The origin of a dead letter, and why it left its queue.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueDeadLetter"))]
 pub struct DeadLetter {
     /// The name of the original queue.
     pub queue: String,
@@ -265,9 +295,13 @@ struct MessageWire {
     /// When the message expires and is no longer delivered.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     expires: Option<Instant>,
-    /// When the visibility timeout or delay ends. Absent if the delivery ends only with its session.
+    /// When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with its
+    /// session. A receiver should use `valid_for`, which does not depend on its own clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
+    /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    valid_for: Option<Span>,
     /// When the current delivery began. Only present for a message in flight.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     since: Option<Instant>,
@@ -327,6 +361,7 @@ impl From<Message> for MessageWire {
             headers,
             expires,
             until,
+            valid_for: None,
             since,
             session,
             reason,

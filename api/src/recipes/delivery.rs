@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::Span;
 
-/// Body of `ack`, `nack` and `renew`, for lists of receipts that are too long for the query string.
+/// A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(deny_unknown_fields, default)]
@@ -26,6 +26,20 @@ pub struct SettledMany {
     pub revision: u64,
 }
 
+/// Response of `ack`, `nack` and `renew`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SettledMany"))]
+#[non_exhaustive]
+pub struct SettledManyV2 {
+    /// One result per receipt, in request order.
+    pub items: Vec<SettledV2>,
+    /// Only for `renew`: the visibility timeout that was applied. Absent if the deliveries have none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub visibility: Option<Span>,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+}
+
 /// The result of `ack`, `nack` or `renew` for one receipt.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -36,6 +50,29 @@ pub struct Settled {
     /// False if nothing was done because the receipt is stale: the delivery was already acknowledged or rejected, or
     /// the message was redelivered.
     pub ok: bool,
+}
+
+/// The result of `ack`, `nack` or `renew` for one receipt.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Settled"))]
+#[non_exhaustive]
+pub struct SettledV2 {
+    /// The receipt from the request.
+    pub receipt: String,
+    /// False if nothing was done because the receipt is stale: the delivery was already acknowledged or rejected, or
+    /// the message was redelivered.
+    pub ok: bool,
+    /// Only for `renew`: time until the visibility timeout ends, counted from when the response was built. Absent if
+    /// the delivery has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+}
+
+impl SettledV2 {
+    #[must_use]
+    pub fn new(receipt: String, ok: bool) -> Self {
+        Self { receipt, ok, valid_for: None }
+    }
 }
 
 /// What a full queue or topic does with a new message.

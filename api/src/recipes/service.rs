@@ -75,7 +75,7 @@ impl<'de> Deserialize<'de> for Ratio {
 
 /// The health status of a service instance.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "InstanceStatus"))]
 #[serde(rename_all = "snake_case")]
 pub enum Status {
     /// Not ready yet.

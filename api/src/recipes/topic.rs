@@ -7,7 +7,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
-pub use self::subscription::{Subscription, SubscriptionConfig, SubscriptionMode, TopicReceived};
+pub use self::subscription::{
+    Subscription, SubscriptionConfig, SubscriptionMode, TopicReceived, TopicReceivedV2,
+};
 use crate::types::value::{exact_fields, optional_fields, response_fields};
 use crate::{ByeReason, Instant, Overflow, Problem, Span, Value};
 
@@ -181,7 +183,7 @@ pub struct TopicMessage {
 
 /// The origin of a dead letter: the subscription that failed to process the message, and why.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopicDeadLetter"))]
 pub struct DeadLetter {
     /// The topic that the message was originally published to.
     pub topic: String,
@@ -213,6 +215,36 @@ pub struct TopicDelivery {
     pub message: TopicMessage,
 }
 
+/// A [`TopicDelivery`] with the fields that were added after version 0.1.1.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(into = "MessageWire", try_from = "MessageWire")]
+#[non_exhaustive]
+pub struct TopicDeliveryV2 {
+    pub delivery: TopicDelivery,
+    /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    pub valid_for: Option<Span>,
+}
+
+impl From<TopicDelivery> for TopicDeliveryV2 {
+    fn from(delivery: TopicDelivery) -> Self {
+        Self { delivery, valid_for: None }
+    }
+}
+
+impl From<TopicDeliveryV2> for MessageWire {
+    fn from(TopicDeliveryV2 { delivery, valid_for }: TopicDeliveryV2) -> Self {
+        Self { valid_for, ..delivery.into() }
+    }
+}
+
+impl TryFrom<MessageWire> for TopicDeliveryV2 {
+    type Error = String;
+
+    fn try_from(wire: MessageWire) -> Result<Self, String> {
+        Ok(Self { valid_for: wire.valid_for, delivery: wire.try_into()? })
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 struct MessageWire {
@@ -222,9 +254,13 @@ struct MessageWire {
     /// The number of times that the subscription has delivered the message, starting at 1.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     deliveries: Option<u64>,
-    /// When the delivery's visibility timeout ends. Absent if the delivery ends only with its session.
+    /// When the delivery's visibility timeout ends, by the cluster's clock. Absent if the delivery ends only with its
+    /// session. A receiver should use `valid_for`, which does not depend on its own clock.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
+    /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    valid_for: Option<Span>,
     /// The name of the topic that the message was published to.
     topic: String,
     /// The message's sequence number in its topic.
@@ -267,6 +303,7 @@ impl From<TopicMessage> for MessageWire {
             receipt: None,
             deliveries: None,
             until: None,
+            valid_for: None,
             topic,
             seq,
             revision,
@@ -341,7 +378,7 @@ pub struct TopicMessages {
 
 /// One frame of a stream of topic messages.
 #[derive(Debug, Clone, PartialEq, Serialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "TopicMessageFrame"))]
 #[serde(tag = "type", rename_all = "snake_case")]
 pub enum TopicFrame {
     /// All matching messages published in one revision. A revision is never split across frames.

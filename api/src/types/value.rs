@@ -1,9 +1,13 @@
 //! Values and their JSON encoding: text as a string, JSON embedded byte for byte, and anything else as base64.
 
+use std::borrow::Cow;
+
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use serde_json::value::RawValue;
+
+use crate::{ValueEncoding, escape_line_separators};
 
 /// The default content type of text.
 pub const TEXT: &str = "text/plain; charset=utf-8";
@@ -20,7 +24,8 @@ const DEPTH_MAX: usize = 64;
 ///
 /// JSON with line breaks, surrounding whitespace or a byte-order mark cannot be embedded without breaking a stream's
 /// framing or losing bytes. A response has such JSON on one line in `value`, and its original bytes in `exact_base64`.
-/// A request has it as base64. Invalid JSON and JSON nested deeper than 64 levels are always base64.
+/// A request has it as base64. U+0085, U+2028 and U+2029 count as line breaks. Invalid JSON and JSON nested deeper than
+/// 64 levels are always base64, and so is every value under [`ValueEncoding::Base64`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Value {
     /// The raw bytes.
@@ -83,7 +88,7 @@ impl Value {
 
     /// Returns a JSON value on one line, without byte-order mark, line breaks and indentation.
     fn single_line_json(&self) -> Option<Box<RawValue>> {
-        if !is_json(&self.content_type) {
+        if ValueEncoding::current() == ValueEncoding::Base64 || !is_json(&self.content_type) {
             return None;
         }
         let text = crate::text::decode(&self.bytes).ok()?;
@@ -93,15 +98,24 @@ impl Value {
         if json == "null" || depth(json) > DEPTH_MAX {
             return None;
         }
-        RawValue::from_string(json.split(['\n', '\r']).map(str::trim_ascii).collect()).ok()
+        let line: String = json.split(['\n', '\r']).map(str::trim_ascii).collect();
+        RawValue::from_string(String::from_utf8(escape_line_separators(line.as_bytes()).into_owned()).ok()?)
+            .ok()
     }
 
     /// Returns the content of the field `value`, or `None` if the bytes must be sent as base64.
     fn embedded(&self) -> Option<Box<RawValue>> {
+        if ValueEncoding::current() == ValueEncoding::Base64 {
+            return None;
+        }
         let text = self.as_str()?;
         if is_json(&self.content_type) {
             let trimmed = text.trim_matches([' ', '\t', '\n', '\r']);
             if trimmed.len() != text.len() || text.contains(['\n', '\r']) || depth(text) > DEPTH_MAX {
+                return None;
+            }
+            // A stream escapes these characters, which would change the bytes of the value.
+            if let Cow::Owned(_) = escape_line_separators(&self.bytes) {
                 return None;
             }
             return RawValue::from_string(text.to_owned()).ok();

@@ -10,7 +10,7 @@ mod snapshot_transfer;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Store};
+use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Store, Timestamp};
 use futures::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::futures::OwnedNotified;
@@ -91,6 +91,12 @@ impl Node {
     #[must_use]
     pub fn published_revision(&self) -> Revision {
         Revision(self.0.shared.revision.reached())
+    }
+
+    /// Returns the current log time. A follower's estimate trails the leader's by the time to commit an entry.
+    #[must_use]
+    pub fn log_time(&self) -> Timestamp {
+        self.0.shared.clock.stamp()
     }
 
     /// Returns the cluster ID and the current term, without building a whole [`NodeStatus`].

@@ -270,6 +270,14 @@ pub fn is_current(view: View<'_>, queue: &str, receipt: super::Receipt) -> bool 
     in_flight.is_some_and(|record| decoded::<InFlightMessage>(&record.value).delivery == receipt.delivery)
 }
 
+/// Returns when the visibility timeout of a delivery ends. `None` if it has none, or if the receipt is stale.
+#[must_use]
+pub fn visibility_end(view: View<'_>, queue: &str, receipt: super::Receipt) -> Option<Timestamp> {
+    let record = view.get(&QueueKeys::current(view, queue).in_flight(receipt.id))?;
+    let in_flight: InFlightMessage = decoded(&record.value);
+    in_flight.until.filter(|_| in_flight.delivery == receipt.delivery)
+}
+
 /// Returns the receipts of a session's in-flight messages in a queue.
 #[must_use]
 pub fn receipts(view: View<'_>, queue: &str, session: SessionId) -> Vec<super::Receipt> {

@@ -195,6 +195,14 @@ pub fn is_current(view: View<'_>, name: &SubscriptionName, receipt: Receipt) -> 
     keys.load(view).is_some() && current_delivery(view, &keys, receipt).is_some()
 }
 
+/// Returns when the visibility timeout of a delivery ends. `None` if it has none, or if the receipt is stale.
+#[must_use]
+pub fn visibility_end(view: View<'_>, name: &SubscriptionName, receipt: Receipt) -> Option<Timestamp> {
+    let mut keys = name.keys();
+    keys.load(view)?;
+    current_delivery(view, &keys, receipt)?.2.until
+}
+
 /// Returns the receipts of a session's in-flight messages from a subscription.
 #[must_use]
 pub fn receipts(view: View<'_>, name: &SubscriptionName, session: SessionId) -> Vec<Receipt> {

@@ -58,7 +58,7 @@ pub struct V2ReadResult {
 /// The log time, which determines when v2 nodes expire.
 #[must_use]
 pub fn now(app: &App) -> Timestamp {
-    app.node.metrics().now
+    app.node.log_time()
 }
 
 /// Applies one write.

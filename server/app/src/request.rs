@@ -12,4 +12,5 @@ mod name_resolution;
 pub mod objects;
 pub mod read;
 pub(crate) mod undo;
+pub(crate) mod visibility;
 pub mod write;

@@ -8,6 +8,7 @@ pub mod legacy;
 pub mod overload;
 pub mod problem;
 pub mod respond;
+pub mod values;
 pub mod wire;
 
 use coracle_store::Principal;

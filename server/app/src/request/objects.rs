@@ -9,9 +9,10 @@ use coracle_api::Code;
 use coracle_raft::Node;
 pub use coracle_raft::runtime::run_blocking_serially as aside;
 use coracle_recipes as recipes;
-use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, Store, View};
+use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, SessionId, Store, View};
 use tokio::time::Instant;
 
+use crate::error::rejection::session_expired;
 use crate::{ApiError, App};
 
 /// The maximum number of objects, and the maximum time, per acquisition of the state lock and between yields.
@@ -84,6 +85,20 @@ impl App {
     /// Evaluates a predicate on this node's state.
     pub fn state_matches(&self, it: impl FnOnce(View<'_>) -> bool) -> bool {
         self.node.read(|store| it(store.view()))
+    }
+
+    /// Reads what a live session holds from this node's state. Also returns the revision that was read.
+    ///
+    /// # Errors
+    /// The session has ended.
+    pub(crate) fn read_in_session<T>(
+        &self,
+        session: SessionId,
+        read: impl FnOnce(View<'_>) -> T,
+    ) -> Result<(T, Revision), ApiError> {
+        let (found, revision) =
+            self.node.read(|store| (store.session(session).map(|_| read(store.view())), store.revision()));
+        Ok((found.ok_or_else(|| session_expired(session).at_revision(revision))?, revision))
     }
 
     /// Reads one object with all its parts.

@@ -7,14 +7,15 @@ mod item;
 mod messages;
 pub mod receive;
 
-use coracle_api::Code;
+use coracle_api::{Code, Span};
 use coracle_recipes::queue::{
-    self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipts, Send, Sent, Statistics,
-    WaitingReceiver,
+    self, BarrierProgress, Config, MessageId, Nack, Operation, Outcome, Receipt, Receipts, Send, Sent,
+    Statistics, WaitingReceiver,
 };
-use coracle_store::{Millis, Selection, View};
+use coracle_store::{Millis, Revision, Selection, SessionId, View};
 
 use crate::request::objects::ObjectReader;
+use crate::request::visibility::Visibility;
 use crate::request::write::AppReply;
 use crate::wait::wakeup::WaiterWatches;
 use crate::{ApiError, App, Caller};
@@ -70,6 +71,8 @@ fn read_with_waiters(view: View<'_>, name: &str, most: usize) -> Option<QueueSna
 pub struct QueueSettled {
     pub current: Vec<bool>,
     pub visibility: Option<Millis>,
+    /// For each receipt of a renewal, the time until its visibility timeout ends, if it has one. Otherwise empty.
+    pub visibility_left: Vec<Option<Span>>,
 }
 
 /// Sends messages atomically and in order.
@@ -114,14 +117,42 @@ pub async fn renew(
     receipts: Receipts,
     visibility: Option<Millis>,
 ) -> Result<AppReply<QueueSettled>, ApiError> {
-    settle(app, caller, Operation::Renew(receipts, visibility)).await
+    let received = caller.received;
+    let mut done = settle(app, caller, Operation::Renew(receipts.clone(), visibility)).await?;
+    let read = |view: View<'_>, index: usize| {
+        let (name, receipt) = (&receipts.queue, receipts.receipts[index]);
+        if queue::is_current(view, name, receipt) {
+            Visibility::Until(queue::visibility_end(view, name, receipt))
+        } else {
+            Visibility::Ended
+        }
+    };
+    // Without `visibility`, the queue's default applies only to deliveries that already have a timeout.
+    let current =
+        AppReply { revision: done.revision, replayed: done.replayed, outcome: &*done.outcome.current };
+    let left = app.renewed_visibility(current, visibility, received, read).await?;
+    if done.outcome.current.contains(&true) && left.iter().all(Option::is_none) {
+        done.outcome.visibility = None;
+    }
+    done.outcome.visibility_left = left;
+    Ok(done)
 }
 
 async fn settle(app: &App, caller: Caller, operation: Operation) -> Result<AppReply<QueueSettled>, ApiError> {
     app.run_recipe(caller, operation).await?.and_then(|outcome| match outcome {
-        Outcome::Settled(current, visibility) => Ok(QueueSettled { current, visibility }),
+        Outcome::Settled(current, visibility) => {
+            Ok(QueueSettled { current, visibility, visibility_left: Vec::new() })
+        }
         other => Err(ApiError::unexpected_outcome(&other)),
     })
+}
+
+/// Returns the receipts of the deliveries that are attached to a session, from this node's state.
+///
+/// # Errors
+/// The session has ended.
+pub fn receipts(app: &App, name: &str, session: SessionId) -> Result<(Vec<Receipt>, Revision), ApiError> {
+    app.read_in_session(session, |view| queue::receipts(view, name, session))
 }
 
 /// Removes one message in any state. Returns the number removed.

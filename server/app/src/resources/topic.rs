@@ -14,12 +14,12 @@ use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
-pub use consume::{SubscriptionConsumer, hold};
+pub use consume::{SubscriptionConsumer, SubscriptionDelivered, hold};
 pub use messages::{TopicMessagePage, TopicReadRequest, TopicStart, message, position, read};
 pub use receive::{SubscriptionReceived, receive};
 pub use subscription::{
     ListedSubscription, Subscribed, SubscriptionSettled, SubscriptionSnapshot, count_lag, list,
-    read as read_subscription, seek, settle, subscribe, unsubscribe,
+    read as read_subscription, receipts, seek, settle, subscribe, unsubscribe,
 };
 pub use watch::{TopicSource, watch_messages};
 

@@ -6,6 +6,7 @@
 //! ([`crate::resources::topic::TopicSource`]).
 
 mod keys;
+mod protection;
 mod resource_filter;
 
 use std::future::Future;
@@ -23,6 +24,7 @@ pub use keys::{
     KeySource, OnGap, ReadObjectFn, SavedWatchPosition, SerializeFn, SnapshotItems, WatchScope,
     WatchSnapshotKind, WatchStart,
 };
+pub use protection::ServiceProtection;
 pub use resource_filter::{ResourceFilter, resource_types};
 
 /// The delay before retrying a progress check that failed.

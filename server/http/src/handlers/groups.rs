@@ -19,7 +19,7 @@ use crate::request::lifetime::parse_lifetime;
 use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query, too_large};
-use crate::response::respond;
+use crate::response::{respond, values};
 
 /// Index of the ID segment in `/v1/groups/{name}/members/{id}`.
 const ID_SEGMENT: usize = 4;
@@ -77,7 +77,7 @@ async fn group_response(name: String, group: ObjectAtRevision<GroupSnapshot>) ->
     let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } = group;
     let json = move || respond::json(StatusCode::OK, revision, &body::group(&name, snapshot));
     // Serialize a large group off the async runtime.
-    Ok(if is_crowd { objects::aside(json).await } else { json() })
+    Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
 }
 
 /// `GET /v1/groups/{name}/members/{id}`

@@ -8,7 +8,7 @@ mod receipt;
 mod receive;
 mod send;
 
-use coracle_api::{Span, queue as wire};
+use coracle_api::{Receipts, Span, queue as wire};
 use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot, RedriveRequest};
 use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
 use coracle_recipes::queue::{self, MAX_DURATION, MIN_VISIBILITY, Nack};
@@ -80,6 +80,15 @@ pub async fn renew(mut call: HttpCall) -> HandlerResult {
     let caller = call.write_caller(&bytes)?;
     let settled = app::renew(&call.state, caller, receipts.clone(), visibility).await?;
     Ok(respond::write_result(&settled, StatusCode::OK, &body::settled(&receipts, &settled)))
+}
+
+/// `GET /v1/queues/{q}/receipts`
+pub async fn receipts(mut call: HttpCall) -> HandlerResult {
+    let name = call.name(NAME_SEGMENT)?;
+    let session = call.receipts_session(&QUEUES.selection(&name)?).await?;
+    let (receipts, revision) = app::receipts(&call.state, &name, session)?;
+    let body = Receipts { receipts: receipts.iter().map(receipt::encode).collect() };
+    Ok(respond::json(StatusCode::OK, revision, &body))
 }
 
 /// `PUT /v1/queues/{q}`

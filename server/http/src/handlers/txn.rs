@@ -18,6 +18,7 @@ use serde::de::IgnoredAny;
 use crate::request::call::HttpCall;
 use crate::request::json;
 use crate::response::problem::{HandlerResult, HttpError};
+use crate::response::values;
 
 /// `POST /v1/txn`
 pub async fn run(mut call: HttpCall) -> HandlerResult {
@@ -58,7 +59,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
     let done = app::run(&call.state, caller, transaction).await?;
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
-    Ok(if is_large { Box::pin(aside(respond)).await } else { respond() })
+    Ok(if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() })
 }
 
 /// The lists of a transaction that is too large to parse. Their items take no memory.

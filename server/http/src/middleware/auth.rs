@@ -8,7 +8,7 @@ use coracle_app::auth::pipeline::{
 use coracle_app::auth::{AuthContext, AuthRequirement, RequestCredentials};
 use coracle_recipes::{auth, topic};
 use coracle_store::auth::{NameSet, RequiredPermission, SessionAccess, Verb};
-use coracle_store::{ResourceType, SessionId};
+use coracle_store::{ResourceType, Selection, SessionId};
 use futures::FutureExt;
 use http::header;
 
@@ -161,6 +161,16 @@ impl HttpCall {
             self.discard_body().await;
         }
         Ok(authorized?)
+    }
+
+    /// Parses a read of a session's receipts, checks that the caller may use the session, and waits until this node can
+    /// read `what`.
+    pub async fn receipts_session(&mut self, what: &Selection) -> HandlerResult<SessionId> {
+        let (session, freshness) = (self.session("session")?, self.freshness()?);
+        self.query.finish()?;
+        self.await_freshness(what, freshness).await?;
+        self.auth.authorize(&self.state, AuthRequirement::Session(session, SessionAccess::Claim)).await?;
+        Ok(session)
     }
 
     /// Builds the caller of a claim renewal and checks that it may renew `session`. Renewals bypass the log, where the

@@ -3,6 +3,7 @@
 //! An `EventSource` gives up permanently on any status other than 200, but reconnects when a stream ends (HTML Standard
 //! 9.2.3).
 
+use coracle_api::escape_line_separators;
 use http::{HeaderValue, Method, StatusCode, header};
 
 use crate::message::{Body, Request, Response};
@@ -32,7 +33,7 @@ impl EventSource {
         let (429 | 503 | 504, Body::Whole(problem)) = (response.status().as_u16(), response.body()) else {
             return;
         };
-        *response.body_mut() = self.frame(&String::from_utf8_lossy(problem)).into();
+        *response.body_mut() = self.frame(&String::from_utf8_lossy(&escape_line_separators(problem))).into();
         *response.status_mut() = StatusCode::OK;
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(EVENT_STREAM));
     }

@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use coracle_api::{Problem, Span};
+use coracle_api::{Problem, Span, ValueEncoding};
 use coracle_app::auth::{AuthContext, ClientIdentity};
 use coracle_app::request::body_budget::BudgetReservation;
 use coracle_app::{AdmissionSlot, Caller};
@@ -19,6 +19,7 @@ use crate::message::{Incoming, Request};
 use crate::request::query::{self, Query};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond::CLAIM;
+use crate::response::values;
 use crate::socket::ClientSocket;
 use crate::state::HttpState;
 
@@ -76,6 +77,8 @@ pub struct HttpCall {
     pub query: Query,
     /// The names of the query parameters that the endpoint accepts.
     pub parameters: &'static [&'static str],
+    /// How the response encodes stored values.
+    pub values: ValueEncoding,
     /// Unnamed until [`HttpCall::claim_name`] has parsed the parameter.
     claim_name: ClaimId,
     /// Guards that the server adds to those of the client. See [`HttpCall::guard_spelling`].
@@ -107,7 +110,8 @@ impl HttpCall {
     ) -> HandlerResult<Self> {
         let (parts, body) = request.into_parts();
         query::check_escapes(parts.uri.path()).map_err(|detail| Problem::invalid("path", "path", detail))?;
-        let query = Query::parse(&parts.uri)?;
+        let mut query = Query::parse(&parts.uri)?;
+        let values = values::requested(&parts.headers, &mut query, parameters)?;
         let received = Instant::now();
         let deadline = received + state.config.request_timeout.as_duration();
         Ok(Self {
@@ -117,6 +121,7 @@ impl HttpCall {
             headers: parts.headers,
             query,
             parameters,
+            values,
             claim_name: ClaimId::UNNAMED,
             implied_guards: Vec::new(),
             body: Some(body),

@@ -1,14 +1,15 @@
 //! Validates and normalizes the names of objects and of their parts, such as a group and its members.
 
 use coracle_api::Problem;
+use coracle_api::ValueEncoding;
 use coracle_api::name::fold;
 use coracle_app::App;
 use coracle_recipes::RECIPE_NAMES;
 use percent_encoding::percent_decode_str;
 
 use crate::request::call::{Handler, HandlerFuture, HttpCall, check_name};
-use crate::response::legacy;
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
+use crate::response::{legacy, values};
 
 /// Index of the object's name segment in `/v1/{family}/{name}`.
 pub const NAME_SEGMENT: usize = 2;
@@ -72,10 +73,13 @@ impl HttpCall {
         }
     }
 
-    /// Calls the handler, and converts the response if the client is a legacy one.
+    /// Calls the handler with the requested value encoding, and converts the response if the client is a legacy one.
     pub fn dispatch(self, handler: &'static Handler) -> HandlerFuture {
         let is_former = legacy::is_legacy_client(&self.headers);
-        let answer = self.dispatch_when_spelling_known(handler);
+        let answer = match self.values {
+            ValueEncoding::Inline => self.dispatch_when_spelling_known(handler),
+            encoding => values::with_encoding(encoding, self.dispatch_when_spelling_known(handler)),
+        };
         if is_former {
             return Box::pin(async move { answer.await.map(legacy::adapt_response) });
         }

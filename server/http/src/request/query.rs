@@ -235,13 +235,13 @@ impl Query {
         }
     }
 
-    /// Returns all parameters except `idempotency_key`, sorted by name. An idempotent retry must repeat these.
+    /// Returns all parameters that an idempotent retry must repeat, sorted by name. `values` affects only the response.
     pub fn canonical(&self) -> Vec<(&str, &str)> {
         let query = query_string(self.target.as_ref());
         let mut all: Vec<_> = self
             .params
             .iter()
-            .filter(|p| p.name != "idempotency_key")
+            .filter(|p| p.name != "idempotency_key" && p.name != "values")
             .map(|p| (&*p.name, &query[p.value.clone()]))
             .collect();
         all.sort_unstable();

@@ -1,9 +1,10 @@
 //! Serializes stream frames and their events, as newline-delimited JSON or as server-sent events.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use coracle_api::{Instant, Problem, TraceParent};
+use coracle_api::{Instant, Problem, TraceParent, escape_line_separators};
 use coracle_app::request::body_budget::{TooSlow, pack};
 use coracle_recipes::{EventDescription, counter, election, group};
 use coracle_store::{
@@ -48,6 +49,9 @@ impl FrameBuffer {
     /// Closes the frame's JSON object and appends the frame to the buffer.
     pub fn end(&mut self) {
         self.body.push(b'}');
+        if let Cow::Owned(escaped) = escape_line_separators(&self.body) {
+            self.body = escaped;
+        }
         // Incremental growth would double the memory of a large frame.
         self.out.reserve(self.body.len() + 80);
         if self.sse {
@@ -108,12 +112,18 @@ impl FrameBuffer {
     }
 
     /// A `change` frame with the events that `write` accepts; no frame if it accepts none. A large frame is
-    /// [packed](coracle_app::request::body_budget::Packed).
-    pub fn change(&mut self, change: &Change, mut write: impl FnMut(&mut Vec<u8>, &Event) -> bool) -> bool {
+    /// [packed](coracle_app::request::body_budget::Packed). `extra` is further fields, each with a leading comma.
+    pub fn change(
+        &mut self,
+        change: &Change,
+        extra: &[u8],
+        mut write: impl FnMut(&mut Vec<u8>, &Event) -> bool,
+    ) -> bool {
         let body = self.begin("change", Some(change.revision));
         json::number_field(body, "revision", change.revision.0);
         json::field(body, "time");
         time(body, change.time);
+        body.extend_from_slice(extra);
         json::field(body, "events");
         body.push(b'[');
         let empty = body.len();
@@ -392,7 +402,7 @@ mod tests {
     #[test]
     fn a_change_is_one_line_that_the_wire_type_reads() {
         let mut frames = FrameBuffer::new(false);
-        assert!(frames.change(&change(), |out, event| {
+        assert!(frames.change(&change(), b"", |out, event| {
             kv_event(out, event);
             true
         }));
@@ -414,9 +424,9 @@ mod tests {
     #[test]
     fn filtered_events_are_omitted() {
         let mut frames = FrameBuffer::new(false);
-        assert!(!frames.change(&change(), |_, _| false));
+        assert!(!frames.change(&change(), b"", |_, _| false));
         assert!(frames.is_empty());
-        frames.change(&change(), |out, event| {
+        frames.change(&change(), b"", |out, event| {
             kv_event(out, event);
             event.key.name() == b"gone"
         });

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
+use coracle_api::ValueEncoding;
 use coracle_store::{Key, Revision, Selection};
 
 /// Capacity of the cache in frames. It can be small, because the watches of one value are woken together.
@@ -19,6 +20,7 @@ pub struct FrameCacheKey {
     pub revision: Revision,
     pub kind: CachedFrameKind,
     pub sse: bool,
+    pub values: ValueEncoding,
 }
 
 #[derive(Clone, PartialEq, Eq)]

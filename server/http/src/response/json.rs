@@ -82,10 +82,15 @@ pub fn bytes_field(out: &mut Vec<u8>, word: &str, bytes: &[u8]) {
         out.extend_from_slice(b"\":");
         string(out, text);
     } else {
-        out.extend_from_slice(b"_base64\":\"");
-        out.extend_from_slice(BASE64.encode(bytes).as_bytes());
-        out.push(b'"');
+        out.extend_from_slice(b"_base64\":");
+        base64_string(out, bytes);
     }
+}
+
+fn base64_string(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.push(b'"');
+    out.extend_from_slice(BASE64.encode(bytes).as_bytes());
+    out.push(b'"');
 }
 
 /// Appends `,"name":`.
@@ -150,6 +155,13 @@ pub fn value_fields(out: &mut Vec<u8>, record: &Record) {
 
 /// Like [`value_fields`], for bytes and a content type.
 pub fn typed_value_fields(out: &mut Vec<u8>, bytes: &[u8], kind: &ContentType) {
+    if api::ValueEncoding::current() == api::ValueEncoding::Base64 {
+        field(out, "value_base64");
+        base64_string(out, bytes);
+        field(out, "content_type");
+        string(out, content_type(kind));
+        return;
+    }
     let text = match kind {
         ContentType::Text => std::str::from_utf8(bytes).ok(),
         ContentType::Binary | ContentType::Json | ContentType::Other(_) => None,
@@ -255,6 +267,7 @@ mod tests {
         for value in values {
             for kind in &kinds {
                 check(b"app/color", value, kind, None);
+                api::ValueEncoding::Base64.scope(|| check(b"app/color", value, kind, None));
                 check(b"\xff\x00", value, kind, Some(SessionId(0x7587_d8aa)));
                 check("\u{202e}<b>\u{1b}".as_bytes(), value, kind, None);
             }

@@ -23,6 +23,8 @@ pub const LEADER: HeaderName = HeaderName::from_static("coracle-leader");
 pub const REQUEST_ID: HeaderName = HeaderName::from_static("coracle-request-id");
 pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed");
 pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
+/// The `valid_for` of a delivery whose body is the raw message.
+pub const VALID_FOR: HeaderName = HeaderName::from_static("coracle-valid-for");
 const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");

@@ -5,7 +5,8 @@ use coracle_app::DeadlockEdge;
 use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
-use coracle_store::{Cause, Millis, Session, SessionId};
+use coracle_recipes::service::Settings;
+use coracle_store::{Cause, Millis, Revision, Session, SessionId};
 
 /// # Panics
 /// Never panics: the invalid ID 0 is converted to 1.
@@ -87,6 +88,41 @@ pub fn blocker(by: &Blocker) -> api::Blocker {
 /// Converts one edge of a deadlock cycle.
 pub fn waits_for(step: &DeadlockEdge) -> api::WaitsFor {
     api::WaitsFor { session: session(step.session), owner: optional(&step.owner), lock: step.lock.clone() }
+}
+
+pub fn service_config(settings: &Settings) -> api::ServiceConfig {
+    api::ServiceConfig {
+        protect: api::Ratio::from_thousandths(settings.protect),
+        deregister_after: Some(span(settings.deregister_after)),
+        slow_start: Some(span(settings.slow_start)),
+        eject_errors: Some(settings.eject_errors),
+        eject_for: Some(span(settings.eject_for)),
+    }
+}
+
+/// Pairs each receipt with whether it was current and, for a renewal, with its time left.
+pub fn settled(
+    receipts: impl IntoIterator<Item = String>,
+    current: &[bool],
+    visibility_left: &[Option<api::Span>],
+) -> Vec<api::SettledV2> {
+    let mut items: Vec<_> =
+        receipts.into_iter().zip(current).map(|(receipt, ok)| api::SettledV2::new(receipt, *ok)).collect();
+    for (item, left) in items.iter_mut().zip(visibility_left) {
+        item.valid_for = *left;
+    }
+    items
+}
+
+/// Builds the response to `ack`, `nack` or `renew`.
+pub fn settled_many(
+    items: Vec<api::SettledV2>,
+    visibility: Option<Millis>,
+    revision: Revision,
+) -> api::SettledManyV2 {
+    let mut body = api::SettledManyV2::default();
+    (body.items, body.visibility, body.revision) = (items, visibility.map(span), revision.0);
+    body
 }
 
 /// Formats a cluster ID as 32 hex digits.

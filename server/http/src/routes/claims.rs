@@ -79,9 +79,9 @@ fn semaphore_rows() -> Vec<Endpoint> {
 #[rustfmt::skip]
 fn election_rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/elections", elections::list).summary("List elections that have a leader.")
+        get("/v1/elections", elections::list).with_values().summary("List elections that have a leader.")
             .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Election>().responses::<Page<Election>>(200),
-        get("/v1/elections/{name}", elections::show).summary("Get an election with its leader, the leader's value and the waiting candidates.")
+        get("/v1/elections/{name}", elections::show).with_values().summary("Get an election with its leader, the leader's value and the waiting candidates.")
             .description("`leader` is null if there is no leader. With `format=raw`, the response is only the leader's value.")
             .with_long_poll().formats(&["raw"]).with_watch::<Election>()
             .responses::<Election>(200).response_with(200, ResponseContent::Value).problems(&[ElectionVacant]),

@@ -54,6 +54,10 @@ pub struct Endpoint {
     /// The accepted values of `format`.
     pub formats: Vec<&'static str>,
     pub body: RequestBodyKind,
+    /// The schema of the body with `batch=true`, if the endpoint sends messages.
+    pub batch_body: Option<SchemaOf>,
+    /// The headers of a response whose body is a raw value.
+    pub raw_headers: &'static [&'static str],
     /// An example of a valid body.
     pub example_body: &'static str,
     pub responses: Vec<(u16, ResponseContent)>,
@@ -89,6 +93,8 @@ where
         example_query: "",
         formats: Vec::new(),
         body: RequestBodyKind::None,
+        batch_body: None,
+        raw_headers: &["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session"],
         example_body: "",
         responses: Vec::new(),
         stream: None,
@@ -190,6 +196,11 @@ impl Endpoint {
             .problems(&[Code::Compacted])
     }
 
+    /// Adds `values`, for an endpoint whose responses contain stored values.
+    pub fn with_values(self) -> Self {
+        self.params(&[params::VALUES])
+    }
+
     /// Adds accepted values of `format`.
     pub fn formats(mut self, words: &[&'static str]) -> Self {
         self.formats
@@ -231,6 +242,18 @@ impl Endpoint {
     pub fn value_body(mut self) -> Self {
         self.body = RequestBodyKind::Value;
         self.problems(&[Code::TooLarge, Code::UnsupportedMediaType])
+    }
+
+    /// Declares that the body is one message, with `Coracle-Meta-*` headers, or a batch `B` with `batch=true`.
+    pub fn message_body<B: JsonSchema>(mut self) -> Self {
+        self.batch_body = Some(SchemaGenerator::subschema_for::<B>);
+        self.value_body()
+    }
+
+    /// Sets the headers of a raw response, instead of those of a key.
+    pub fn raw_headers(mut self, names: &'static [&'static str]) -> Self {
+        self.raw_headers = names;
+        self
     }
 
     /// Declares an optional JSON body.

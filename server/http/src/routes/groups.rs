@@ -32,11 +32,11 @@ pub fn group() -> RouteGroup {
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/groups", groups::list).summary("List groups that have members.")
+        get("/v1/groups", groups::list).with_values().summary("List groups that have members.")
             .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Group>().responses::<Page<Group>>(200),
-        get("/v1/groups/{name}", groups::show).summary("Get a group's members, even if it has none.")
+        get("/v1/groups/{name}", groups::show).with_values().summary("Get a group's members, even if it has none.")
             .params(&[MIN, SLOTS_PARAM]).with_long_poll().with_watch::<Group>().responses::<Group>(200),
-        get("/v1/groups/{name}/members/{id}", groups::member).summary("Get a member and its slots.")
+        get("/v1/groups/{name}/members/{id}", groups::member).with_values().summary("Get a member and its slots.")
             .params(&[ID, SLOTS_PARAM]).with_long_poll().responses::<GroupMember>(200).problems(&[MemberNotFound]),
         put("/v1/groups/{name}/members/{id}", groups::join).summary("Join a group, or update a member's value.")
             .description("The body is the member's value. An existing member does not need `session`, `ttl` or `hold=true`.")

@@ -3,10 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
-use coracle_api::{Code, PROBLEM_JSON, Problem, Span, schema};
+use coracle_api::{Code, PROBLEM_JSON, Span, schema};
 use coracle_app::stream::watch;
 use http::{HeaderValue, Method, header};
-use schemars::SchemaGenerator;
 use serde_json::{Map, Value, json};
 
 use crate::message::{Body, Response};
@@ -17,13 +16,15 @@ use crate::routes::endpoint::{Endpoint, ROUTING_ERRORS, RequestBodyKind, Respons
 use crate::routes::params::{ParamKind, ParamLocation, ParamSpec};
 use crate::routes::permissions::RoutePermission;
 
+mod events;
+mod extensible;
+mod headers;
 pub mod page;
+mod portable;
+mod problems;
 mod schemas;
 
 use schemas::Schemas;
-
-/// The reference to the `Problem` schema.
-const PROBLEM: &str = "#/components/schemas/Problem";
 
 const DESCRIPTION: &str = "Coracle's HTTP API for keys, sessions and coordination recipes. Every node serves the whole API.\n\n\
     Parameter names are snake_case. An unknown or repeated parameter is an error. Durations are written \
@@ -35,6 +36,8 @@ const DESCRIPTION: &str = "Coracle's HTTP API for keys, sessions and coordinatio
     Every endpoint accepts the W3C Trace Context headers `traceparent` and `tracestate`, and ignores \
     invalid values. The response to a traced request has a `traceparent` header. Its error body and the \
     events that it causes have a `traceparent` field.\n\n\
+    Responses only grow. Ignore unknown fields and frames, and expect new error codes and new values of \
+    each enum, whose known values are listed in `x-extensible-enum`.\n\n\
     Every response has the header `Coracle-Cluster`. If a request repeats it, a node of another cluster \
     rejects the request with 410 `epoch_changed`.";
 
@@ -77,8 +80,6 @@ pub fn document() -> Value {
         .iter()
         .map(|RouteGroup { name, description, .. }| json!({ "name": name, "description": description }));
     let parameters = share_parameters(&mut paths);
-    let problem = schemas.response(SchemaGenerator::subschema_for::<Problem>);
-    debug_assert!(problem["$ref"] == PROBLEM);
     let document = json!({
         "openapi": "3.1.0",
         "info": {
@@ -90,7 +91,7 @@ pub fn document() -> Value {
         "servers": [{ "url": "/", "description": "The node that serves this document." }],
         "tags": tags.collect::<Vec<_>>(),
         "paths": paths,
-        "components": { "headers": headers(), "parameters": parameters, "responses": problems, "securitySchemes": {
+        "components": { "headers": headers::definitions(), "parameters": parameters, "responses": problems, "securitySchemes": {
             "token": { "type": "http", "scheme": "bearer" },
             "password": { "type": "http", "scheme": "basic" },
             "certificate": { "type": "mutualTLS" },
@@ -98,7 +99,9 @@ pub fn document() -> Value {
         "security": [{}, { "token": [] }, { "password": [] }, { "certificate": [] }],
         "x-problem-codes": ROUTING_ERRORS,
     });
-    sorted(schemas.put_into(document))
+    let mut document = schemas.put_into(document);
+    portable::format_integers(&mut document);
+    sorted(document)
 }
 
 /// Sorts the fields of all objects by name, so that the output does not depend on the map type of `serde_json` in this
@@ -154,7 +157,9 @@ fn share_parameters(paths: &mut BTreeMap<String, Map<String, Value>>) -> BTreeMa
         seen.entry(sorted(param.clone()).to_string()).or_insert((0, param.clone())).0 += 1;
     });
     seen.retain(|_, (times, _)| *times > 1);
-    let text = |param: &Value| param["name"].as_str().unwrap_or_default().to_owned();
+    // The location keeps these names apart from those of schemas, and `If-Held` apart from `if_held`.
+    let text =
+        |param: &Value| ["in", "name"].map(|field| param[field].as_str().unwrap_or_default()).join(".");
     let alike = |name: &str| seen.values().filter(|(_, param)| text(param) == name).count();
     // Names are derived from content, so that adding a route does not change the others.
     let name = |key: &str, param: &Value| match text(param) {
@@ -191,10 +196,13 @@ fn operation(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     match row.body {
         RequestBodyKind::None => {}
         RequestBodyKind::Value => {
+            let schema = row.batch_body.map_or(json!({}), |batch| {
+                json!({ "anyOf": [schemas.request(batch), { "description": "One raw value, without `batch=true`." }] })
+            });
             operation["requestBody"] = json!({
                 "description": "The raw value, stored with its content type. With a form type or no type, it is stored as text if it is valid UTF-8.",
                 "required": false,
-                "content": { "*/*": { "schema": {} } },
+                "content": { "*/*": { "schema": schema } },
             });
         }
         RequestBodyKind::Json(of, optional) => {
@@ -242,12 +250,16 @@ fn parameters(row: &Endpoint) -> Vec<Value> {
         let mut header = json!({
             "name": header, "in": "header", "description": format!("The same as `{}`.", param.name),
             "schema": { "type": "string" }, "example": form,
+            // Otherwise Go generators give the header and the query parameter the same field name.
+            "x-go-name": format!("{}Header", extensible::pascal_case(header)),
         });
         if !param.requires.is_empty() {
             header["x-with"] = param.requires.into();
         }
         params.push(header);
     }
+    params.extend(row.batch_body.map(|_| headers::message_header()));
+    params.push(headers::traceparent());
     params
 }
 
@@ -270,7 +282,7 @@ fn parameter(param: &ParamSpec, name: &str) -> Value {
         ),
         ParamKind::Flag => (json!({ "type": "boolean" }), "true"),
         ParamKind::Number(min, max) => {
-            let schema = json!({ "type": "integer", "format": "uint64", "minimum": min, "maximum": max });
+            let schema = json!({ "type": "integer", "minimum": min, "maximum": max });
             (schema, if min == 0 { "0" } else { "1" })
         }
         ParamKind::Duration(min, max) => {
@@ -329,8 +341,8 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         let (kind, schema) = match content {
             ResponseContent::None => continue,
             ResponseContent::Value => {
-                for header in ["ETag", "Coracle-Create-Revision", "Coracle-Version", "Coracle-Session"] {
-                    response["headers"][header] = json!({ "$ref": format!("#/components/headers/{header}") });
+                for (name, header) in headers::references(row.raw_headers) {
+                    response["headers"][name] = header;
                 }
                 ("*/*", json!({}))
             }
@@ -367,7 +379,7 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
         problems.entry(code.status()).or_default().push(code);
     }
     for (status, codes) in problems {
-        let problem = error_response(&codes);
+        let problem = problems::response(&codes);
         // A failed health check uses the same status as these errors.
         if let Some(good) = responses.get_mut(&status.to_string()) {
             good["content"][PROBLEM_JSON] = problem["content"][PROBLEM_JSON].clone();
@@ -380,20 +392,6 @@ fn responses(row: &Endpoint, schemas: &mut Schemas, shared: &mut BTreeMap<String
     json!(responses)
 }
 
-/// Builds the error response for codes that share one status.
-fn error_response(codes: &[Code]) -> Value {
-    let meanings: Vec<_> = codes.iter().map(|code| format!("`{code}`: {}.", code.title())).collect();
-    let schema = json!({ "allOf": [{ "$ref": PROBLEM }, { "properties": { "code": { "enum": codes } } }] });
-    json!({
-        "description": meanings.join(" "),
-        "headers": {
-            "Coracle-Cluster": { "$ref": "#/components/headers/Coracle-Cluster" },
-            "Coracle-Revision": { "$ref": "#/components/headers/Coracle-Revision" },
-        },
-        "content": { PROBLEM_JSON: { "schema": schema } },
-    })
-}
-
 /// Builds a successful response, without its content.
 fn success_response(status: u16, row: &Endpoint) -> Value {
     let description = match status {
@@ -403,12 +401,8 @@ fn success_response(status: u16, row: &Endpoint) -> Value {
         503 => "A health check failed.",
         _ => "Success.",
     };
-    let mut headers = Map::new();
-    let mut header = |name: &str| {
-        headers.insert(name.to_owned(), json!({ "$ref": format!("#/components/headers/{name}") }))
-    };
-    header("Coracle-Cluster");
-    header("Coracle-Revision");
+    let mut names = headers::EVERY_RESPONSE.to_vec();
+    let mut header = |name| names.push(name);
     if row.mutating {
         header("Idempotency-Replayed");
     }
@@ -422,22 +416,5 @@ fn success_response(status: u16, row: &Endpoint) -> Value {
     if status == 201 {
         header("Location");
     }
-    json!({ "description": description, "headers": headers })
-}
-
-fn headers() -> Value {
-    let header = |description: &str, schema: Value| json!({ "description": description, "schema": schema });
-    let number = || json!({ "type": "integer", "format": "uint64", "minimum": 0 });
-    json!({
-        "Coracle-Cluster": header("Identifies the cluster: `CLUSTER_ID; epoch=N; incarnation=ID`. The incarnation is absent below feature level 7.", json!({ "type": "string" })),
-        "Coracle-Revision": header("The revision that the response reflects.", number()),
-        "Coracle-Create-Revision": header("The revision at which the key was created.", number()),
-        "Coracle-Version": header("The number of writes to the key since it was created.", number()),
-        "Coracle-Session": header("The session that the key is attached to.", json!({ "type": "string", "pattern": schema::SESSION })),
-        "Coracle-Claim": header("The name under which the claim is recorded.", json!({ "type": "string" })),
-        "Coracle-Waited": header("How long the request waited. `valid_for` and visibility timeouts count from the time the request was sent plus this duration.", json!({ "type": "string" })),
-        "ETag": header("The revision of the last change, in quotes.", json!({ "type": "string" })),
-        "Idempotency-Replayed": header("Present if this is the stored response of an earlier request with the same idempotency key.", json!({ "const": "true" })),
-        "Location": header("The path of the created resource.", json!({ "type": "string" })),
-    })
+    json!({ "description": description, "headers": headers::references(&names) })
 }

@@ -243,6 +243,11 @@ pub const REASON: ParamSpec = ParamSpec::new("reason", ParamKind::Text(0, limits
     .description("Free-form explanation, which is included in the events.")
     .example("stuck");
 pub const TO: ParamSpec = ParamSpec::session("to").description("The session to transfer to.").required();
+pub const RECEIVER: ParamSpec =
+    ParamSpec::session("session").description("The session that received the messages.").required();
+pub const VALUES: ParamSpec = ParamSpec::word("values", &["base64"])
+    .description("Return every stored value in `value_base64`, never in `value`. This preserves its exact bytes in any JSON parser.")
+    .header("Coracle-Values", "base64");
 pub const PREFIX: ParamSpec =
     ParamSpec::text("prefix").description("Include only names that start with this prefix.").example("app/");
 /// Confirms a bulk delete with an empty prefix.

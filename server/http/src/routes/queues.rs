@@ -5,14 +5,16 @@ use coracle_api::Code::{
     QueueNotFound, ReceiptStale, SessionExpired, SessionRequired, TooManyWaiters, UnsupportedMediaType,
 };
 use coracle_api::queue::{
-    Consuming, Controlled, Count, Message, Queue, QueueConfig, Received, Sent, SentOneOrMany,
+    Consuming, Controlled, Count, Message, Queue, QueueConfig, ReceivedV2, Sent, SentOneOrMany,
 };
-use coracle_api::{Deleted, HoldFrame, Page, Receipts, SettledMany, Span};
+use coracle_api::{Deleted, HoldFrame, Page, Receipts, SettledManyV2, Span};
 use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
 
 use crate::handlers::queues;
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
-use crate::routes::params::{HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, REASON, SESSION, TO, WAIT};
+use crate::routes::params::{
+    HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, REASON, RECEIVER, SESSION, TO, WAIT,
+};
 
 const LONGEST: Span = Span::from_millis_saturating(MAX_DURATION.0);
 const SHORTEST: Span = Span::from_millis_saturating(MIN_VISIBILITY.0);
@@ -83,39 +85,43 @@ pub fn group() -> RouteGroup {
 #[rustfmt::skip]
 fn rows() -> Vec<Endpoint> {
     vec![
-        get("/v1/queues", queues::list).summary("List queues.")
+        get("/v1/queues", queues::list).with_values().summary("List queues.")
             .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Queue>().responses::<Page<Queue>>(200).problems(&[CursorExpired]),
-        get("/v1/queues/{name}", queues::show).summary("Get a queue's configuration, message counts and waiting receivers.")
+        get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
             .with_long_poll().with_watch::<Queue>().responses::<Queue>(200).problems(&[QueueNotFound]),
-        put("/v1/queues/{name}", queues::configure).summary("Configure a queue.")
+        put("/v1/queues/{name}", queues::configure).with_values().summary("Configure a queue.")
             .json::<QueueConfig>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
             .responses::<Queue>(200).responses::<Queue>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
         delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
             .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
-        get("/v1/queues/{name}/messages", queues::messages).summary("List messages without receiving them.")
+        get("/v1/queues/{name}/messages", queues::messages).with_values().summary("List messages without receiving them.")
             .params(&[STATE, ParamSpec::number("generation", 1).description("Include only the items of this generation of a barrier queue, in order.")])
             .description("In a watch with `state`, events report that a message `entered` or `left` that state.")
             .paginated().with_long_poll().with_watch::<Message>().responses::<Page<Message>>(200).problems(&[CursorExpired]),
         post("/v1/queues/{name}/messages", queues::send).summary("Send the body as a message.")
             .description("With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added but its turn has not come.")
-            .params(SEND).value_body().example_body(r#"{"items":[{"value":"hello"}]}"#).mutating().responses::<Sent>(200).responses::<SentOneOrMany>(201).responses::<Sent>(202).streams::<HoldFrame>("hold=true")
+            .params(SEND).message_body::<coracle_api::queue::SendMany>().example_body(r#"{"items":[{"value":"hello"}]}"#).mutating().responses::<Sent>(200).responses::<SentOneOrMany>(201).responses::<Sent>(202).streams::<HoldFrame>("hold=true")
             .problems(&[QueueFull, QueueKindMismatch, SessionExpired, MessageNotFound, UnsupportedMediaType]),
-        get("/v1/queues/{name}/messages/{id}", queues::message).summary("Get one message without receiving it.")
+        get("/v1/queues/{name}/messages/{id}", queues::message).with_values().summary("Get one message without receiving it.")
             .params(&[ID]).with_long_poll().with_watch::<Message>().responses::<Message>(200).problems(&[MessageNotFound]),
         delete("/v1/queues/{name}/messages/{id}", queues::remove).summary("Delete one message, in any state.")
             .params(&[ID]).mutating().responses::<Deleted>(200).problems(&[MessageNotFound]),
-        post("/v1/queues/{name}/receive", queues::receive).acquiring().summary("Receive messages, or wait for them.")
+        post("/v1/queues/{name}/receive", queues::receive).with_values().acquiring().summary("Receive messages, or wait for them.")
             .description("With a session, the delivery lasts as long as the session. With `format=raw`, 204 means that there is no message.")
             .params(RECEIVING).with_lifetime().formats(&["json", "raw"]).mutating()
-            .responses::<Received>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")
+            .raw_headers(&["Coracle-Receipt", "Coracle-Message-Id", "Coracle-Deliveries", "Coracle-Valid-For", "Coracle-Meta-Name"])
+            .responses::<ReceivedV2>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")
             .problems(&[SessionRequired, SessionExpired, TooManyWaiters, QueueKindMismatch]),
         post("/v1/queues/{name}/ack", queues::ack).summary("Acknowledge deliveries, which removes their messages.")
-            .params(&[RECEIPT]).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+            .params(&[RECEIPT]).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledManyV2>(200).problems(&[ReceiptStale]),
         post("/v1/queues/{name}/nack", queues::nack).summary("Requeue deliveries now or later, or move them to the dead-letter queue.")
-            .params(NACK).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+            .params(NACK).example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledManyV2>(200).problems(&[ReceiptStale]),
         post("/v1/queues/{name}/renew", queues::renew).summary("Restart the visibility timeout of deliveries.")
             .params(&[RECEIPT, ParamSpec::duration("visibility", SHORTEST, LONGEST).description("The new visibility timeout, instead of the queue's.")])
-            .example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledMany>(200).problems(&[ReceiptStale]),
+            .example_query("receipt=r1:812-0.830").json::<Receipts>().mutating().responses::<SettledManyV2>(200).problems(&[ReceiptStale]),
+        get("/v1/queues/{name}/receipts", queues::receipts).summary("Get the receipts of the deliveries that are attached to a session.")
+            .description("Use this to recover deliveries whose response was lost: `nack` the receipts that the session's owner does not know.")
+            .params(&[RECEIVER]).with_consistency().responses::<Receipts>(200).problems(&[SessionExpired]),
         post("/v1/queues/{name}/purge", queues::purge).summary("Delete the waiting messages that were sent before this request.")
             .params(&[ParamSpec::flag("in_flight").description("Also delete messages that are in flight.")]).mutating().responses::<Count>(200),
         post("/v1/queues/{name}/redrive", queues::redrive).summary("Move dead letters back to their original queues.")

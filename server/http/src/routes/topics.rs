@@ -6,15 +6,17 @@ use coracle_api::Code::{
     TopicNotFound, UnsupportedMediaType,
 };
 use coracle_api::{
-    Deleted, HoldFrame, Page, Published, Receipts, SettledMany, Span, Subscription, SubscriptionConfig,
-    Topic, TopicConfig, TopicDeleted, TopicFrame, TopicMessage, TopicMessages, TopicReceived,
+    Deleted, HoldFrame, Page, Published, Receipts, SettledManyV2, Span, Subscription, SubscriptionConfig,
+    Topic, TopicConfig, TopicDeleted, TopicFrame, TopicMessage, TopicMessages, TopicReceivedV2,
 };
 
 use crate::handlers::topics::publish::{TTL_MAX, TTL_MIN, publish};
 use crate::handlers::topics::subscriptions::{VISIBILITY_MAX, VISIBILITY_MIN};
 use crate::handlers::topics::{self, messages, receive, subscriptions};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
-use crate::routes::params::{MERGE, PAGE_OR_WATCH_LIMIT, PREFIX, ParamKind, ParamSpec, REASON, WAIT, WATCH};
+use crate::routes::params::{
+    MERGE, PAGE_OR_WATCH_LIMIT, PREFIX, ParamKind, ParamSpec, REASON, RECEIVER, WAIT, WATCH,
+};
 
 const SECOND: Span = Span::from_millis_saturating(1_000);
 
@@ -105,13 +107,13 @@ fn topic_rows() -> Vec<Endpoint> {
             .params(&[TOPIC]).mutating().responses::<TopicDeleted>(200).problems(&[TopicNotFound]),
         post("/v1/topics/{topic}/messages", publish).summary("Publish a message, or a batch.")
             .description("The body is the message. `Coracle-Meta-*` headers are stored with it.")
-            .params(&[TOPIC]).params(PUBLISH).params(&[BATCH]).mutating().value_body().example_body(r#"{"items":[{"value":"first"}]}"#).responses::<Published>(201)
+            .params(&[TOPIC]).params(PUBLISH).params(&[BATCH]).mutating().message_body::<coracle_api::PublishBatch>().example_body(r#"{"items":[{"value":"first"}]}"#).responses::<Published>(201)
             .problems(&[TopicFull, SeqMismatch, UnsupportedMediaType]),
-        get("/v1/topics/{topic}/messages", messages::list).summary("Read or watch messages.")
+        get("/v1/topics/{topic}/messages", messages::list).with_values().summary("Read or watch messages.")
             .description("A position is a `seq` for a topic, and a revision for a pattern. Revisions order the messages of all topics.")
             .params(&[SUBJECT]).with_consistency().params(READ_FROM).params(&[WAIT]).formats(&["json"])
             .responses::<TopicMessages>(200).response_with(304, ResponseContent::None).streams::<TopicFrame>("watch=true").problems(&[TooManyWaiters]),
-        get("/v1/topics/{topic}/messages/{seq}", messages::show).summary("Get one message.")
+        get("/v1/topics/{topic}/messages/{seq}", messages::show).with_values().summary("Get one message.")
             .params(&[TOPIC, SEQ]).with_consistency().formats(&["json", "raw"])
             .responses::<TopicMessage>(200).response_with(200, ResponseContent::Value).problems(&[MessageNotFound]),
     ]
@@ -130,21 +132,25 @@ fn subscription_rows() -> Vec<Endpoint> {
             .responses::<Subscription>(200).responses::<Subscription>(201).problems(&[SubscriptionNotFound]),
         delete("/v1/topics/{topic}/subscriptions/{name}", subscriptions::unsubscribe).summary("Delete a subscription.")
             .params(&[SUBJECT, SUBSCRIPTION]).mutating().responses::<Deleted>(200).problems(&[SubscriptionNotFound]),
-        post("/v1/topics/{topic}/subscriptions/{name}/receive", receive::receive).acquiring().summary("Receive messages to acknowledge by receipt.")
+        post("/v1/topics/{topic}/subscriptions/{name}/receive", receive::receive).with_values().acquiring().summary("Receive messages to acknowledge by receipt.")
             .description("With a session, unsettled messages are redelivered as soon as the session ends. `format=raw` returns \
                 one raw message with its receipt in `Coracle-Receipt`, or 204 if there is none.")
             .params(&[SUBJECT, SUBSCRIPTION]).params(RECEIVE).with_lifetime().mutating().formats(&["json", "raw"])
-            .responses::<TopicReceived>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")
+            .raw_headers(&["Coracle-Receipt", "Coracle-Topic", "Coracle-Seq", "Coracle-Deliveries", "Coracle-Valid-For", "Coracle-Session"])
+            .responses::<TopicReceivedV2>(200).response_with(200, ResponseContent::Value).response_with(204, ResponseContent::None).streams::<HoldFrame>("hold=true")
             .problems(&[SubscriptionNotFound, SubscriptionBusy, SessionRequired, SessionExpired, TooManyInFlight, TooManyWaiters]),
         post("/v1/topics/{topic}/subscriptions/{name}/ack", subscriptions::ack).summary("Acknowledge deliveries.")
             .params(&[SUBJECT, SUBSCRIPTION, RECEIPT]).example_query(RECEIPT_QUERY_EXAMPLE).json::<Receipts>().mutating()
-            .responses::<SettledMany>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
+            .responses::<SettledManyV2>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
         post("/v1/topics/{topic}/subscriptions/{name}/nack", subscriptions::nack).summary("Requeue deliveries.")
             .params(&[SUBJECT, SUBSCRIPTION, RECEIPT]).params(NACK).example_query(RECEIPT_QUERY_EXAMPLE).json::<Receipts>().mutating()
-            .responses::<SettledMany>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
+            .responses::<SettledManyV2>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
         post("/v1/topics/{topic}/subscriptions/{name}/renew", subscriptions::renew).summary("Extend the visibility timeout of deliveries.")
             .params(&[SUBJECT, SUBSCRIPTION, RECEIPT, VISIBILITY]).example_query(RECEIPT_QUERY_EXAMPLE).json::<Receipts>().mutating()
-            .responses::<SettledMany>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
+            .responses::<SettledManyV2>(200).problems(&[ReceiptStale, SubscriptionNotFound]),
+        get("/v1/topics/{topic}/subscriptions/{name}/receipts", subscriptions::session_receipts).summary("Get the receipts of the deliveries that are attached to a session.")
+            .description("Use this to recover deliveries whose response was lost: `nack` the receipts that the session's owner does not know.")
+            .params(&[SUBJECT, SUBSCRIPTION, RECEIVER]).with_consistency().responses::<Receipts>(200).problems(&[SessionExpired, SubscriptionNotFound]),
         post("/v1/topics/{topic}/subscriptions/{name}/seek", subscriptions::seek).summary("Move a subscription to another position and discard its outstanding deliveries.")
             .params(&[SUBJECT, SUBSCRIPTION, TO]).mutating().responses::<Subscription>(200).problems(&[SubscriptionNotFound, TooLarge]),
     ]

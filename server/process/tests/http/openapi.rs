@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::support::client::{Client, RawResponse};
 use crate::support::server::start;
 
-static DOCUMENT: LazyLock<Value> = LazyLock::new(resolved);
+pub static DOCUMENT: LazyLock<Value> = LazyLock::new(resolved);
 
 /// Error codes of features that do not exist yet. Remove a code from this list once an operation returns it.
 const LATER: &[Code] = &[Code::NotAcceptable, Code::IdempotencyInFlight];
@@ -25,7 +25,28 @@ pub fn committed() -> Value {
     serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
 }
 
-/// The document with the references of parameters and responses resolved.
+/// Removes the document's allowances for newer servers. This server may send only the listed codes, values and frames.
+fn close(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            if let Some(known) = members.remove("x-extensible-enum") {
+                members.insert("enum".to_owned(), known);
+            }
+            if let (Some(codes), Some(problem)) = (members.get("x-problem-codes"), members.get("schema")) {
+                let schema = json!({ "allOf": [problem, { "properties": { "code": { "enum": codes } } }] });
+                members.insert("schema".to_owned(), schema);
+            }
+            members.values_mut().for_each(close);
+        }
+        Value::Array(items) => {
+            items.retain(|item| item["$ref"] != "#/components/schemas/UnknownFrame");
+            items.iter_mut().for_each(close);
+        }
+        _ => {}
+    }
+}
+
+/// The closed document, with the references of parameters and responses resolved.
 fn resolved() -> Value {
     fn resolve(value: &mut Value, components: &Value) {
         let to = value["$ref"].as_str().and_then(|to| to.strip_prefix("#/components/")).map(str::to_owned);
@@ -35,6 +56,7 @@ fn resolved() -> Value {
         }
     }
     let mut document: Value = serde_json::from_str(coracle_server::openapi()).unwrap();
+    close(&mut document);
     let components = document["components"].clone();
     for operation in document["paths"]
         .as_object_mut()
@@ -123,13 +145,19 @@ fn is_complete() {
 }
 
 #[test]
+fn schema_names_are_not_numbered() {
+    let names = DOCUMENT["components"]["schemas"].as_object().unwrap().keys();
+    let numbered: Vec<_> = names.filter(|name| name.contains(|c: char| c.is_ascii_digit())).collect();
+    assert!(numbered.is_empty(), "name these types with `schemars(rename)`: {numbered:?}");
+}
+
+#[test]
 fn lists_every_problem_code() {
     let mut answered: BTreeSet<&str> =
         DOCUMENT["x-problem-codes"].as_array().unwrap().iter().filter_map(Value::as_str).collect();
     for (_, _, operation) in operations() {
         for response in operation["responses"].as_object().unwrap().values() {
-            let schema = &response["content"]["application/problem+json"]["schema"];
-            let codes = schema["allOf"][1]["properties"]["code"]["enum"].as_array();
+            let codes = response["content"]["application/problem+json"]["x-problem-codes"].as_array();
             answered.extend(codes.into_iter().flatten().filter_map(Value::as_str));
         }
     }
@@ -399,5 +427,12 @@ pub fn check(method: &str, target: &str, answer: &RawResponse) {
 /// Checks that a line of a stream is a frame that the document describes.
 pub fn check_frame(method: &str, target: &str, frame: &str) {
     let (path, _) = operation(method, target).expect("streams are documented");
-    check_body(method, path, 200, "application/x-ndjson", &serde_json::from_str(frame).unwrap());
+    let frame: Value = serde_json::from_str(frame).unwrap();
+    check_body(method, path, 200, "application/x-ndjson", &frame);
+    let ops = &DOCUMENT["components"]["schemas"]["Event"]["properties"]["op"]["x-ops"];
+    for event in frame["events"].as_array().into_iter().flatten() {
+        let Some(family) = event["family"].as_str() else { continue };
+        let is_listed = ops[family].as_array().is_some_and(|ops| ops.contains(&event["op"]));
+        assert!(is_listed, "routes/openapi/events.rs does not list the operation of {event}");
+    }
 }

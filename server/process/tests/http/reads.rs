@@ -1,5 +1,6 @@
-//! Tests of lists and change streams.
+//! Tests of lists, change streams and the encoding of values.
 
 mod change_streams;
 mod lists;
 mod streams;
+mod value_encoding;

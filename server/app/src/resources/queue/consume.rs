@@ -118,11 +118,7 @@ impl HoldTarget for QueueConsumer {
         }
         self.report_status(holding);
         if let Some(delivered) = got.filter(|delivered| !delivered.messages.is_empty()) {
-            holding.send(HoldStreamFrame::Resource(QueueReceived::with_batches(
-                &self.app,
-                &self.queue,
-                delivered,
-            )));
+            holding.send(HoldStreamFrame::Resource(QueueReceived::new(&self.app, &self.queue, delivered)));
         }
         Ok(())
     }

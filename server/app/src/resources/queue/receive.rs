@@ -35,6 +35,8 @@ pub struct QueueReceived {
     pub delivered: Delivered,
     /// The remaining TTL of the session that the deliveries are attached to, if any.
     pub valid_for: Option<Span>,
+    /// For each message, the time until its visibility timeout ends, if it has one.
+    pub visibility_left: Vec<Option<Span>>,
     /// A lower bound on the time between the request's arrival and the start of the visibility timeout.
     pub waited: Duration,
     /// For each message that represents a whole generation, the first items of that generation.
@@ -94,8 +96,8 @@ fn batch_of(message: &Delivery) -> Option<u64> {
 }
 
 impl QueueReceived {
-    /// Adds the items of batch messages from this node's state.
-    pub(super) fn with_batches(app: &App, queue: &str, delivered: Delivered) -> Self {
+    /// Completes a delivery with the time left for each message, and with the items of batch messages.
+    pub(super) fn new(app: &App, queue: &str, delivered: Delivered) -> Self {
         let first = |number| {
             let found = app.node.read(|store| {
                 let slot = queue::slot_of(store.view(), queue, number)?;
@@ -104,7 +106,12 @@ impl QueueReceived {
             (number, generation::decode_items(&found.unwrap_or_default()).0)
         };
         let batches = delivered.messages.iter().filter_map(batch_of).map(first).collect();
-        Self { delivered, batches, ..Self::default() }
+        let left = |message: &Delivery| {
+            let until = message.until?;
+            Some(app.visibility_left(until, message.since.map(|since| until.since(since))))
+        };
+        let visibility_left = delivered.messages.iter().map(left).collect();
+        Self { delivered, visibility_left, batches, ..Self::default() }
     }
 }
 

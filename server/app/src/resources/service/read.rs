@@ -113,18 +113,18 @@ pub async fn all(app: &App, prefix: &str, filter: &Filter) -> (Vec<(String, Matc
     }
 }
 
-/// A lister for the instances of a service that match a filter, or only for the instance `id`. `say` converts each one.
+/// A lister for the instances of a service that `shows` accepts, or only for the instance `id`. `render` converts each.
 pub fn instances<B>(
     name: String,
     id: Option<String>,
-    filter: Filter,
+    shows: impl Fn(&service::Instance) -> bool + Send + Sync,
     render: fn(&str, &service::Instance) -> B,
 ) -> ObjectLister<impl ListNames, impl ReadObject<B>> {
     let of = name.clone();
     let ids = move |view: View<'_>, after: Option<&str>, limit| service::ids(view, &of, after, limit);
     let show = move |view: View<'_>, id: &str| {
         let instance = service::instance(view, &name, id)?;
-        filter.admits(&instance).then(|| render(id, &instance))
+        shows(&instance).then(|| render(id, &instance))
     };
     ObjectLister { names: one_or(id, ids), read: show, scanned_recipe: None }
 }

@@ -28,6 +28,13 @@ use crate::wait::local_queue::FrontGuard;
 use crate::wait::wakeup::WaiterWatches;
 use crate::{AdmissionSlot, ApiError, App, Caller};
 
+/// Deliveries, or a gap of messages that were removed before delivery.
+pub struct SubscriptionDelivered {
+    pub received: Received,
+    /// For each delivery, the time until its visibility timeout ends, if it has one.
+    pub visibility_left: Vec<Option<Span>>,
+}
+
 /// The [`HoldTarget`] for a subscription consumer.
 pub struct SubscriptionConsumer {
     receiving: SubscriptionReceiver,
@@ -137,7 +144,7 @@ impl SubscriptionConsumer {
     }
 
     /// Reports that the stream has become a consumer, unless it already has.
-    fn report_granted(&self, holding: &mut HoldState<Received>) {
+    fn report_granted(&self, holding: &mut HoldState<SubscriptionDelivered>) {
         if !holding.is_granted() {
             let token = self.consumer().map_or(self.revision, |(_, since, _)| since);
             holding.acquired(token, None);
@@ -151,7 +158,7 @@ impl SubscriptionConsumer {
 
     /// Reports that another session is the consumer. There is no wait queue: the first to receive after that session
     /// has gone becomes the next consumer.
-    fn report_waiting(&mut self, holding: &mut HoldState<Received>) {
+    fn report_waiting(&mut self, holding: &mut HoldState<SubscriptionDelivered>) {
         let consumer = self.consumer().filter(|(consumer, ..)| *consumer != self.session);
         if consumer.is_none() && holding.is_granted() {
             return;
@@ -178,10 +185,9 @@ impl SubscriptionConsumer {
 }
 
 impl HoldTarget for SubscriptionConsumer {
-    /// Deliveries, or a gap of messages that were removed before delivery.
-    type Update = Received;
+    type Update = SubscriptionDelivered;
 
-    async fn update(&mut self, holding: &mut HoldState<Received>) -> Result<(), ApiError> {
+    async fn update(&mut self, holding: &mut HoldState<SubscriptionDelivered>) -> Result<(), ApiError> {
         if let Some(reason) = session_end_reason(&holding.app, self.session).filter(|_| self.begun) {
             holding.lost(reason, None);
             return Ok(());
@@ -195,7 +201,11 @@ impl HoldTarget for SubscriptionConsumer {
             self.report_granted(holding);
             let is_delivered = !got.deliveries.is_empty();
             if is_delivered || got.gap.is_some() {
-                holding.send(HoldStreamFrame::Resource(got));
+                let visibility_left = self.receiving.visibility_left(&got);
+                holding.send(HoldStreamFrame::Resource(SubscriptionDelivered {
+                    received: got,
+                    visibility_left,
+                }));
             }
             if is_delivered {
                 // Let the next local receiver go.

@@ -34,6 +34,8 @@ const SKIP_LIMIT: usize = 1_024;
 #[derive(Debug)]
 pub struct SubscriptionReceived {
     pub received: Received,
+    /// For each delivery, the time until its visibility timeout ends, if it has one.
+    pub visibility_left: Vec<Option<Span>>,
     /// Which of the receipts that the request acknowledged were current.
     pub acks: Vec<bool>,
     /// The session that holds the deliveries or the exclusive consumer's role, and its remaining TTL.
@@ -162,6 +164,10 @@ impl SubscriptionReceiver {
             let Receive { from, ack, .. } = &self.receive;
             self.app.node.read(|store| {
                 got.deliveries.retain(|it| *ack || topic::is_current(store.view(), from, it.receipt));
+                // The delivery may have been renewed since the first request.
+                for delivery in &mut got.deliveries {
+                    delivery.until = topic::visibility_end(store.view(), from, delivery.receipt);
+                }
             });
         }
         // Receipts are acknowledged once, in the first entry that is not rejected.
@@ -173,6 +179,17 @@ impl SubscriptionReceiver {
             self.adopt_session(session, done.revision, done.replayed).await?;
         }
         Ok(ReceiveAttempt::Received(done.revision, got))
+    }
+
+    /// Returns, for each delivery, the time until its visibility timeout ends.
+    pub fn visibility_left(&self, received: &Received) -> Vec<Option<Span>> {
+        let Receive { from, visibility, .. } = &self.receive;
+        let longest = visibility.or_else(|| {
+            received.deliveries.first()?.until?;
+            self.app.node.read(|store| Some(topic::subscription(store.view(), from)?.settings.visibility))
+        });
+        let left = |until| self.app.visibility_left(until, longest);
+        received.deliveries.iter().map(|delivery| delivery.until.map(left)).collect()
     }
 
     /// Records that the client has the last entry's deliveries, so they are not undone.
@@ -295,7 +312,14 @@ impl SubscriptionReceiver {
             (Some(session), _) => Some((session, self.app.remaining_ttl(session).await)),
         };
         self.confirm_delivery();
-        let outcome = SubscriptionReceived { received, acks: self.settled, session, waited: self.waited };
+        let visibility_left = self.visibility_left(&received);
+        let outcome = SubscriptionReceived {
+            received,
+            visibility_left,
+            acks: self.settled,
+            session,
+            waited: self.waited,
+        };
         Ok(AppReply { revision, replayed: self.replayed, outcome })
     }
 }

@@ -1,5 +1,6 @@
 //! Creates, reads, seeks and deletes durable subscriptions, and settles their deliveries.
 
+use coracle_api::Span;
 use coracle_recipes::topic::{
     self, Lag, LagCounter, Operation, Outcome, Receipt, Settings, Settle, Start, Subscription,
     SubscriptionName,
@@ -8,6 +9,7 @@ use coracle_store::{HistoryError, Millis, Revision, SessionId, Store, View};
 
 use super::messages::TopicStart;
 use crate::request::objects::{ListNames, ObjectLister, ReadObject};
+use crate::request::visibility::Visibility;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
@@ -43,6 +45,8 @@ pub struct SubscriptionSettled {
     pub settled: Vec<bool>,
     /// The new visibility timeout of renewed deliveries.
     pub visibility: Option<Millis>,
+    /// For each receipt of a renewal, the time until its visibility timeout ends. Otherwise empty.
+    pub visibility_left: Vec<Option<Span>>,
 }
 
 impl ListedSubscription {
@@ -163,10 +167,37 @@ pub async fn settle(
     receipts: Vec<Receipt>,
     how: Settle,
 ) -> Result<AppReply<SubscriptionSettled>, ApiError> {
-    app.run_recipe(caller, Operation::Settle(name, receipts, how)).await?.and_then(|outcome| match outcome {
-        Outcome::Settled(settled, visibility) => Ok(SubscriptionSettled { settled, visibility }),
-        other => Err(ApiError::unexpected_outcome(&other)),
-    })
+    let received = caller.received;
+    let renewed = matches!(how, Settle::Renew(_)).then(|| (name.clone(), receipts.clone()));
+    let done = app.run_recipe(caller, Operation::Settle(name, receipts, how)).await?;
+    let AppReply { revision, replayed, outcome: Outcome::Settled(settled, visibility) } = done else {
+        return Err(ApiError::unexpected_outcome(&done.outcome));
+    };
+    let mut visibility_left = Vec::new();
+    if let Some((name, receipts)) = renewed {
+        // A renewed delivery of a subscription always has a timeout.
+        let read = |view: View<'_>, index: usize| match topic::visibility_end(view, &name, receipts[index]) {
+            None => Visibility::Ended,
+            until => Visibility::Until(until),
+        };
+        let current = AppReply { revision, replayed, outcome: &*settled };
+        visibility_left = app.renewed_visibility(current, visibility, received, read).await?;
+    }
+    Ok(AppReply { revision, replayed, outcome: SubscriptionSettled { settled, visibility, visibility_left } })
+}
+
+/// Returns the receipts of the deliveries that are attached to a session, from this node's state.
+///
+/// # Errors
+/// The session has ended, or there is no such subscription.
+pub fn receipts(
+    app: &App,
+    name: &SubscriptionName,
+    session: SessionId,
+) -> Result<(Vec<Receipt>, Revision), ApiError> {
+    let read = |view: View<'_>| topic::subscription(view, name).map(|_| topic::receipts(view, name, session));
+    let (receipts, revision) = app.read_in_session(session, read)?;
+    Ok((receipts.ok_or_else(|| not_found(name).at_revision(revision))?, revision))
 }
 
 /// Resolves the start position. Positions that depend on retained messages are looked up here, so that the entry costs

@@ -7,6 +7,7 @@ use coracle_store::{
     View, session,
 };
 
+use super::protection::{ProtectionStep, ServiceProtection};
 use super::{SourceStep, WatchFrame, WatchSource, WatchStage, WatchStream};
 use crate::request::objects::{ObjectLister, aside};
 use crate::request::read::{Freshness, MAX_REVISIONS_AHEAD};
@@ -84,6 +85,7 @@ pub struct KeySource {
     /// The row of a watched lease, as last sent to the client. Changes to it are not in the history, so the stream
     /// sends a new snapshot instead.
     lease: Option<Arc<Record>>,
+    service: Option<Arc<ServiceProtection>>,
 }
 
 #[derive(Debug, Clone)]
@@ -95,6 +97,8 @@ enum KeyCursor {
     /// Every change up to this revision was sent or is irrelevant to this stream.
     Changes(Revision),
 }
+
+type KeyStep = SourceStep<SnapshotItems, Vec<Arc<Change>>>;
 
 /// A saved position of a stream. Rewinding to it produces the same frames again.
 #[derive(Debug, Clone)]
@@ -133,6 +137,17 @@ impl WatchStream<KeySource> {
     #[must_use]
     pub fn selection(&self) -> &Selection {
         &self.source.scope.selection
+    }
+
+    /// Keeps `service` at the revision of the latest frame. Call this before reading the first frame.
+    pub fn track_service(&mut self, service: Arc<ServiceProtection>) {
+        self.source.service = Some(service);
+    }
+
+    /// The service that [`Self::track_service`] has set.
+    #[must_use]
+    pub fn service(&self) -> Option<&ServiceProtection> {
+        self.source.service.as_deref()
     }
 
     /// The current position, or `None` if rewinding to it would not produce the same frames.
@@ -180,7 +195,58 @@ impl KeySource {
             WatchSnapshotKind::Objects(_) if shows => KeyCursor::Objects(now, None),
             _ => KeyCursor::Changes(after),
         };
-        Ok(Self { scope, gap, at, lease })
+        Ok(Self { scope, gap, at, lease, service: None })
+    }
+
+    /// Reads the next changes after a revision.
+    fn next_changes(&mut self, app: &App, after: Revision) -> KeyStep {
+        let selection = &self.scope.selection;
+        let (scan, lease) =
+            app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
+        let Ok(scan) = scan else { return SourceStep::Lost(after.0) };
+        self.at = KeyCursor::Changes(scan.upto);
+        match scan {
+            HistoryScan { changes, .. } if !changes.is_empty() => {
+                SourceStep::Frame(WatchFrame::Changes(changes))
+            }
+            HistoryScan { end: Some(newest), .. } if lease != self.lease => {
+                (self.at, self.lease) = (KeyCursor::Objects(newest, None), lease);
+                SourceStep::More
+            }
+            HistoryScan { end: Some(newest), .. } => SourceStep::End(newest),
+            HistoryScan { .. } => SourceStep::More,
+        }
+    }
+
+    /// Like [`Self::next_changes`], for the instances of a service.
+    async fn next_service_changes(
+        &mut self,
+        app: &App,
+        after: Revision,
+        service: &ServiceProtection,
+    ) -> Result<KeyStep, HistoryError> {
+        let newest = app.node.read(Store::revision);
+        if after > newest {
+            return Ok(SourceStep::End(newest));
+        }
+        service.load(app, after).await?;
+        let HistoryScan { mut changes, upto, end } =
+            app.node.read(|store| changes(store, &self.scope.selection, after))?;
+        let Some(first) = changes.first().map(|change| change.revision) else {
+            self.skip_to(upto);
+            return Ok(end.map_or(SourceStep::More, SourceStep::End));
+        };
+        Ok(match service.advance(app, &changes).await? {
+            ProtectionStep::Snapshot => {
+                self.at = KeyCursor::Objects(first, None);
+                SourceStep::More
+            }
+            ProtectionStep::Send(count) => {
+                changes.truncate(count);
+                self.at = KeyCursor::Changes(changes.last().map_or(first, |change| change.revision));
+                SourceStep::Frame(WatchFrame::Changes(changes))
+            }
+        })
     }
 
     /// Reads the next part of the snapshot, and returns the cursor for the part after it.
@@ -188,6 +254,9 @@ impl KeySource {
         &mut self,
         app: &App,
     ) -> Result<(Revision, SnapshotItems, Option<KeyCursor>), HistoryError> {
+        if let (Some(service), KeyCursor::Objects(revision, _)) = (&self.service, &self.at) {
+            service.load(app, *revision).await?;
+        }
         Ok(match (&mut self.at, &self.scope.snapshot) {
             (KeyCursor::Records(revision, behind), _) => {
                 let (at, selection) = (*revision, &self.scope.selection);
@@ -212,27 +281,14 @@ impl WatchSource for KeySource {
     type Items = SnapshotItems;
     type Changes = Vec<Arc<Change>>;
 
-    async fn read_next(&mut self, app: &App, _: bool) -> SourceStep<SnapshotItems, Vec<Arc<Change>>> {
+    async fn read_next(&mut self, app: &App, _: bool) -> KeyStep {
         if let Some((from, to)) = self.gap.take() {
             return SourceStep::Frame(WatchFrame::Gap { from: from.0, to: to.0 });
         }
         if let KeyCursor::Changes(after) = self.at {
-            let selection = &self.scope.selection;
-            let (scan, lease) =
-                app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
-            let Ok(scan) = scan else { return SourceStep::Lost(after.0) };
-            self.at = KeyCursor::Changes(scan.upto);
-            return match scan {
-                HistoryScan { changes, .. } if !changes.is_empty() => {
-                    SourceStep::Frame(WatchFrame::Changes(changes))
-                }
-                HistoryScan { end: Some(newest), .. } if lease != self.lease => {
-                    (self.at, self.lease) = (KeyCursor::Objects(newest, None), lease);
-                    SourceStep::More
-                }
-                HistoryScan { end: Some(newest), .. } => SourceStep::End(newest),
-                HistoryScan { .. } => SourceStep::More,
-            };
+            let Some(service) = self.service.clone() else { return self.next_changes(app, after) };
+            let step = Box::pin(self.next_service_changes(app, after, &service)).await;
+            return step.unwrap_or(SourceStep::Lost(after.0));
         }
         // Boxed, so that this one-time step does not make every stream's future larger.
         match Box::pin(self.next_snapshot_part(app)).await {
@@ -248,6 +304,9 @@ impl WatchSource for KeySource {
 
     fn skip_to(&mut self, revision: Revision) {
         if let KeyCursor::Changes(at) = &mut self.at {
+            if let Some(service) = &self.service {
+                service.skip(*at, revision.max(*at));
+            }
             *at = revision.max(*at);
         }
     }

@@ -19,58 +19,53 @@ use crate::response::json;
 use crate::response::wire as ids;
 
 /// Builds the body of a receive response. `acks` are the receipts that the request acknowledged.
-pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::Received {
+pub fn received(done: &AppReply<QueueReceived>, is_once: bool, acks: &[Receipt]) -> wire::ReceivedV2 {
     let QueueReceived { delivered, valid_for, .. } = &done.outcome;
-    let mut items = deliveries(&done.outcome);
+    let mut body = wire::ReceivedV2::default();
+    body.items = deliveries(&done.outcome);
     if is_once {
         // There is nothing to acknowledge.
-        for item in &mut items {
-            item.receipt = None;
+        for item in &mut body.items {
+            item.message.receipt = None;
         }
     }
-    let settled = acks.iter().zip(&delivered.acked);
-    wire::Received {
-        items,
-        acks: settled.map(|(receipt, ok)| one_settled(receipt, *ok)).collect(),
-        session: delivered.session.map(ids::session),
-        valid_for: *valid_for,
-        revision: done.revision.0,
-        ..wire::Received::default()
-    }
+    body.acks = ids::settled(acks.iter().map(receipt::encode), &delivered.acked, &[]);
+    (body.session, body.valid_for) = (delivered.session.map(ids::session), *valid_for);
+    body.revision = done.revision.0;
+    body
 }
 
 /// Converts the delivered messages, including the items of each batch.
-pub fn deliveries(received: &QueueReceived) -> Vec<wire::Message> {
-    let QueueReceived { delivered, batches, .. } = received;
-    let mut items: Vec<_> = delivered.messages.iter().map(|it| delivery(it, delivered.session)).collect();
-    for message in items.iter_mut().filter(|message| message.role == Some(wire::MessageRole::Batch)) {
-        let batch = message.generation.and_then(|number| batches.get(&number));
-        message.items = Some(batch.into_iter().flatten().map(item).collect());
-    }
-    items
+pub fn deliveries(received: &QueueReceived) -> Vec<wire::MessageV2> {
+    let QueueReceived { delivered, visibility_left, batches, .. } = received;
+    let convert = |(it, valid_for): (&Delivery, &Option<Span>)| {
+        let mut message = delivery(it, delivered.session);
+        if message.role == Some(wire::MessageRole::Batch) {
+            let batch = message.generation.and_then(|number| batches.get(&number));
+            message.items = Some(batch.into_iter().flatten().map(item).collect());
+        }
+        let mut message = wire::MessageV2::from(message);
+        message.valid_for = *valid_for;
+        message
+    };
+    delivered.messages.iter().zip(visibility_left).map(convert).collect()
 }
 
 /// Builds the body for a broadcast generation. It has no items if none was found.
-pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::Received {
-    let mut body = wire::Received { revision: revision.0, ..wire::Received::default() };
+pub fn generation(found: Option<&ReleasedGeneration>, revision: Revision) -> wire::ReceivedV2 {
+    let mut body = wire::ReceivedV2::default();
+    body.revision = revision.0;
     if let Some(ReleasedGeneration { number, items, more }) = found {
-        (body.generation, body.items, body.more) = (Some(*number), items.iter().map(item).collect(), *more);
+        (body.generation, body.more) = (Some(*number), *more);
+        body.items = items.iter().map(|it| item(it).into()).collect();
     }
     body
 }
 
-pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::SettledMany {
-    let QueueSettled { current, visibility } = &done.outcome;
-    let items = receipts.receipts.iter().zip(current);
-    api::SettledMany {
-        items: items.map(|(receipt, ok)| one_settled(receipt, *ok)).collect(),
-        visibility: visibility.map(span),
-        revision: done.revision.0,
-    }
-}
-
-fn one_settled(receipt: &Receipt, ok: bool) -> api::Settled {
-    api::Settled { receipt: receipt::encode(receipt), ok }
+pub fn settled(receipts: &Receipts, done: &AppReply<QueueSettled>) -> api::SettledManyV2 {
+    let QueueSettled { current, visibility, visibility_left } = &done.outcome;
+    let items = ids::settled(receipts.receipts.iter().map(receipt::encode), current, visibility_left);
+    ids::settled_many(items, *visibility, done.revision)
 }
 
 pub fn deleted(done: &AppReply<u64>) -> api::Deleted {

@@ -1,6 +1,6 @@
 //! Handler for receiving from a queue: as one response, as a stream, or by reading a broadcast generation.
 
-use coracle_api::{Code, Deliveries, HoldFrame, Span};
+use coracle_api::{Code, Span};
 use coracle_app::AppReply;
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived};
@@ -17,7 +17,7 @@ use crate::request::names::NAME_SEGMENT;
 use crate::request::read::ResponseFormat;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{json, respond, wire};
+use crate::response::{json, respond};
 
 /// `POST /v1/queues/{q}/receive`
 pub async fn receive(mut call: HttpCall) -> HandlerResult {
@@ -61,8 +61,7 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
             Box::pin(app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
         let session = stream.outcome.session();
         let write_frames = move |frames: &mut FrameBuffer, received: QueueReceived| {
-            let (session, items) = (wire::session(session), Deliveries::OfQueue(body::deliveries(&received)));
-            frames.object("delivered", &HoldFrame::Delivered { session, items, gap: None });
+            holds::write_delivered(frames, session, &body::deliveries(&received), None);
         };
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames));
     }
@@ -113,7 +112,8 @@ fn acks(call: &mut HttpCall) -> HandlerResult<Vec<Receipt>> {
 /// Returns the delivered message as a raw body, or 204 if there is none.
 fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> Response {
     if let Some(message) = done.outcome.delivered.messages.first() {
-        return raw_message(done.revision, message, is_once);
+        let valid_for = done.outcome.visibility_left.first().copied().flatten();
+        return raw_message(done.revision, message, valid_for, is_once);
     }
     let mut response = Response::default();
     *response.status_mut() = StatusCode::NO_CONTENT;
@@ -121,7 +121,7 @@ fn raw(done: &AppReply<QueueReceived>, is_once: bool) -> Response {
     response
 }
 
-fn raw_message(revision: Revision, message: &Delivery, is_once: bool) -> Response {
+fn raw_message(revision: Revision, message: &Delivery, valid_for: Option<Span>, is_once: bool) -> Response {
     let mut response = Response::new(Body::from(message.value.as_bytes().to_vec()));
     let headers = response.headers_mut();
     let content_type = HeaderValue::from_str(json::content_type(&message.content_type));
@@ -137,6 +137,9 @@ fn raw_message(revision: Revision, message: &Delivery, is_once: bool) -> Respons
     if !is_once {
         let receipt = Receipt { id: message.id, delivery: message.delivery };
         add("coracle-receipt", &receipt::encode(&receipt));
+    }
+    if let Some(valid_for) = valid_for {
+        add(respond::VALID_FOR.as_str(), &valid_for.to_string());
     }
     add("coracle-message-id", &message.id.to_string());
     add("coracle-deliveries", &message.deliveries.to_string());

@@ -2,9 +2,9 @@
 
 use coracle_api::{self as api, Ratio};
 use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
-use coracle_recipes::describe;
+use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
-    Filter, Instance, InstanceCounts, InstanceDescription, Liveness, Settings, Status, instance_change,
+    Instance, InstanceCounts, InstanceDescription, Liveness, Status, changes_settings, instance_change,
 };
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
@@ -23,18 +23,7 @@ pub fn service(name: &str, service: ServiceOverview) -> api::Service {
         healthy: up - ejected,
         ejected,
         permanent: permanent.filter(|count| *count > 0),
-        config: settings.as_ref().map(config),
-    }
-}
-
-fn config(settings: &Settings) -> api::ServiceConfig {
-    let span = |span| Some(wire::span(span));
-    api::ServiceConfig {
-        protect: Ratio::from_thousandths(settings.protect),
-        deregister_after: span(settings.deregister_after),
-        slow_start: span(settings.slow_start),
-        eject_errors: Some(settings.eject_errors),
-        eject_for: span(settings.eject_for),
+        config: settings.as_ref().map(wire::service_config),
     }
 }
 
@@ -55,7 +44,7 @@ struct ServiceInstances<I> {
 pub fn instances(name: String, found: &MatchingInstances, revision: Revision) -> impl Serialize {
     ServiceInstances {
         name,
-        config: found.settings.as_ref().map(config),
+        config: found.settings.as_ref().map(wire::service_config),
         healthy: found.healthy as u64,
         degraded: found.degraded,
         items: json::LazyList(|| found.items().map(|(id, it)| instance(&id, &it))),
@@ -122,27 +111,42 @@ pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> a
     }
 }
 
-/// Appends an event for a client that watches through `filter`. Returns false if the event does not concern that
-/// client.
-pub fn event(out: &mut Vec<u8>, event: &Event, filter: &Filter) -> bool {
-    let Some((id, was, is)) = instance_change(event) else {
-        // Report changes of the settings. Liveness and counts are reported by the events of the instances.
-        return describe(event).is_some_and(|it| it.item.is_none()) && frame::any_event(out, event);
-    };
-    let seen = |instance: &Option<Instance>| instance.as_ref().is_some_and(|it| filter.admits(it));
-    let is = is.filter(|it| filter.admits(it));
-    if (!seen(&was) && is.is_none()) || !frame::any_event(out, event) {
+/// Appends an event for a client that watches a whole service. Returns false if the event does not concern that client.
+pub fn service_event(out: &mut Vec<u8>, event: &Event, service: &ServiceProtection) -> bool {
+    if !changes_settings(event) {
+        return instance_event(out, event, |it| service.shows(it));
+    }
+    if !frame::any_event(out, event) {
+        return false;
+    }
+    if let Some(settings) = service.settings() {
+        add_value(out, &wire::service_config(&settings));
+    }
+    true
+}
+
+/// Appends the event of an instance, if `shows` accepts the instance before or after it. Liveness and counts have no
+/// events of their own.
+pub fn instance_event(out: &mut Vec<u8>, event: &Event, shows: impl Fn(&Instance) -> bool) -> bool {
+    let Some((id, was, is)) = instance_change(event) else { return false };
+    let is = is.filter(&shows);
+    if (!was.as_ref().is_some_and(shows) && is.is_none()) || !frame::any_event(out, event) {
         return false;
     }
     if let Some(is) = is {
-        out.pop();
-        json::field(out, "value");
-        json::to_json(out, &instance(&id, &is));
-        json::field(out, "content_type");
-        json::string(out, "application/json");
-        out.push(b'}');
+        add_value(out, &instance(&id, &is));
     }
     true
+}
+
+/// Adds `value` to the event at the end of `out`. It is not a stored value, so `Coracle-Values` does not apply to it.
+fn add_value(out: &mut Vec<u8>, value: &impl Serialize) {
+    out.pop();
+    json::field(out, "value");
+    json::to_json(out, value);
+    json::field(out, "content_type");
+    json::string(out, "application/json");
+    out.push(b'}');
 }
 
 fn status_word(status: Status) -> api::Status {

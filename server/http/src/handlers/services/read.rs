@@ -6,6 +6,7 @@ use coracle_app::App;
 use coracle_app::request::objects::ObjectAtRevision;
 use coracle_app::request::read::Freshness;
 use coracle_app::resources::service::{self as app, SERVICES, ServiceOverview};
+use coracle_app::stream::watch::ServiceProtection;
 use coracle_app::wait::deferred::Deferred;
 use coracle_raft::runtime::run_blocking;
 use coracle_recipes::service::{Filter, MAX_INSTANCES};
@@ -54,7 +55,7 @@ pub async fn show(mut call: HttpCall) -> HandlerResult {
     let filter = filter(&mut call, true)?;
     let selection = SERVICES.selection(&name)?;
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, scope(selection, name, None, filter)).await;
+        return watch::open(call, watch_params, service_scope(selection, name, filter)).await;
     }
     let params =
         ServiceReadParams { name, filter, for_prometheus: call.query.take_if_equal("format", b"prometheus") };
@@ -111,13 +112,13 @@ pub async fn instances(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
     let selection = SERVICES.selection(&name)?;
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, scope(selection, name, None, Filter::default())).await;
+        return watch::open(call, watch_params, service_scope(selection, name, Filter::default())).await;
     }
     let pagination = Pagination::parse(&mut call, &[b"services", name.as_bytes(), b"instances"])?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
         return Ok(unchanged);
     }
-    let instances = app::instances(name, None, Filter::default(), body::instance);
+    let instances = app::instances(name, None, |_| true, body::instance);
     Ok(pagination.page(&call, &instances).await?.into_response())
 }
 
@@ -126,7 +127,7 @@ pub async fn instance(mut call: HttpCall) -> HandlerResult {
     let (name, id) = (call.name(NAME_SEGMENT)?, call.name(ID_SEGMENT)?);
     let selection = app::instance_selection(&name, &id);
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
-        return watch::open(call, watch_params, scope(selection, name, Some(id), Filter::default())).await;
+        return watch::open(call, watch_params, instance_scope(selection, name, id)).await;
     }
     if let Some(revision) = call.prepare_read(selection).await? {
         return Ok(respond::not_modified(revision));
@@ -135,10 +136,19 @@ pub async fn instance(mut call: HttpCall) -> HandlerResult {
     Ok(respond::json(StatusCode::OK, revision, &body::instance_with_validity(&id, &snapshot)))
 }
 
-/// Builds the watch scope for the instances of a service, or for one of them. An event with a `value` gives the
-/// instance's new state. An event without one means that the instance is gone or no longer matches the filter.
-fn scope(selection: Selection, name: String, id: Option<String>, filter: Filter) -> watch::HttpWatchScope {
-    let instances = app::instances(name, id, filter.clone(), body::instance);
-    let write_event = move |out: &mut Vec<u8>, event: &Event| body::event(out, event, &filter);
-    watch::HttpWatchScope::objects(selection, instances, Box::new(write_event))
+/// Builds the watch scope for the instances of a service. An event with a `value` gives the instance's new state. An
+/// event without one means that the instance is gone or no longer matches the filter.
+fn service_scope(selection: Selection, name: String, filter: Filter) -> watch::HttpWatchScope {
+    let protection = ServiceProtection::new(name.clone(), filter);
+    let (for_snapshots, for_events) = (protection.clone(), protection.clone());
+    let instances = app::instances(name, None, move |it| for_snapshots.shows(it), body::instance);
+    let write_event = move |out: &mut Vec<u8>, event: &Event| body::service_event(out, event, &for_events);
+    watch::HttpWatchScope::objects(selection, instances, Box::new(write_event)).with_service(protection)
+}
+
+/// Builds the watch scope for one instance.
+fn instance_scope(selection: Selection, name: String, id: String) -> watch::HttpWatchScope {
+    let instance = app::instances(name, Some(id), |_| true, body::instance);
+    let write_event = |out: &mut Vec<u8>, event: &Event| body::instance_event(out, event, |_| true);
+    watch::HttpWatchScope::objects(selection, instance, Box::new(write_event))
 }

@@ -10,13 +10,14 @@ use coracle_app::auth::{AuthContext, UsageKind};
 use coracle_app::claim::WaitPosition;
 use coracle_app::stream::hold::{HoldOptions, HoldStream, HoldStreamFrame, HoldTarget};
 use coracle_store::{Revision, SessionId};
+use serde::Serialize;
 
 use crate::message::Response;
 use crate::request::call::HttpCall;
 use crate::request::read::ResponseFormat;
 use crate::response::frame::{self, FrameBuffer};
 use crate::response::problem::{HandlerResult, HttpError, bad_query};
-use crate::response::wire;
+use crate::response::{json, wire};
 use crate::socket::{ClientPresence, ClientSocket};
 
 /// A hold stream that starts once its claim is made. Its stream slot and format are fixed before anything is proposed.
@@ -91,6 +92,23 @@ pub fn response<H: HoldTarget>(
         },
     );
     frame::response(sse, revision, frames)
+}
+
+/// Writes a [`HoldFrame::Delivered`] whose items have the fields that the frozen type lacks.
+pub fn write_delivered(
+    frames: &mut FrameBuffer,
+    session: SessionId,
+    items: &[impl Serialize],
+    gap: Option<api::Gap>,
+) {
+    let body = frames.begin("delivered", None);
+    json::session_field(body, Some(session));
+    json::list_field(body, "items", items.iter());
+    if let Some(gap) = gap {
+        json::field(body, "gap");
+        json::to_json(body, &gap);
+    }
+    frames.end();
 }
 
 fn write_frame<T>(

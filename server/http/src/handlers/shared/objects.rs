@@ -12,7 +12,7 @@ use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::respond;
+use crate::response::{respond, values};
 
 /// Describes how to read the objects of one resource type and convert them from `T` to the JSON body `B`.
 pub struct ResourceReader<T: 'static, B> {
@@ -58,7 +58,7 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
         self.fill_in_validity(call, &mut said).await;
         let json = move || respond::json(StatusCode::OK, revision, &said[0]);
         // Serialize a large object off the async runtime.
-        Ok(if is_crowd { objects::aside(json).await } else { json() })
+        Ok(if is_crowd { objects::aside(values::bind(json)).await } else { json() })
     }
 
     /// `GET /v1/{family}`

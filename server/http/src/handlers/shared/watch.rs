@@ -2,13 +2,14 @@
 
 mod feed;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::request::objects::{self, ObjectLister};
 use coracle_app::request::read::Freshness;
-use coracle_app::stream::watch::{self, OnGap, SerializeFn, WatchStart};
+use coracle_app::stream::watch::{self, OnGap, SerializeFn, ServiceProtection, WatchStart};
 use coracle_store::{Event, Revision, Selection, View};
 use serde::Serialize;
 
@@ -16,7 +17,7 @@ use self::feed::WatchFeed;
 use crate::request::call::{HttpCall, LAST_EVENT_ID};
 use crate::request::read::ResponseFormat;
 use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{frame, json};
+use crate::response::{frame, json, values};
 
 pub const HEARTBEAT: Span = match Span::from_secs(15) {
     Some(span) => span,
@@ -100,6 +101,7 @@ impl StreamParams {
 pub struct HttpWatchScope {
     keys: watch::WatchScope,
     write_event: EventWriter,
+    service: Option<Arc<ServiceProtection>>,
 }
 
 /// Appends an event as JSON if it is within the scope, and returns whether it did.
@@ -128,11 +130,11 @@ impl HttpWatchScope {
     ) -> Self {
         let ObjectLister { names, read: show, scanned_recipe: whole } = family;
         let write = |shown: T| -> SerializeFn {
-            Box::new(move || {
+            Box::new(values::bind(move || {
                 let mut out = Packer::with_capacity(0);
                 json::to_json(&mut out, &shown);
                 out.finish().bytes.into()
-            })
+            }))
         };
         let show = move |view: View<'_>, name: &str| show(view, name).map(write);
         let objects =
@@ -140,8 +142,13 @@ impl HttpWatchScope {
         Self::new(selection, watch::WatchSnapshotKind::Objects(objects), write_event)
     }
 
+    /// Makes the frames report a service's settings, and whether it is degraded.
+    pub fn with_service(self, service: Arc<ServiceProtection>) -> Self {
+        Self { service: Some(service), ..self }
+    }
+
     fn new(selection: Selection, snapshot: watch::WatchSnapshotKind, write_event: EventWriter) -> Self {
-        Self { keys: watch::WatchScope { selection, snapshot }, write_event }
+        Self { keys: watch::WatchScope { selection, snapshot }, write_event, service: None }
     }
 }
 
@@ -158,11 +165,14 @@ pub fn object_event_writer(name: Option<String>, prefix: String) -> EventWriter 
 pub async fn open(call: HttpCall, watch_params: WatchParams, scope: HttpWatchScope) -> HandlerResult {
     call.query.finish()?;
     let WatchParams { begin, stream: params } = watch_params;
-    let HttpWatchScope { keys, write_event } = scope;
+    let HttpWatchScope { keys, write_event, service } = scope;
     // Frames of plain keys depend only on the selection, so all watchers can share them.
     let shares = matches!(keys.snapshot, watch::WatchSnapshotKind::Records);
-    let (revision, stream) =
+    let (revision, mut stream) =
         call.state.watch_keys(&call.plain_caller(), keys, begin, params.freshness).await?;
+    if let Some(service) = service {
+        stream.track_service(service);
+    }
     let sse = params.sse;
     let feed = WatchFeed::new(call.state.clone(), stream, &params, write_event, shares);
     let pieces =

@@ -135,13 +135,19 @@ pub fn subscription(read: &app::SubscriptionSnapshot) -> api::Subscription {
     }
 }
 
-pub fn delivery(delivery: &Delivery) -> api::TopicDelivery {
-    api::TopicDelivery {
-        receipt: receipts::encode(delivery.receipt),
-        deliveries: delivery.deliveries,
-        until: delivery.until.map(instant),
-        message: message(&found(delivery)),
-    }
+/// Converts deliveries, each with the time until its visibility timeout ends.
+pub fn deliveries(deliveries: &[Delivery], visibility_left: &[Option<Span>]) -> Vec<api::TopicDeliveryV2> {
+    let convert = |(delivery, valid_for): (&Delivery, &Option<Span>)| {
+        let mut item = api::TopicDeliveryV2::from(api::TopicDelivery {
+            receipt: receipts::encode(delivery.receipt),
+            deliveries: delivery.deliveries,
+            until: delivery.until.map(instant),
+            message: message(&found(delivery)),
+        });
+        item.valid_for = *valid_for;
+        item
+    };
+    deliveries.iter().zip(visibility_left).map(convert).collect()
 }
 
 fn found(delivery: &Delivery) -> LocatedMessage {
@@ -154,21 +160,21 @@ fn found(delivery: &Delivery) -> LocatedMessage {
 }
 
 /// Builds the body of a receive response, including the results for the receipts that the request acknowledged.
-pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api::TopicReceived {
-    let SubscriptionReceived { received, acks: settled, session, .. } = &done.outcome;
-    api::TopicReceived {
-        items: received.deliveries.iter().map(delivery).collect(),
-        acks: receipts::results(acks, settled),
-        gap: gap(received.gap),
-        session: session.map(|(session, _)| wire::session(session)),
-        valid_for: session.map(|(_, valid_for)| valid_for),
-        revision: done.revision.0,
-    }
+pub fn received(done: &AppReply<SubscriptionReceived>, acks: Vec<String>) -> api::TopicReceivedV2 {
+    let SubscriptionReceived { received, visibility_left, acks: settled, session, .. } = &done.outcome;
+    let mut body = api::TopicReceivedV2::default();
+    body.items = deliveries(&received.deliveries, visibility_left);
+    body.acks = wire::settled(acks, settled, &[]);
+    body.gap = gap(received.gap);
+    body.session = session.map(|(session, _)| wire::session(session));
+    body.valid_for = session.map(|(_, valid_for)| valid_for);
+    body.revision = done.revision.0;
+    body
 }
 
 /// Returns one delivery as a raw body with its metadata in headers, or 204 if there is none.
 pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Response {
-    let SubscriptionReceived { received, session, .. } = &done.outcome;
+    let SubscriptionReceived { received, visibility_left, session, .. } = &done.outcome;
     let Some(got) = received.deliveries.first() else {
         let mut response = respond::not_modified(done.revision);
         *response.status_mut() = StatusCode::NO_CONTENT;
@@ -186,6 +192,9 @@ pub fn raw_delivery(done: &AppReply<SubscriptionReceived>) -> Response {
     set(TOPIC, percent_encoding::utf8_percent_encode(&got.topic, NOT_IN_A_HEADER).to_string());
     set(SEQ, got.receipt.position.seq.to_string());
     set(DELIVERIES, got.deliveries.to_string());
+    if let Some(Some(valid_for)) = visibility_left.first() {
+        set(respond::VALID_FOR, valid_for.to_string());
+    }
     if let Some((session, _)) = session {
         set(SESSION, session.to_string());
     }

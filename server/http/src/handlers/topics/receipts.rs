@@ -2,7 +2,6 @@
 
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
-use coracle_api as api;
 use coracle_recipes::topic::Receipt;
 
 use crate::response::problem::{HandlerResult, bad_query};
@@ -23,12 +22,6 @@ pub fn parse_receipt(text: &str) -> HandlerResult<Receipt> {
     let bytes = text.strip_prefix(VERSION_PREFIX).and_then(|text| BASE64.decode(text).ok());
     let receipt = bytes.and_then(|bytes| Receipt::decode(&bytes));
     receipt.ok_or_else(|| bad_query("receipt", "must be a receipt from a subscription delivery"))
-}
-
-/// Pairs each receipt with whether it was settled.
-pub fn results(texts: Vec<String>, settled: &[bool]) -> Vec<api::Settled> {
-    let one = |(receipt, settled): (String, &bool)| api::Settled { receipt, ok: *settled };
-    texts.into_iter().zip(settled).map(one).collect()
 }
 
 #[cfg(test)]

@@ -1,9 +1,8 @@
 //! Handler for receiving from a durable subscription: immediately, after a wait, or as a stream.
 
-use coracle_api::{Deliveries, HoldFrame};
 use coracle_app::AppReply;
-use coracle_app::resources::topic::{self as app, SubscriptionReceived};
-use coracle_recipes::topic::{MAX_RECEIVE_BATCH, Receive, Received};
+use coracle_app::resources::topic::{self as app, SubscriptionDelivered, SubscriptionReceived};
+use coracle_recipes::topic::{MAX_RECEIVE_BATCH, Receive};
 use coracle_store::{Attach, Millis};
 use http::StatusCode;
 
@@ -15,7 +14,7 @@ use crate::request::lifetime::parse_lifetime;
 use crate::request::read::ResponseFormat;
 use crate::response::frame::FrameBuffer;
 use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{respond, wire};
+use crate::response::respond;
 
 /// `POST /v1/topics/{t}/subscriptions/{s}/receive`
 pub async fn receive(mut call: HttpCall) -> HandlerResult {
@@ -39,11 +38,10 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
     if let Some(prepared) = prepared {
         let PreparedHold { hold, client: reader, slot: place } = prepared;
         let done = app::hold(&call.state, caller, hold, place, receive, wait).await?;
-        let session = wire::session(done.outcome.session());
-        let delivered = move |frames: &mut FrameBuffer, got: Received| {
-            let items = Deliveries::OfTopic(got.deliveries.iter().map(body::delivery).collect());
-            let frame = HoldFrame::Delivered { session, items, gap: body::gap(got.gap) };
-            frames.object("delivered", &frame);
+        let session = done.outcome.session();
+        let delivered = move |frames: &mut FrameBuffer, got: SubscriptionDelivered| {
+            let items = body::deliveries(&got.received.deliveries, &got.visibility_left);
+            holds::write_delivered(frames, session, &items, body::gap(got.received.gap));
         };
         return Ok(holds::response(reader, done.revision, done.outcome, delivered));
     }

@@ -13,7 +13,7 @@ use super::{body, receipts};
 use crate::handlers::shared::list::Pagination;
 use crate::request::call::{HttpCall, check_name};
 use crate::response::problem::{HandlerResult, bad_body, bad_query};
-use crate::response::respond;
+use crate::response::{respond, wire};
 
 /// Index of the name segment in `/v1/topics/{topic}/subscriptions/{name}`.
 const SUBSCRIPTION_SEGMENT: usize = 4;
@@ -169,6 +169,15 @@ pub async fn renew(call: HttpCall) -> HandlerResult {
     .await
 }
 
+/// `GET /v1/topics/{t}/subscriptions/{s}/receipts`
+pub async fn session_receipts(mut call: HttpCall) -> HandlerResult {
+    let name = name(&call)?;
+    let session = call.receipts_session(&TOPICS.selection(&name.subject)?).await?;
+    let (found, revision) = app::receipts(&call.state, &name, session)?;
+    let body = api::Receipts { receipts: found.into_iter().map(receipts::encode).collect() };
+    Ok(respond::json(StatusCode::OK, revision, &body))
+}
+
 async fn settle(
     mut call: HttpCall,
     how: impl FnOnce(&mut HttpCall) -> HandlerResult<Settle>,
@@ -191,15 +200,11 @@ async fn settle(
     let receipts = receipts::parse_all(&texts)?;
     let caller = call.write_caller(&bytes)?;
     let done = app::settle(&call.state, caller, name, receipts, how).await?;
-    let (revision, app::SubscriptionSettled { settled, visibility }) = (done.revision.0, &done.outcome);
-    let items = receipts::results(texts, settled);
+    let app::SubscriptionSettled { settled, visibility, visibility_left } = &done.outcome;
+    let (revision, items) = (done.revision.0, wire::settled(texts, settled, visibility_left));
     if settled.contains(&true) {
-        let visibility = visibility.map(|span| Span::from_millis_saturating(span.0));
-        return Ok(respond::write_result(
-            &done,
-            StatusCode::OK,
-            &api::SettledMany { items, visibility, revision },
-        ));
+        let body = wire::settled_many(items, *visibility, done.revision);
+        return Ok(respond::write_result(&done, StatusCode::OK, &body));
     }
     let detail =
         format!("the deliveries were already settled or have been redelivered receipts={}", items.len());

@@ -40,9 +40,7 @@ impl ReferencePage {
         let mut main = String::new();
         let info = &self.document["info"];
         let _ = write!(main, "<h1>{}</h1>", escaped(text(&info["title"])));
-        for paragraph in text(&info["description"]).split("\n\n") {
-            let _ = write!(main, "<p>{}</p>", prose(paragraph));
-        }
+        main.push_str(&paragraphs(&info["description"]));
         main.push_str(
             "<p>This page is generated from <a href=\"/openapi.json\">/openapi.json</a>. In the examples, \
             <code>$C</code> is the address of a node, such as <code>http://127.0.0.1:7070</code>.</p>",
@@ -95,7 +93,7 @@ impl ReferencePage {
             let response = self.resolved(response);
             for (kind, content) in object(&response["content"]) {
                 if kind == "application/problem+json" {
-                    for code in list(&content["schema"]["allOf"][1]["properties"]["code"]["enum"]) {
+                    for code in list(&content["x-problem-codes"]) {
                         let code = text(code);
                         let _ = write!(
                             problems,
@@ -183,7 +181,7 @@ fn parameters(params: &[&Value], out: &mut String) {
         let same = format!("The same as `{name}`.");
         params.iter().find(|param| param["in"] == "header" && param["description"] == same.as_str())
     };
-    for param in params.iter().filter(|param| param["in"] != "header") {
+    for param in params.iter().filter(|param| param["in"] != "header" || param.get("x-prefix").is_some()) {
         let name = text(&param["name"]);
         let place = if param["in"] == "path" { " <small>path</small>" } else { "" };
         let must =
@@ -218,7 +216,7 @@ fn type_summary(schema: &Value) -> String {
             return all(&schema[word], " or ");
         }
     }
-    if let Some(words) = schema["enum"].as_array() {
+    if let Some(words) = schema["enum"].as_array().or(schema[super::extensible::KNOWN_VALUES].as_array()) {
         let words = words.iter().map(|word| format!("<code>{}</code>", escaped(text(word))));
         return words.collect::<Vec<_>>().join(" ");
     }
@@ -226,8 +224,7 @@ fn type_summary(schema: &Value) -> String {
         Value::Array(kinds) => kinds.iter().map(text).collect::<Vec<_>>().join(" or "),
         Value::String(kind) if kind == "array" => format!("list of {}", type_summary(&schema["items"])),
         Value::String(kind) if kind == "integer" => {
-            let bound =
-                |word: &str| schema.get(word).filter(|b| b.as_u64() != Some(u64::MAX)).map(Value::to_string);
+            let bound = |word: &str| schema.get(word).map(Value::to_string);
             match (bound("minimum"), bound("maximum")) {
                 (Some(min), Some(max)) => format!("{min} to {max}"),
                 (Some(min), None) if min != "0" => format!("integer from {min}"),
@@ -255,7 +252,7 @@ fn type_summary(schema: &Value) -> String {
 
 /// Renders a named schema in full.
 fn render_schema(schema: &Value, out: &mut String) {
-    let _ = write!(out, "<p>{}</p>", prose(text(&schema["description"])));
+    out.push_str(&paragraphs(&schema["description"]));
     if let Some(members) = schema["properties"].as_object() {
         render_fields(members, &schema["required"], out);
     } else if let Some(choices) = schema.get("oneOf").or_else(|| schema.get("anyOf")) {
@@ -281,7 +278,7 @@ fn render_fields(members: &Map<String, Value>, required: &Value, out: &mut Strin
         let optional =
             if list(required).iter().any(|r| r == name.as_str()) { "" } else { " <small>optional</small>" };
         let _ = write!(out, "<tr><td><code>{}</code>{optional}<td>{}", escaped(name), type_summary(member));
-        let _ = write!(out, "<td>{}", prose(text(&member["description"])));
+        let _ = write!(out, "<td>{}", prose(text(&member["description"])).replace("\n\n", "<br>"));
     }
     out.push_str("</table>");
 }
@@ -296,6 +293,11 @@ fn list(value: &Value) -> &[Value] {
 
 fn object(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
+}
+
+/// Renders a description whose paragraphs are separated by empty lines.
+fn paragraphs(description: &Value) -> String {
+    format!("<p>{}</p>", prose(text(description)).replace("\n\n", "</p><p>"))
 }
 
 /// Escapes text and turns backtick spans into `<code>` elements.

@@ -8,9 +8,17 @@ use schemars::generate::{Contract, SchemaSettings};
 use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
-const SCHEMAS: &str = "#/components/schemas/";
+use super::{events, extensible, portable, problems};
+
+/// The prefix of a reference to a schema.
+pub const SCHEMAS: &str = "#/components/schemas/";
 /// Temporary prefix for the names of request types, until it is known whether they need a separate schema.
 const REQUEST: &str = "request ";
+
+/// Returns a reference to a named schema.
+pub fn reference(name: &str) -> Value {
+    json!({ "$ref": format!("{SCHEMAS}{name}") })
+}
 
 /// Collects schemas while the document is built.
 pub struct Schemas {
@@ -42,13 +50,31 @@ impl Schemas {
 
     /// Adds all referenced schemas to the document.
     pub fn put_into(mut self, mut document: Value) -> Value {
-        let answers: Map<String, Value> = self
+        let problem_fields = problems::additional_fields(&mut self);
+        let mut answers: Map<String, Value> = self
             .responses
             .take_definitions(true)
             .into_iter()
             .map(|(name, schema)| (name, never_null(schema)))
             .collect();
-        let requests = self.requests.take_definitions(true);
+        let mut requests = self.requests.take_definitions(true);
+        for (name, schema) in &mut requests {
+            let is_in_responses = answers.contains_key(name);
+            extensible::flatten_enum(schema, if is_in_responses { extensible::KNOWN_VALUES } else { "enum" });
+            portable::describe_defaults(schema);
+        }
+        for schema in answers.values_mut() {
+            extensible::flatten_enum(schema, extensible::KNOWN_VALUES);
+            if let Some(members) = schema.as_object_mut() {
+                members.retain(|keyword, value| keyword != "additionalProperties" || *value != false);
+            }
+        }
+        extensible::name_frames(&mut answers);
+        events::document(&mut answers["Event"]);
+        answers["Problem"]["additionalProperties"] = true.into();
+        for (name, field) in problem_fields {
+            answers["Problem"]["properties"][name] = field;
+        }
         let own = differing_types(&answers, &requests);
         let name = |name: &str| {
             let Some(plain) = name.strip_prefix(REQUEST) else { return name.to_owned() };

@@ -29,6 +29,8 @@ async fn another_principals_session_appears_expired() {
         ("POST /v1/locks/a.y/acquire?session=ID", ""),
         ("POST /v1/locks/a.x/renew?session=ID", ""),
         ("POST /v1/queues/a.x/receive?session=ID", ""),
+        ("GET /v1/queues/a.x/receipts?session=ID", ""),
+        ("GET /v1/topics/a.x/subscriptions/s/receipts?session=ID", ""),
         ("PUT /v1/groups/a.x/members/m?session=ID", ""),
         ("POST /v1/txn", r#"{"if":[{"session":"ID"}]}"#),
     ] {

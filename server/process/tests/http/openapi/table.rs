@@ -11,7 +11,8 @@ use super::{DOCUMENT, operations};
 const END: &str = "<!-- made -->";
 
 /// Parameters that all reads or all writes accept. The page describes them once, so the rows omit them.
-const EVERYWHERE: &[&str] = &["consistency", "max_stale", "min_revision", "if_held", "idempotency_key"];
+const EVERYWHERE: &[&str] =
+    &["consistency", "max_stale", "min_revision", "if_held", "idempotency_key", "values"];
 
 /// Groups of parameters that the page explains under one word. The word replaces the group at its first parameter.
 const TOGETHER: &[(&str, &[&str])] = &[

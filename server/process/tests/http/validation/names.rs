@@ -57,3 +57,28 @@ async fn objects_stored_under_other_spellings_stay_reachable() {
     assert!(!add_unfolded(while_there()).await);
     assert_eq!(client.post("/v1/counters/%20old/add", b"").await.json()["value"], 2);
 }
+
+/// The manual tells clients to rely on these rules.
+#[tokio::test]
+async fn guards_are_percent_decoded_and_only_a_batch_preserves_header_names() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    let token = client.post("/v1/locks/a%2541/acquire?ttl=1h", b"").await.json()["token"].clone();
+    for (name, status) in [("a%41", 412), ("a%2541", 201)] {
+        let guard = format!("locks/{name}; token={token}");
+        assert_eq!(
+            client.call("PUT", "/v1/kv/a", &[("If-Held", &guard)], b"1").await.status,
+            status,
+            "{name}"
+        );
+    }
+    let guarded = format!("/v1/kv/b?if_held=locks/a%252541;token={token}");
+    assert_eq!(client.put(&guarded, b"1").await.status, 201);
+
+    client.call("POST", "/v1/queues/q/messages", &[("Coracle-Meta-Trace_ID", "é")], b"1").await;
+    let batch = r#"{"items":[{"value":"2","headers":{"Trace_ID":"é"}}]}"#;
+    client.post("/v1/queues/q/messages?batch=true", batch.as_bytes()).await;
+    let items = client.get("/v1/queues/q/messages").await.json()["items"].clone();
+    assert_eq!(items[0]["headers"], serde_json::json!({ "trace_id": "é" }));
+    assert_eq!(items[1]["headers"], serde_json::json!({ "Trace_ID": "é" }));
+}

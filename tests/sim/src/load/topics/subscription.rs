@@ -101,7 +101,7 @@ impl Source for Subscription {
     ) -> Result<(), ApiError> {
         let done =
             app::hold(app, caller, hold, app.admit_stream()?, self.wanted(worker_request), None).await?;
-        relay(done.outcome, out, jobs).await
+        relay(done.outcome, out, |delivered| jobs(delivered.received)).await
     }
 
     async fn settle(

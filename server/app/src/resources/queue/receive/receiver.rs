@@ -102,7 +102,7 @@ impl QueueReceiver {
     /// Builds the result, and disarms the undo guard. Nothing may be awaited between this and the response.
     pub fn finish(&mut self, delivered: Delivered, valid_for: Option<Span>) -> QueueReceived {
         self.undo_guard.disarm();
-        let received = QueueReceived::with_batches(&self.app, &self.request.queue, delivered);
+        let received = QueueReceived::new(&self.app, &self.request.queue, delivered);
         QueueReceived { valid_for, waited: self.waited, ..received }
     }
 
@@ -199,12 +199,16 @@ impl QueueReceiver {
         }
     }
 
-    /// Removes the messages of a replayed delivery that have since been settled or have timed out.
+    /// Removes the messages of a replayed delivery that have since been settled or have timed out, and updates the
+    /// visibility timeout of those that were renewed.
     fn retain_current(&self, store: &Store, delivered: &mut Delivered) {
         if !self.request.terms.at_most_once {
             delivered
                 .messages
                 .retain(|message| queue::is_current(store.view(), &self.request.queue, receipt(message)));
+            for message in &mut delivered.messages {
+                message.until = queue::visibility_end(store.view(), &self.request.queue, receipt(message));
+            }
         }
         delivered.session = delivered.session.filter(|_| !delivered.messages.is_empty());
     }

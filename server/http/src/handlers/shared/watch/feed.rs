@@ -8,8 +8,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use coracle_api::ValueEncoding;
 use coracle_app::request::body_budget::{PendingResponse, SMALL, TooSlow};
-use coracle_app::stream::watch::{KeySource, SavedWatchPosition, SnapshotItems, WatchFrame, WatchStream};
+use coracle_app::stream::watch::{
+    KeySource, SavedWatchPosition, ServiceProtection, SnapshotItems, WatchFrame, WatchStream,
+};
 use coracle_store::{Change, Revision};
 use tokio::time::Instant;
 
@@ -18,6 +21,9 @@ use crate::response::frame::FrameBuffer;
 use crate::response::frame_cache::{CachedFrameKind, FrameCacheKey};
 use crate::response::{json, wire};
 use crate::state::HttpState;
+
+/// The field that marks a frame of a degraded service.
+const DEGRADED: &[u8] = br#","degraded":true"#;
 
 /// Produces the response bytes of one watch.
 pub struct WatchFeed {
@@ -198,7 +204,8 @@ impl WatchFeed {
                 |feed| {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
                     let written = written.insert(0);
-                    feed.frames.change(change, |out, event| {
+                    let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
+                    feed.frames.change(change, if is_degraded { DEGRADED } else { b"" }, |out, event| {
                         let is_told = selection.matches(event) && write_event(out, event);
                         *written += usize::from(is_told);
                         is_told
@@ -225,6 +232,15 @@ impl WatchFeed {
         self.write_cached(first.map(|first| (revision, CachedFrameKind::Snapshot(first))), |feed| {
             let body = feed.frames.begin("snapshot", (!more).then_some(revision));
             json::number_field(body, "revision", revision.0);
+            if let Some(service) = feed.stream.service() {
+                if service.is_degraded() {
+                    body.extend_from_slice(DEGRADED);
+                }
+                if let Some(settings) = service.settings() {
+                    json::field(body, "config");
+                    json::to_json(body, &wire::service_config(&settings));
+                }
+            }
             json::field(body, "items");
             match items {
                 SnapshotItems::Records(records) => json::list(body, records, |out, (key, record)| {
@@ -251,7 +267,7 @@ impl WatchFeed {
     ) -> bool {
         let what = what.filter(|_| self.shares).map(|(revision, kind)| {
             let (selection, sse) = (self.stream.selection().clone(), self.frames.sse());
-            FrameCacheKey { selection, revision, kind, sse }
+            FrameCacheKey { selection, revision, kind, sse, values: ValueEncoding::current() }
         });
         if let Some(made) = what.as_ref().and_then(|what| self.state.frame_cache.find(what)) {
             self.frames.put_shared(made);

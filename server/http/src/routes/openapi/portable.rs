@@ -1,0 +1,46 @@
+//! Rewrites the schema keywords that code generators misread.
+
+use serde_json::{Map, Value};
+
+/// Gives every integer in the document one of OpenAPI's two formats, `int32` or `int64`.
+///
+/// Generators use a 32-bit type for an integer without a known format, which cannot hold the revisions and fencing
+/// tokens of a restored cluster.
+pub fn format_integers(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            if members.get("type").is_some_and(names_integer) {
+                let is_small =
+                    members.get("format").is_some_and(|format| format == "uint8" || format == "uint16");
+                members.insert("format".to_owned(), if is_small { "int32" } else { "int64" }.into());
+                members.retain(|keyword, bound| keyword != "maximum" || *bound != u64::MAX);
+            }
+            members.values_mut().for_each(format_integers);
+        }
+        Value::Array(items) => items.iter_mut().for_each(format_integers),
+        _ => {}
+    }
+}
+
+fn names_integer(kind: &Value) -> bool {
+    kind == "integer" || kind.as_array().is_some_and(|kinds| kinds.iter().any(|kind| kind == "integer"))
+}
+
+/// Moves the defaults of an object's fields into their descriptions, unless they are empty or zero.
+///
+/// Some generators make a field with a `default` required, and others send the default as if the user had set it.
+pub fn describe_defaults(schema: &mut Value) {
+    let fields = schema.get_mut("properties").and_then(Value::as_object_mut);
+    for field in fields.into_iter().flat_map(Map::values_mut).filter_map(Value::as_object_mut) {
+        let default = match field.remove("default") {
+            Some(Value::String(text)) if !text.is_empty() => text,
+            Some(Value::Number(number)) if number.as_u64() != Some(0) => number.to_string(),
+            _ => continue,
+        };
+        let description = field.get("description").and_then(Value::as_str).unwrap_or_default();
+        if !description.to_lowercase().contains("default") {
+            let description = format!("{description} Defaults to `{default}`.");
+            field.insert("description".to_owned(), description.trim().into());
+        }
+    }
+}
