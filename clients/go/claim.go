@@ -1,0 +1,112 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"sync"
+)
+
+// Claim is a held lock, permit or leadership. The client renews it until it is released or lost, and never acquires it
+// again by itself. It is safe for concurrent use.
+type Claim struct {
+	bid       *bid
+	fence     Fence
+	grantedAt int64
+	// held is done when the claim is lost or released, with the error as its cause.
+	held        context.Context
+	end         context.CancelCauseFunc
+	unlink      func() bool
+	listenOnce  sync.Once
+	releaseOnce func() *outcome
+}
+
+// Fence returns the option that makes a write conditional on this claim.
+func (c *Claim) Fence() Fence { return c.fence }
+
+// Token returns the fencing token.
+func (c *Claim) Token() int64 { return c.fence.Token() }
+
+// Session returns the session that holds the claim.
+func (c *Claim) Session() *Session { return c.bid.session }
+
+// Check returns a [ClaimLostError] if the claim is lost, or a [ClosedError] once it is released. It sends no request.
+func (c *Claim) Check() error {
+	c.followSession()
+	return context.Cause(c.held)
+}
+
+// Context returns a context that is canceled when the claim is lost or released. [context.Cause] has the reason. Once
+// it has been called, a claim that an operator breaks is noticed within about a second, not at the next renewal.
+func (c *Claim) Context() context.Context {
+	c.listenOnce.Do(func() { c.bid.session.listenForLoss(c.held) })
+	return c.held
+}
+
+// Run calls work with a context that is also canceled when the claim is lost, and then releases the claim, even if ctx
+// is done or work panics. It returns work's error, joined with a [ClaimLostError] if the claim did not last to the end.
+func (c *Claim) Run(ctx context.Context, work func(ctx context.Context, fence Fence) error) (err error) {
+	defer func() {
+		releasing, cancel := outlasting(context.WithoutCancel(ctx), ctx, closeTimeout)
+		defer cancel()
+		if releaseErr := c.Release(releasing); err == nil {
+			err = releaseErr
+		} else if releaseErr != nil && !errors.Is(err, releaseErr) {
+			err = errors.Join(err, releaseErr)
+		}
+	}()
+	if work == nil {
+		return invalid("the function to run is nil")
+	}
+	if err := c.Check(); err != nil {
+		return err
+	}
+	guarded, cancel := either(ctx, c.Context())
+	defer cancel()
+	return work(guarded, c.fence)
+}
+
+// Release gives up the claim. It returns a [ClaimLostError] if the claim had been lost. If ctx is done or the cluster
+// is unreachable, it returns an error and the release continues in the background. Later calls return the same result.
+func (c *Claim) Release(ctx context.Context) error {
+	return c.releaseOnce().wait(ctx, "releasing "+c.bid.label)
+}
+
+func (c *Claim) startRelease() *outcome {
+	lost := c.Check()
+	c.end(closed(c.bid.label + " is released"))
+	c.unlink()
+	c.bid.session.untrack(c)
+	released, result := c.bid.withdraw(), newOutcome()
+	if lost != nil {
+		result.set(lost)
+		return result
+	}
+	c.bid.client.tasks.start(func() {
+		<-released.done
+		err := released.err
+		if isAlreadyEnded(err) {
+			err = claimLost(c.bid.label, err)
+		}
+		result.set(err)
+	})
+	return result
+}
+
+func (c *Claim) lose(cause error) { c.end(claimLost(c.bid.label, cause)) }
+
+// followSession ends the claim if its session has ended.
+func (c *Claim) followSession() {
+	if err := c.bid.session.Check(); errors.Is(err, ErrClosed) {
+		c.end(err)
+	} else if err != nil {
+		c.lose(err)
+	}
+}
+
+// run completes the Run method of a recipe.
+func run(ctx context.Context, claim *Claim, err error, work func(context.Context, Fence) error) error {
+	if err != nil {
+		return err
+	}
+	return claim.Run(ctx, work)
+}

@@ -1,0 +1,162 @@
+package coracle
+
+import (
+	"context"
+	"crypto/rand"
+	"math"
+	"net/http"
+	"sync"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
+)
+
+// bid is a claim from its first request until its release, whether or not it is granted.
+type bid struct {
+	client *Client
+	// objects are the labels of what is claimed, and label is their summary.
+	objects []string
+	label   string
+	// busy is the error code for an object that is not available.
+	busy        Code
+	session     *Session
+	ownsSession bool
+	// name makes a release harmless to the session's other claims, and a delayed acquire harmless after the release.
+	name string
+	// isNameIgnored is set if a node did not echo the name.
+	isNameIgnored bool
+	// releases withdraw the claim, one request per object.
+	releases []*wire.Request
+}
+
+// claimResponse has the fields that the grants and waits of all recipes share.
+type claimResponse struct {
+	Token      int64             `json:"token"`
+	Items      []api.AcquiredOne `json:"items"`
+	Position   int64             `json:"position"`
+	Generation int64             `json:"generation"`
+}
+
+// newBid prepares to claim one object.
+func newBid(o object, busy Code, release string) *bid {
+	return &bid{
+		client: o.client, objects: []string{o.label()}, label: o.label(), busy: busy,
+		releases: []*wire.Request{o.write("POST", release)},
+	}
+}
+
+// acquire waits for the grant and returns the claim. A grant of several objects names them itself.
+func (b *bid) acquire(
+	ctx context.Context, request *wire.Request, s *settings, family, name string,
+) (*Claim, error) {
+	response, granted, err := b.wait(ctx, request, s)
+	if err != nil {
+		return nil, err
+	}
+	claim := &Claim{bid: b, grantedAt: response.revision()}
+	if claim.grantedAt == 0 {
+		// Without the grant's revision, a missing hold proves nothing.
+		claim.grantedAt = math.MaxInt64
+	}
+	claim.fence.holds = []hold{{family, name, granted.Token}}
+	if len(granted.Items) > 0 {
+		claim.fence.holds, b.releases = nil, nil
+		for _, item := range granted.Items {
+			claim.fence.holds = append(claim.fence.holds, hold{family, item.Name, item.Token})
+			b.releases = append(b.releases, object{b.client, family, item.Name}.write("POST", "/release"))
+		}
+	}
+	if claim.Token() == 0 {
+		return nil, b.abandon(ctx, &ProtocolError{newBase(ErrProtocol, nil, "the grant of %s has no token", b.label)})
+	}
+	for i, release := range b.releases {
+		release.Param("token", claim.fence.holds[i].token)
+	}
+	claim.held, claim.end = context.WithCancelCause(context.Background())
+	claim.releaseOnce = sync.OnceValue(claim.startRelease)
+	claim.unlink = context.AfterFunc(b.session.alive, claim.followSession)
+	b.session.track(claim)
+	if err := claim.Check(); err != nil {
+		claim.releaseOnce()
+		return nil, err
+	}
+	return claim, nil
+}
+
+// wait sends request until it is granted. If it returns an error, the claim has been or is being withdrawn.
+func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings) (*response, *claimResponse, error) {
+	steps := s.steps()
+	if err := b.open(ctx, request, s); err != nil {
+		return nil, nil, err
+	}
+	request.Param("session", b.session.id).AddHeader("Coracle-Claim", b.name)
+	waiting, stop := either(ctx, b.session.alive)
+	defer stop()
+	var generation int64
+	for isFirst := true; ; isFirst = false {
+		wait, isLast := steps.next()
+		step := request.Clone()
+		isTry := isFirst && wait == 0
+		if !isTry {
+			step.Param("keep", true).Param("wait", max(wait, 1))
+		}
+		if generation != 0 {
+			step.Param("generation", generation)
+		}
+		response, err := b.client.transport.send(waiting, step)
+		state, err := decoded[claimResponse](response, err)
+		if problem, ok := as[*ProblemError](err); ok && isTry && problem.Code == b.busy {
+			b.closeOwnSession()
+			return nil, nil, notAcquired(b.label, b.busy, *s.wait, 0, err)
+		}
+		if isSessionGone(err) {
+			b.session.lose("it expired or another client closed it", err)
+			err = b.session.Check()
+		}
+		if err != nil {
+			return nil, nil, b.abandon(ctx, err)
+		}
+		b.isNameIgnored = b.isNameIgnored || response.header.Get("Coracle-Claim") != b.name
+		if generation == 0 && state.Generation != 0 {
+			// The arrival at a barrier belongs to this generation, also if the next one has started meanwhile.
+			generation = state.Generation
+			b.releases[0].Param("generation", generation)
+		}
+		if err := b.session.Check(); err != nil {
+			return nil, nil, b.abandon(ctx, err)
+		}
+		if response.status != http.StatusAccepted {
+			return response, state, nil
+		}
+		if isLast {
+			return nil, nil, b.abandon(ctx, notAcquired(b.label, b.busy, *s.wait, state.Position, nil))
+		}
+	}
+}
+
+// open names the claim and finds its session, once earlier claims on its objects have been released.
+func (b *bid) open(ctx context.Context, request *wire.Request, s *settings) (err error) {
+	for _, r := range append([]*wire.Request{request}, b.releases...) {
+		if r.Err != nil {
+			return invalid("%v", r.Err)
+		}
+	}
+	if s.session != nil && s.session.client != b.client {
+		return invalid("session %s belongs to another client", s.session.id)
+	}
+	if err := b.client.awaitReleases(ctx, b.objects); err != nil {
+		return err
+	}
+	b.name, b.session = rand.Text(), s.session
+	if b.session != nil {
+		return b.session.Check()
+	}
+	b.ownsSession = true
+	if b.session, err = b.client.openSession(ctx, s.ttl, nil, nil); err != nil {
+		// An empty session may be left to expire, but nothing was claimed.
+		if failed, ok := err.(callError); ok && failed.Effect() == EffectUnknown {
+			failed.setUnknown(false)
+		}
+	}
+	return err
+}

@@ -1,0 +1,145 @@
+package coracle
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+// abandon withdraws a claim that will not be handed out, and returns err. It waits briefly, so that the claim has
+// normally left the wait queue when the caller continues or exits.
+func (b *bid) abandon(ctx context.Context, err error) error {
+	withdrawn := b.withdraw()
+	patience := attemptTimeout
+	if ctx.Err() != nil || b.session.alive.Err() != nil {
+		patience = time.Second / 4
+	}
+	select {
+	case <-withdrawn.done:
+	case <-time.After(patience):
+	}
+	return err
+}
+
+// withdraw releases the claim in the background, where no cancellation can stop it. The outcome is set after one call
+// timeout at the latest, but a release from a shared session is repeated for as long as that session lives.
+func (b *bid) withdraw() *outcome {
+	result := newOutcome()
+	finished := b.client.releases.add(b.objects)
+	b.client.tasks.start(func() {
+		err := b.sendReleases()
+		b.closeOwnSession()
+		if !isOutage(err) || b.ownsSession {
+			finished()
+			result.set(err)
+			return
+		}
+		defer finished()
+		result.set(err)
+		for delays := (backoff{}); isOutage(err) && sleep(b.session.alive, delays.after(err)); {
+			err = b.sendReleases()
+		}
+	})
+	return result
+}
+
+// sendReleases returns the error that matters most: one that calls for another try, or else the first.
+func (b *bid) sendReleases() (result error) {
+	ctx := b.session.alive
+	if ctx.Err() != nil && !isClosed(ctx) {
+		// The server may keep a session for a while after this client has given it up.
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(b.client.cleanup, attemptTimeout)
+		defer cancel()
+	}
+	for _, release := range b.releases {
+		_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release)))
+		if isOutage(err) && b.session.alive.Err() == nil {
+			return err
+		}
+		if result == nil {
+			result = err
+		}
+	}
+	if isClosed(ctx) && b.ownsSession {
+		// Closing the client closes the session, which completes the release.
+		return b.session.closeOnce().wait(b.client.cleanup, "releasing "+b.label)
+	}
+	return result
+}
+
+// identify returns a copy of request that refers to this claim.
+func (b *bid) identify(request *wire.Request) *wire.Request {
+	request = request.Clone().Param("session", b.session.id)
+	if !b.isNameIgnored {
+		request.AddHeader("Coracle-Claim", b.name)
+	}
+	return request
+}
+
+func (b *bid) closeOwnSession() {
+	if b.ownsSession {
+		b.session.closeOnce()
+	}
+}
+
+// isAlreadyEnded reports whether a release failed because there was nothing to release.
+func isAlreadyEnded(err error) bool {
+	return isSessionGone(err) ||
+		isAny(err, ErrClaimEnded, ErrNotHolder, ErrNotLeader, ErrLockNotFound, ErrSemaphoreNotFound, ErrElectionVacant)
+}
+
+// pendingReleases has a channel for each release in progress, by object. A new claim waits for them, because it would
+// otherwise queue behind its predecessor, or be ended by a release without a claim name.
+type pendingReleases struct {
+	mu       sync.Mutex
+	byObject map[string][]chan struct{}
+}
+
+func (p *pendingReleases) add(objects []string) (finished func()) {
+	done := make(chan struct{})
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.byObject == nil {
+		p.byObject = map[string][]chan struct{}{}
+	}
+	for _, object := range objects {
+		p.byObject[object] = append(p.byObject[object], done)
+	}
+	return func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		for _, object := range objects {
+			p.byObject[object] = slices.DeleteFunc(p.byObject[object], func(c chan struct{}) bool { return c == done })
+			if len(p.byObject[object]) == 0 {
+				delete(p.byObject, object)
+			}
+		}
+		close(done)
+	}
+}
+
+func (p *pendingReleases) of(object string) []chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.Clone(p.byObject[object])
+}
+
+func (c *Client) awaitReleases(ctx context.Context, objects []string) error {
+	for _, object := range objects {
+		for _, done := range c.releases.of(object) {
+			select {
+			case <-done:
+			case <-ctx.Done():
+				return interrupted(ctx, "acquiring "+object)
+			case <-time.After(c.transport.timeout):
+				return &UnreachableError{newBase(ErrUnreachable, nil,
+					"an earlier release of %s has not been confirmed within %s", object, c.transport.timeout)}
+			}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+package coracle
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
+)
+
+const (
+	defaultURL     = "http://127.0.0.1:7070"
+	defaultTimeout = 30 * time.Second
+)
+
+// Config has a client's settings. The zero value connects to http://127.0.0.1:7070 without credentials.
+// Files are read when they are first needed, not by [New].
+type Config struct {
+	// URLs are the base URLs of the nodes or of a load balancer (CORACLE_URL, separated by commas).
+	URLs []string
+	// Timeout limits each call including its retries, but not a requested wait (CORACLE_TIMEOUT). The default is 30 s.
+	Timeout time.Duration
+
+	// Token is an access token (CORACLE_TOKEN). Set at most one of Token, TokenFile and User.
+	Token api.Secret `json:"-"`
+	// TokenFile has an access token, and is read again when the server rejects it (CORACLE_TOKEN_FILE).
+	TokenFile string
+	// User logs in with Password or PasswordFile, and again when the login expires (CORACLE_USER).
+	User     string
+	Password api.Secret `json:"-"`
+	// PasswordFile is read for each login (CORACLE_PASSWORD_FILE).
+	PasswordFile string
+
+	// CAFile has the PEM certificates to trust instead of the system's (CORACLE_CACERT).
+	CAFile string
+	// CertFile and KeyFile are the client certificate and its key for mTLS (CORACLE_CERT, CORACLE_KEY). They are read
+	// for each new connection, so they can be rotated.
+	CertFile, KeyFile string
+	// TLS is the configuration to which the three files are added. It may be nil.
+	TLS *tls.Config `json:"-"`
+
+	// InjectHeaders, if set, is called for every request. Use it to pass on the trace context of a tracing library.
+	InjectHeaders func(ctx context.Context, header http.Header) `json:"-"`
+	// Logger receives warnings about failures that no call can return, such as an outage that a worker is waiting
+	// out. The default is [slog.Default].
+	Logger *slog.Logger `json:"-"`
+}
+
+// ConfigFromEnv reads the CORACLE_* environment variables that the command line uses. An empty one counts as unset.
+// CORACLE_TOKEN takes precedence over CORACLE_USER, and that over CORACLE_TOKEN_FILE.
+func ConfigFromEnv() (Config, error) {
+	config := Config{
+		Token:        api.Secret(os.Getenv("CORACLE_TOKEN")),
+		TokenFile:    os.Getenv("CORACLE_TOKEN_FILE"),
+		User:         os.Getenv("CORACLE_USER"),
+		PasswordFile: os.Getenv("CORACLE_PASSWORD_FILE"),
+		CAFile:       os.Getenv("CORACLE_CACERT"),
+		CertFile:     os.Getenv("CORACLE_CERT"),
+		KeyFile:      os.Getenv("CORACLE_KEY"),
+	}
+	if config.Token != "" {
+		config.User = ""
+	}
+	if config.Token != "" || config.User != "" {
+		config.TokenFile = ""
+	}
+	for item := range strings.SplitSeq(os.Getenv("CORACLE_URL"), ",") {
+		if item = strings.TrimSpace(item); item != "" {
+			config.URLs = append(config.URLs, item)
+		}
+	}
+	if text := os.Getenv("CORACLE_TIMEOUT"); text != "" {
+		duration := text
+		if _, err := strconv.ParseFloat(text, 64); err == nil {
+			duration += "s"
+		}
+		timeout, err := time.ParseDuration(duration)
+		if err != nil || timeout <= 0 {
+			return Config{}, invalid("CORACLE_TIMEOUT is %q: use a positive duration such as 30s or 1m30s", text)
+		}
+		config.Timeout = timeout
+	}
+	return config, nil
+}
+
+// validate checks the settings and returns the parsed URLs.
+func (c *Config) validate() ([]*url.URL, error) {
+	switch {
+	case c.Timeout < 0:
+		return nil, invalid("the timeout is %s: use a positive duration", c.Timeout)
+	case c.Token != "" && c.TokenFile != "", c.User != "" && (c.Token != "" || c.TokenFile != ""):
+		return nil, invalid("several credentials are set: use only one of a token, a token file and a user")
+	case !wire.IsPrintable(strings.TrimSpace(string(c.Token))):
+		return nil, invalid("the token contains a line break or another character that is not printable ASCII")
+	case c.User != "" && (c.Password == "") == (c.PasswordFile == ""):
+		return nil, invalid("the user %q needs either a password or a password file", c.User)
+	case c.User == "" && c.Password != "":
+		return nil, invalid("a password is set without a user")
+	case c.CertFile == "" && c.KeyFile != "":
+		return nil, invalid("the key file %q is set without a certificate file", c.KeyFile)
+	}
+	texts := c.URLs
+	if len(texts) == 0 {
+		texts = []string{defaultURL}
+	}
+	endpoints := make([]*url.URL, len(texts))
+	for i, text := range texts {
+		var err error
+		if endpoints[i], err = parseEndpoint(text); err != nil {
+			return nil, err
+		}
+	}
+	c.Timeout = cmp.Or(c.Timeout, defaultTimeout)
+	return endpoints, nil
+}
+
+func parseEndpoint(text string) (*url.URL, error) {
+	// These URLs are not quoted, because they may contain a secret.
+	if strings.ContainsAny(text, "@?#") {
+		return nil, invalid("a URL has a user, password, query or fragment: remove it, and set credentials separately")
+	}
+	full := text
+	if !strings.Contains(text, "://") {
+		full = "http://" + text
+	}
+	endpoint, err := url.Parse(strings.TrimRight(full, "/"))
+	if err != nil || endpoint.Hostname() == "" || strings.Contains(endpoint.Host, ",") ||
+		(endpoint.Scheme != "http" && endpoint.Scheme != "https") {
+		return nil, invalid("%q is not a node's URL: use one such as %s", text, defaultURL)
+	}
+	return endpoint, nil
+}
+
+type traceparentKey struct{}
+
+// WithTraceparent returns a context whose calls send the given W3C traceparent header.
+func WithTraceparent(ctx context.Context, traceparent string) context.Context {
+	return context.WithValue(ctx, traceparentKey{}, traceparent)
+}

@@ -1,0 +1,3 @@
+module coracle.invalid/client
+
+go 1.24

@@ -1,0 +1,212 @@
+package coracle
+
+import (
+	"context"
+	"crypto/rand"
+	"fmt"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"coracle.invalid/client/api"
+)
+
+// Group tracks live members, and divides a fixed number of slots among them.
+type Group struct{ object }
+
+// Group returns a handle to a group.
+func (c *Client) Group(name string) *Group { return &Group{object{c, "groups", name}} }
+
+// Get returns the members. If slots is above 0, each member has its share of that many slots.
+func (g *Group) Get(ctx context.Context, slots int) (*api.Group, error) {
+	request := g.read("")
+	if slots != 0 {
+		request.Param("slots", slots)
+	}
+	return fetch[api.Group](ctx, g.client, request)
+}
+
+// Watch streams the group's members, then each join and leave. It takes [After] and [Heartbeat].
+func (g *Group) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[api.Group], error] {
+	return watchObject[api.Group](ctx, g.object, options)
+}
+
+// Membership keeps a member in a group, and joins again whenever its session is lost. It ends only when it leaves, when
+// another client removes or replaces it, or when the server rejects it.
+type Membership struct {
+	group *Group
+	id    string
+	ttl   *time.Duration
+	// active is done when the membership has ended, with the reason as its cause.
+	active context.Context
+	end    context.CancelCauseFunc
+	left   *outcome
+	// putting orders the requests that publish the value.
+	putting sync.Mutex
+
+	mu      sync.Mutex
+	value   Value
+	session *Session
+	claim   string
+}
+
+// Join adds a member with a value, such as its address. Use a stable id, such as the host name. It takes [TTL].
+func (g *Group) Join(ctx context.Context, id string, value Value, options ...Option) (*Membership, error) {
+	check := g.write("PUT", "/members/{id}", id)
+	s := parseOptions(check, options, "TTL")
+	if check.Err != nil {
+		return nil, invalid("%v", check.Err)
+	}
+	value.Bytes = slices.Clone(value.Bytes)
+	m := &Membership{group: g, id: id, ttl: s.ttl, value: value, left: newOutcome()}
+	m.active, m.end = context.WithCancelCause(g.client.open)
+	if err := m.join(ctx); err != nil {
+		m.end(err)
+		return nil, err
+	}
+	g.client.tasks.start(m.maintain)
+	return m, nil
+}
+
+func (m *Membership) label() string { return m.group.label() + "/members/" + m.id }
+
+// join adds the member with a new session.
+func (m *Membership) join(ctx context.Context) error {
+	// The session has nothing else to lose.
+	session, err := m.group.client.openSession(ctx, m.ttl, nil, func(lost api.Lost) {
+		m.end(claimLost(m.label(), fmt.Errorf("it was %s at revision %d", lost.Reason, lost.Revision)))
+	})
+	if err != nil {
+		return err
+	}
+	claim := rand.Text()
+	m.putting.Lock()
+	defer m.putting.Unlock()
+	if err := m.put(ctx, session, claim); err != nil {
+		session.closeOnce()
+		return err
+	}
+	session.listenForLoss(session.alive)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.session, m.claim = session, claim
+	return nil
+}
+
+func (m *Membership) put(ctx context.Context, session *Session, claim string) error {
+	m.mu.Lock()
+	request := m.group.write("PUT", "/members/{id}", m.id).Raw(m.value.Bytes, m.value.ContentType)
+	m.mu.Unlock()
+	return m.group.client.do(ctx, request.Param("session", session.id).AddHeader("Coracle-Claim", claim))
+}
+
+func (m *Membership) current() (*Session, string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.session, m.claim
+}
+
+func (m *Membership) maintain() {
+	c := m.group.client
+	for delays := (backoff{}); m.active.Err() == nil; {
+		session, _ := m.current()
+		select {
+		case <-m.active.Done():
+			continue
+		case <-session.alive.Done():
+		}
+		err := m.join(m.active)
+		switch {
+		case err == nil || m.active.Err() != nil:
+			delays = backoff{}
+		case isOutage(err) || isSessionGone(err) || isAny(err, ErrSessionLost) ||
+			isRejection(err) && c.transport.credentials.isRenewable():
+			c.log.Warn("coracle: a member cannot join again, and keeps trying", "of", m.label(), "error", err)
+			sleep(m.active, delays.after(err))
+		default:
+			m.end(claimLost(m.label(), err))
+		}
+	}
+	session, _ := m.current()
+	m.left.set(session.Close(c.cleanup))
+}
+
+// SetValue publishes a new value. If that fails, the value is still used when the member joins again.
+func (m *Membership) SetValue(ctx context.Context, value Value) error {
+	if err := m.Err(); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	m.value = Value{Bytes: slices.Clone(value.Bytes), ContentType: value.ContentType}
+	m.mu.Unlock()
+	result := newOutcome()
+	m.group.client.tasks.start(func() {
+		m.putting.Lock()
+		defer m.putting.Unlock()
+		session, claim := m.current()
+		result.set(m.put(ctx, session, claim))
+	})
+	return result.wait(ctx, "updating "+m.label())
+}
+
+// Slots yields this member's share of total slots, and again whenever it changes. The share is empty while the member's
+// session is lost, because other members then take over. An error is the last element.
+//
+// Two members can briefly work on the same slot. If that is harmful, also acquire a lock per slot.
+func (m *Membership) Slots(ctx context.Context, total int) iter.Seq2[[]int64, error] {
+	return func(yield func([]int64, error) bool) {
+		ctx, stop := either(ctx, m.active)
+		defer stop()
+		var last []int64
+		isFirst, wantsMore := true, true
+		report := func(slots []int64) bool {
+			if isFirst || !slices.Equal(slots, last) {
+				last, isFirst = slots, false
+				wantsMore = yield(slices.Clone(slots), nil)
+			}
+			return wantsMore
+		}
+		for wantsMore {
+			session, _ := m.current()
+			err := m.followSlots(ctx, session, total, report)
+			if wantsMore && (ctx.Err() != nil || session.Check() == nil) {
+				if m.active.Err() != nil {
+					err = m.Err()
+				}
+				yield(nil, err)
+				return
+			}
+			if wantsMore && report(nil) {
+				sleep(ctx, lossPollDelay)
+			}
+		}
+	}
+}
+
+// followSlots reports the member's slots for as long as session lasts.
+func (m *Membership) followSlots(ctx context.Context, session *Session, total int, report func([]int64) bool) error {
+	ctx, stop := either(ctx, session.alive)
+	defer stop()
+	return longPoll(ctx, m.group.client, m.group.read("").Param("slots", total), "", func(group *api.Group) bool {
+		for _, member := range group.Members {
+			if member.Session == session.id {
+				return report(member.Slots)
+			}
+		}
+		return report(nil)
+	})
+}
+
+// Done returns a channel that is closed when the membership has ended permanently.
+func (m *Membership) Done() <-chan struct{} { return m.active.Done() }
+
+// Err returns why the membership has ended, or nil: a [ClosedError] if this process ended it, and otherwise a
+// [ClaimLostError].
+func (m *Membership) Err() error { return context.Cause(m.active) }
+
+// Leave removes the member. A successor with the same ID is not affected.
+func (m *Membership) Leave(ctx context.Context) error {
+	m.end(closed(m.label() + " has left"))
+	return m.left.wait(ctx, "leaving "+m.group.label())
+}

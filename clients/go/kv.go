@@ -1,0 +1,81 @@
+package coracle
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
+)
+
+// KV is the key-value store. A key is any bytes.
+type KV struct{ client *Client }
+
+// KV returns a handle to the key-value store.
+func (c *Client) KV() *KV { return &KV{c} }
+
+// keyRequest puts the key in the path, unless a URL library or proxy would change it there.
+func keyRequest(method, key string) *wire.Request {
+	request := wire.New(method, "/v1/kv")
+	request.IsKeyed = !request.IsRead()
+	if key == "" {
+		return request.Fail("the key is empty")
+	}
+	segments := strings.Split(key, "/")
+	if slices.ContainsFunc(segments, func(s string) bool { return s == "" || s == "." || s == ".." }) {
+		return request.Param("key", key)
+	}
+	for _, segment := range segments {
+		request.Path += "/" + wire.Escape(segment)
+	}
+	return request
+}
+
+// Get reads a key, or fails with [ErrKeyNotFound]. It takes [AtRevision] and [Stale].
+func (kv *KV) Get(ctx context.Context, key string, options ...Option) (*api.Entry, error) {
+	request := keyRequest("GET", key).Param("format", "json")
+	return fetch[api.Entry](ctx, kv.client, withOptions(request, options, "AtRevision Stale"))
+}
+
+// Put writes a key. It takes [IfRevision], [IfAbsent], [TTL], [InSession], [KeepSession] and [ReturnPrevious].
+func (kv *KV) Put(ctx context.Context, key string, value Value, options ...Option) (*api.Put, error) {
+	request := keyRequest("PUT", key).Raw(value.Bytes, value.ContentType)
+	withOptions(request, options, "IfRevision IfAbsent TTL InSession KeepSession ReturnPrevious Fence")
+	return fetch[api.Put](ctx, kv.client, request)
+}
+
+// Append writes a new key that consists of prefix and 20 digits. Such keys sort in the order of their writes. It takes
+// [TTL] and [InSession].
+func (kv *KV) Append(ctx context.Context, prefix string, value Value, options ...Option) (*api.Put, error) {
+	request := keyRequest("POST", prefix).Raw(value.Bytes, value.ContentType)
+	return fetch[api.Put](ctx, kv.client, withOptions(request, options, "TTL InSession Fence"))
+}
+
+// Delete deletes a key. The result counts 0 if it did not exist. It takes [IfRevision] and [ReturnPrevious].
+func (kv *KV) Delete(ctx context.Context, key string, options ...Option) (*api.Deleted, error) {
+	request := withOptions(keyRequest("DELETE", key), options, "IfRevision ReturnPrevious Fence")
+	return fetch[api.Deleted](ctx, kv.client, request)
+}
+
+// DeletePrefix deletes the keys that start with prefix, which must not be empty. Unlike [Txn.DeletePrefix], it has no
+// limit and is not atomic.
+func (kv *KV) DeletePrefix(ctx context.Context, prefix string, options ...Option) (*api.Deleted, error) {
+	request := withOptions(wire.Keyed("DELETE", "/v1/kv").Param("prefix", prefix), options, "Fence")
+	return fetch[api.Deleted](ctx, kv.client, request)
+}
+
+// List yields keys in order, all as of one revision. An error is the last element. It takes [Prefix], [Start], [End],
+// [KeysOnly], [Descending], [AtRevision] and [Stale].
+func (kv *KV) List(ctx context.Context, options ...Option) iter.Seq2[api.Entry, error] {
+	request := withOptions(wire.New("GET", "/v1/kv"), options, "Prefix Start End KeysOnly Descending AtRevision Stale")
+	return pages[api.Entry](ctx, kv.client, request)
+}
+
+// Watch streams a snapshot of the selected keys, then every change. It takes [Prefix], [Key], [Start], [End], [After]
+// and [Heartbeat]. See [Update].
+func (kv *KV) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[api.Entry], error] {
+	request := wire.New("GET", "/v1/kv")
+	return watch[api.Entry](ctx, kv.client, request, applyOptions(request, options, "Prefix Key Start End After Heartbeat"))
+}

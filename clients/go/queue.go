@@ -1,0 +1,157 @@
+package coracle
+
+import (
+	"context"
+	"iter"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
+)
+
+const queueMessageOptions = "Header MessageGroup Priority Delay TTL DedupID ItemID"
+
+// Queue stores messages and distributes them among workers. Delivery is at least once. A barrier queue, which is set up
+// with [Queue.Configure], holds its items until a condition is met.
+type Queue struct{ object }
+
+// Queue returns a handle to a queue.
+func (c *Client) Queue(name string) *Queue { return &Queue{object{c, "queues", name}} }
+
+// Job is a message that has been delivered to a worker. The batch of a barrier queue has its first 1,000 items in
+// Items. Read the rest with [Queue.Messages] and [Generation].
+type Job struct {
+	api.QueueMessage
+	queue string
+}
+
+// Send sends a message. It takes [Header], [MessageGroup], [Priority], [Delay], [TTL] and [DedupID]. A barrier queue
+// also takes [ItemID] and [InSession], and with "self" delivery a [Wait] of at most 10 minutes, after which the result
+// has a Receipt if the items were released.
+func (q *Queue) Send(ctx context.Context, value Value, options ...Option) (*api.QueueSent, error) {
+	request := q.write("POST", "/messages")
+	if !setMessage(request, value, parseOptions(request, options, queueMessageOptions+" InSession Wait Fence")) {
+		return fetch[api.QueueSent](ctx, q.client, request)
+	}
+	batch, err := fetch[api.QueueSentMany](ctx, q.client, request)
+	if err != nil {
+		return nil, err
+	}
+	sent := &api.QueueSent{Revision: batch.Revision}
+	for _, item := range batch.Items {
+		sent.ID, sent.Duplicate, sent.Generation = item.ID, item.Duplicate, item.Generation
+	}
+	return sent, nil
+}
+
+// SendAll sends several messages atomically and in order.
+func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Option) (*api.QueueSentMany, error) {
+	request := withOptions(q.write("POST", "/messages"), options, "Fence")
+	return fetch[api.QueueSentMany](ctx, q.client, setBatch(request, messages, queueMessageOptions))
+}
+
+// Work calls handle for each message until ctx is done, and then returns nil once all handlers have returned. It
+// outlasts any outage, and returns an error only if the server rejects the worker or the client is closed.
+//
+// A delivery is renewed while its handler runs. If it is lost, the handler's context is canceled with a
+// [ClaimLostError] as its cause. Returning nil acknowledges the message. An error or panic requeues it after a growing
+// delay, until it becomes a dead letter; see also [Permanent]. A handler that fails after the shutdown has canceled it
+// does not count as a failure.
+//
+// It takes [Concurrency], [Visibility] and [ShutdownGrace].
+func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
+	source := deliverySource[Job]{
+		label:   q.label(),
+		request: func(action string) *wire.Request { return q.write("POST", action) },
+		prepare: func(job *Job) delivered {
+			job.queue = q.name
+			return delivered{job.Receipt, job.Deliveries, time.Duration(job.ValidFor)}
+		},
+		hasRetryPolicy: func(ctx context.Context) bool {
+			queue, err := q.Get(ctx)
+			return err == nil && queue.Config.Retry != nil
+		},
+	}
+	return work(ctx, q.client, source, handle, options, "")
+}
+
+// Ack acknowledges a delivery that [Queue.Work] does not manage, such as the receipt from [Queue.Send].
+func (q *Queue) Ack(ctx context.Context, receipt string) error {
+	return q.client.do(ctx, q.write("POST", "/ack").Param("receipt", receipt))
+}
+
+// Configure replaces all settings. Those that are not set return to their defaults.
+func (q *Queue) Configure(ctx context.Context, config api.QueueConfigRequest) error {
+	return q.client.do(ctx, q.write("PUT", "").JSON(config))
+}
+
+// Get returns the queue's settings and message counts.
+func (q *Queue) Get(ctx context.Context) (*api.Queue, error) {
+	return fetch[api.Queue](ctx, q.client, q.read(""))
+}
+
+// Watch streams the queue's state and changes. It takes [After] and [Heartbeat].
+func (q *Queue) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[api.Queue], error] {
+	return watchObject[api.Queue](ctx, q.object, options)
+}
+
+// Messages yields messages without receiving them. It takes [InState] and [Generation].
+func (q *Queue) Messages(ctx context.Context, options ...Option) iter.Seq2[api.QueueMessage, error] {
+	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, "InState Generation"))
+}
+
+// Redrive moves the queue's dead letters back, and returns their number.
+func (q *Queue) Redrive(ctx context.Context) (int64, error) { return q.count(ctx, "/redrive") }
+
+// Purge deletes the waiting messages, and returns their number.
+func (q *Queue) Purge(ctx context.Context) (int64, error) { return q.count(ctx, "/purge") }
+
+func (q *Queue) count(ctx context.Context, action string) (int64, error) {
+	result, err := fetch[api.QueueCount](ctx, q.client, q.write("POST", action))
+	if err != nil {
+		return 0, err
+	}
+	return result.Count, nil
+}
+
+// Delete deletes the queue with all its messages.
+func (q *Queue) Delete(ctx context.Context) error { return q.client.do(ctx, q.write("DELETE", "")) }
+
+// Signal sends a signal to the filling generation of a barrier queue. A queue with a guard needs the guard's [Fence].
+func (q *Queue) Signal(ctx context.Context, signal string, options ...Option) error {
+	return q.control(ctx, q.write("POST", "/open").Param("signal", signal), options)
+}
+
+// Release releases the filling generation of a barrier queue, regardless of its conditions. See [Queue.Signal].
+func (q *Queue) Release(ctx context.Context, options ...Option) error {
+	return q.control(ctx, q.write("POST", "/open").Param("now", true), options)
+}
+
+// Break ends the filling generation of a barrier queue without releasing it. See [Queue.Signal].
+func (q *Queue) Break(ctx context.Context, reason string, options ...Option) error {
+	return q.control(ctx, q.write("POST", "/break").Param("reason", reason), options)
+}
+
+func (q *Queue) control(ctx context.Context, request *wire.Request, options []Option) error {
+	if s := applyOptions(request, options, "Fence"); len(s.fences) > 0 {
+		request.Param("token", s.fences[0].Token())
+	}
+	return q.client.do(ctx, request)
+}
+
+// Broadcast waits until a barrier queue with "broadcast" delivery has released a generation after the given one, and
+// returns its items. Pass 0 for the first call. It takes [Wait].
+func (q *Queue) Broadcast(ctx context.Context, after int64, options ...Option) (*api.QueueReceived, error) {
+	request := q.write("POST", "/receive").Param("after", after)
+	s := parseOptions(request, options, "Wait")
+	for steps := s.steps(); ; {
+		wait, isLast := steps.next()
+		received, err := fetch[api.QueueReceived](ctx, q.client, request.Clone().Param("wait", wait))
+		if err != nil || received.Generation > after || len(received.Items) > 0 {
+			return received, err
+		}
+		if isLast {
+			return nil, notAcquired(q.label(), ErrBarrierWaiting, *s.wait, 0, nil)
+		}
+	}
+}

@@ -1,0 +1,42 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+
+	"coracle.invalid/client/api"
+)
+
+const instanceFilters = "Tag Meta Zone InstanceVersion"
+
+// Service is a set of instances that register themselves, and among which callers choose.
+type Service struct{ object }
+
+// Service returns a handle to a service.
+func (c *Client) Service(name string) *Service { return &Service{object{c, "services", name}} }
+
+// Instances returns the registered instances, healthy or not. It takes [Tag], [Meta], [Zone], [InstanceVersion] and
+// [Stale]. To choose an instance to call, use [Service.Resolver].
+func (s *Service) Instances(ctx context.Context, options ...Option) ([]api.Instance, error) {
+	service, err := fetch[api.ServiceInstances](ctx, s.client, withOptions(s.read(""), options, instanceFilters+" Stale"))
+	if errors.Is(err, ErrServiceNotFound) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	return service.Items, nil
+}
+
+// Configure replaces the service's settings.
+func (s *Service) Configure(ctx context.Context, config api.ServiceConfigRequest) error {
+	return s.client.do(ctx, s.write("PUT", "").JSON(config))
+}
+
+// Report records the outcome of a call to an instance. Consecutive errors eject it for all callers for a while.
+func (s *Service) Report(ctx context.Context, id string, succeeded bool) error {
+	result := "error"
+	if succeeded {
+		result = "ok"
+	}
+	return s.client.do(ctx, s.write("POST", "/instances/{id}/report", id).Param("result", result))
+}

@@ -1,0 +1,133 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/clock"
+)
+
+// run makes all requests of a registration, so that a removal always follows the latest registration.
+func (r *Registration) run(values context.Context, registered *outcome) {
+	c := r.service.client
+	// Only the response to a registration has the generation that can undo it, so it is awaited after a cancellation.
+	lasting, unlink := either(values, c.cleanup)
+	defer unlink()
+	lasting, cancel := outlasting(lasting, r.active, 2*time.Second)
+	defer cancel()
+
+	due := clock.Now().Add(r.ttl / 3)
+	err := r.register(lasting)
+	registered.set(err)
+	if err == nil {
+		r.keepAlive(lasting, due)
+	}
+	if r.generation == 0 || !isClosed(r.active) {
+		r.removed.set(nil)
+		return
+	}
+	request := r.service.write("DELETE", "/instances/{id}", r.id).Param("generation", r.generation)
+	if _, err = decoded[struct{}](c.transport.send(c.cleanup, request)); isAny(err, ErrInstanceNotFound, ErrInstanceReplaced) {
+		err = nil
+	}
+	r.removed.set(err)
+}
+
+func (r *Registration) register(ctx context.Context) error {
+	r.mu.Lock()
+	request := r.service.write("PUT", "/instances/{id}", r.id).Param("ttl", r.ttl).JSON(r.body)
+	r.mu.Unlock()
+	instance, err := decoded[api.Instance](r.service.client.transport.send(ctx, request))
+	if err == nil {
+		r.generation = instance.Generation
+	}
+	return err
+}
+
+func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
+	c := r.service.client
+	var delays backoff
+	// isGone stays set until registering has succeeded. If its response is lost, renewing the old generation would look
+	// like a replacement by another process.
+	isGone := false
+	for clock.Sleep(r.active, due, r.renewNow) {
+		due = clock.Now().Add(r.ttl / 3)
+		var err error
+		if !isGone {
+			err = r.renew()
+			if r.hasEnded(err) {
+				r.end(claimLost(r.label(), err))
+				return
+			}
+			isGone = isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged)
+		}
+		if isGone {
+			err = r.register(lasting)
+			isGone = err != nil
+		}
+		switch {
+		case err == nil || r.active.Err() != nil:
+			delays = backoff{}
+		case isRejection(err) && !c.transport.credentials.isRenewable():
+			c.log.Warn("coracle: a registration has ended", "of", r.label(), "error", err)
+			r.end(claimLost(r.label(), err))
+		default:
+			if delays.failures == 0 {
+				c.log.Warn("coracle: a registration cannot be renewed, and is retried", "of", r.label(), "error", err)
+			}
+			if delay := max(min(delays.next(), r.ttl/6), retryAfter(err)); !isRejection(err) {
+				due = clock.Now().Add(delay)
+			}
+		}
+	}
+}
+
+// hasEnded reports whether a renewal failed because another client removed or replaced the instance on purpose.
+func (r *Registration) hasEnded(err error) bool {
+	problem, ok := as[*ProblemError](err)
+	if !ok || problem.Code != ErrInstanceNotFound {
+		return errors.Is(err, ErrInstanceReplaced)
+	}
+	ended := member[string](problem, "ended")
+	if ended == "drained" {
+		r.markDrain()
+	}
+	select {
+	case <-r.draining:
+		return true
+	default:
+		return ended == "deregistered"
+	}
+}
+
+func (r *Registration) renew() error {
+	request := r.service.request("POST", "/instances/{id}/renew", r.id).Param("generation", r.generation)
+	r.mu.Lock()
+	sent := maps.Clone(r.changes)
+	r.mu.Unlock()
+	for name, value := range sent {
+		request.Param(name, value)
+	}
+	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl))
+	if errors.Is(err, ErrInvalidArgument) && len(sent) > 0 {
+		// A bad status or load must not cost the registration, so it is dropped.
+		r.service.client.log.Error("coracle: a change to an instance was rejected", "of", r.label(), "error", err)
+		r.mu.Lock()
+		clear(r.changes)
+		r.body.Status = ""
+		r.mu.Unlock()
+	}
+	if err != nil {
+		return err
+	}
+	r.mu.Lock()
+	maps.DeleteFunc(r.changes, func(name string, value any) bool { return sent[name] == value })
+	r.mu.Unlock()
+	if renewed.Status == api.InstanceStatusDraining && !renewed.Leaves.IsZero() {
+		r.markDrain()
+	}
+	return nil
+}

@@ -1,0 +1,199 @@
+package coracle
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+// frame is one line of a stream.
+type frame struct {
+	Type     string          `json:"type"`
+	Revision int64           `json:"revision"`
+	After    *int64          `json:"after"`
+	From     int64           `json:"from"`
+	To       int64           `json:"to"`
+	More     bool            `json:"more"`
+	Time     time.Time       `json:"time"`
+	Reason   string          `json:"reason"`
+	Items    json.RawMessage `json:"items"`
+	Events   json.RawMessage `json:"events"`
+	Problem  json.RawMessage `json:"problem"`
+}
+
+// frameHandler interprets one kind of stream, and tracks the position to resume from.
+type frameHandler interface {
+	// resume prepares for a new connection, and adds the position to its request.
+	resume(request *wire.Request)
+	// handle passes a frame on. It returns errStopped if the consumer wants no more.
+	handle(frame *frame) error
+	// reconnecting reports a failed connection, and returns whether the consumer wants more.
+	reconnecting(cause error) bool
+	// recoverFromRestore returns whether resume can continue after epoch_changed.
+	recoverFromRestore() bool
+}
+
+var errStopped = errors.New("the consumer left the loop")
+
+// stream is a series of connections that together deliver each frame once.
+type stream struct {
+	transport *transport
+	request   *wire.Request
+	handler   frameHandler
+	// silence is how long a read may block before the connection counts as dead.
+	silence      time.Duration
+	delays       backoff
+	hasConnected bool
+}
+
+// stream feeds handler until the consumer stops, which returns nil, or until an error that reconnecting cannot fix.
+// The first connection must succeed within the call timeout. After that, a stream outlasts any outage.
+func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat time.Duration, handler frameHandler) error {
+	if request.Err != nil {
+		return invalid("%v", request.Err)
+	}
+	ctx, stop := either(ctx, c.open)
+	defer stop()
+	s := &stream{
+		transport: c.transport, handler: handler, silence: max(heartbeat*5/2, time.Second),
+		request: request.Clone().Param("watch", true).Param("heartbeat", heartbeat),
+	}
+	started := time.Now()
+	for attempt := 1; ctx.Err() == nil; attempt++ {
+		route := c.transport.routes.current()
+		failed, err := s.connect(ctx, route)
+		if ctx.Err() != nil && err != errStopped {
+			break
+		} else if err == errStopped {
+			return nil
+		} else if err != nil {
+			return err
+		}
+		if failed.leavesNode {
+			c.transport.routes.failOver(route)
+		}
+		if errors.Is(failed.err, ErrEpochChanged) && handler.recoverFromRestore() {
+			continue
+		}
+		delay := s.delays.after(failed.err)
+		if s.hasConnected && !failed.isRetryable && !isOutage(failed.err) {
+			return failed.final(false)
+		}
+		if !s.hasConnected && (!failed.isRetryable || time.Since(started)+delay > c.transport.timeout ||
+			failed.isMisconfigured && attempt >= len(c.transport.routes.endpoints)) {
+			return failed.final(false)
+		}
+		if s.hasConnected && !handler.reconnecting(failed.final(false)) {
+			return nil
+		}
+		sleep(ctx, delay)
+	}
+	return interrupted(ctx, request)
+}
+
+// connect reads one connection to its end. It returns why the connection failed, or an error from the handler.
+func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
+	request := s.request.Clone()
+	s.handler.resume(request)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(min(attemptTimeout, s.transport.timeout), cancel)
+	head, failed := s.transport.open(ctx, route, request, "")
+	watchdog.Stop()
+	if failed != nil {
+		return failed, nil
+	}
+	defer head.Body.Close()
+
+	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.
+	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})
+	for hasFrames := false; ; hasFrames = true {
+		line, err := lines.ReadBytes('\n')
+		if ctx.Err() != nil || err != nil {
+			if err == nil || err == io.EOF {
+				err = errors.New("the stream ended")
+			}
+			return connectionFailure(ctx, route, request, err, true), nil
+		}
+		if len(bytes.TrimSpace(line)) == 0 {
+			continue
+		}
+		frame, err := parseFrame(line)
+		if err != nil {
+			failed := &failure{err: malformedFrame(request, err), leavesNode: true}
+			if hasFrames {
+				// The node would send the same frame again.
+				return nil, failed.err
+			}
+			return failed, nil
+		}
+		if frame.Type == "error" {
+			return s.errorFrame(request, frame), nil
+		}
+		s.hasConnected = true
+		if err := s.handler.handle(frame); err == errStopped {
+			return nil, err
+		} else if err != nil {
+			return nil, malformedFrame(request, err)
+		}
+		if frame.Type == "lagged" || frame.Type == "bye" {
+			err := &UnreachableError{newBase(ErrUnreachable, nil, "%s ended the stream: %s %s", route.base, frame.Type, frame.Reason)}
+			return &failure{err: err, isRetryable: true, leavesNode: frame.Type == "bye"}, nil
+		}
+		s.delays = backoff{}
+	}
+}
+
+func (s *stream) errorFrame(request *wire.Request, frame *frame) *failure {
+	problem := parseProblem(request, frame.Problem)
+	if problem == nil {
+		return &failure{err: malformedFrame(request, errors.New("the error frame has no problem")), leavesNode: true}
+	}
+	failed := problemFailure(problem)
+	// The token expired during the stream. The next connection gets a new one, or fails for good.
+	if problem.Code == ErrUnauthenticated && s.transport.credentials.isRenewable() {
+		failed.isRetryable = true
+	}
+	return failed
+}
+
+// parseFrame ignores the fields of an unknown frame, because they can have any type.
+func parseFrame(line []byte) (*frame, error) {
+	var f frame
+	err := json.Unmarshal(line, &f)
+	if err == nil {
+		return &f, nil
+	}
+	var tag struct{ Type string }
+	if json.Unmarshal(line, &tag) != nil {
+		return nil, err
+	}
+	switch tag.Type {
+	case "snapshot", "synced", "change", "progress", "gap", "lagged", "bye", "error":
+		return nil, err
+	}
+	return &frame{Type: tag.Type}, nil
+}
+
+func malformedFrame(request *wire.Request, cause error) *ProtocolError {
+	return &ProtocolError{newBase(ErrProtocol, cause, "a line in the stream of %v is not what Coracle sends", request)}
+}
+
+// watchedReader runs a watchdog only during reads, so that a slow consumer is not mistaken for a dead connection.
+type watchedReader struct {
+	reader   io.Reader
+	watchdog *time.Timer
+	limit    time.Duration
+}
+
+func (r *watchedReader) Read(buffer []byte) (int, error) {
+	r.watchdog.Reset(r.limit)
+	defer r.watchdog.Stop()
+	return r.reader.Read(buffer)
+}

@@ -1,0 +1,64 @@
+package coracle
+
+import (
+	"context"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/wire"
+)
+
+// Subscription is a durable position in a topic. Each message goes to one of its workers, as in a queue.
+type Subscription struct {
+	topic object
+	name  string
+}
+
+// Subscription returns a handle to a durable subscription. [Subscription.Configure] creates it.
+func (t *Topic) Subscription(name string) *Subscription { return &Subscription{t.object, name} }
+
+// Delivery is a topic's message that has been delivered to a worker.
+type Delivery struct {
+	api.TopicDelivery
+	subscription *Subscription
+}
+
+func (s *Subscription) write(method, action string) *wire.Request {
+	return s.topic.write(method, "/subscriptions/{name}"+action, s.name)
+}
+
+// Configure creates the subscription, or replaces its settings.
+func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionConfig) error {
+	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
+}
+
+// Work calls handle for each message, exactly as [Queue.Work] does. It also takes [OnGap].
+func (s *Subscription) Work(
+	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
+) error {
+	source := deliverySource[Delivery]{
+		label:   s.topic.label() + "/subscriptions/" + s.name,
+		request: func(action string) *wire.Request { return s.write("POST", action) },
+		prepare: func(delivery *Delivery) delivered {
+			delivery.subscription = s
+			return delivered{delivery.Receipt, delivery.Deliveries, time.Duration(delivery.ValidFor)}
+		},
+	}
+	return work(ctx, s.topic.client, source, handle, options, " OnGap")
+}
+
+// Get returns the subscription's position and lag.
+func (s *Subscription) Get(ctx context.Context) (*api.Subscription, error) {
+	return fetch[api.Subscription](ctx, s.topic.client, s.topic.read("/subscriptions/{name}", s.name))
+}
+
+// Seek moves the subscription to "new", "first", "last", a sequence number or an RFC 3339 time, and ends its open
+// deliveries.
+func (s *Subscription) Seek(ctx context.Context, to string) error {
+	return s.topic.client.do(ctx, s.write("POST", "/seek").Param("to", to))
+}
+
+// Delete deletes the subscription.
+func (s *Subscription) Delete(ctx context.Context) error {
+	return s.topic.client.do(ctx, s.write("DELETE", ""))
+}

@@ -1,0 +1,192 @@
+package coracle
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/hex"
+	"net/http"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+// attemptTimeout limits one attempt, including its body but not a requested wait.
+const attemptTimeout = 6 * time.Second
+
+// transport sends calls with retries and failover.
+type transport struct {
+	routes        *routes
+	credentials   *credentials
+	timeout       time.Duration
+	injectHeaders func(context.Context, http.Header)
+	// keysExpiredUntil is the Unix time in milliseconds up to which the cluster rejects idempotency keys. It matters if
+	// this machine's clock is behind.
+	keysExpiredUntil atomic.Int64
+}
+
+func newTransport(config *Config, endpoints []*url.URL) *transport {
+	return &transport{
+		routes:        newRoutes(endpoints, newTLSSettings(config)),
+		credentials:   newCredentials(config),
+		timeout:       config.Timeout,
+		injectHeaders: config.InjectHeaders,
+	}
+}
+
+// send repeats a request until it has a final result, the call's timeout has passed, or ctx is done.
+func (t *transport) send(ctx context.Context, request *wire.Request) (*response, error) {
+	if request.Err != nil {
+		return nil, invalid("%v", request.Err)
+	}
+	var key string
+	if request.IsKeyed {
+		key = t.newKey()
+	}
+	deadline := time.Now().Add(t.timeout + request.Wait)
+	var (
+		delays        backoff
+		previous      *failure
+		isUnknown     bool
+		misconfigured int
+	)
+	for attempt := 1; ctx.Err() == nil; attempt++ {
+		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
+		response, failed := t.attempt(ctx, request, key, timeout)
+		if failed == nil {
+			return response, nil
+		}
+		if attempt == 1 && key != "" && t.learnKeyExpiry(failed.err) {
+			// No other attempt has used the old key, so a new one cannot cause a duplicate.
+			key = t.newKey()
+			continue
+		}
+		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())
+		if !failed.isRetryable {
+			return nil, failed.final(isUnknown)
+		}
+		if misconfigured++; !failed.isMisconfigured {
+			misconfigured = 0
+		} else if misconfigured == len(t.routes.endpoints) {
+			return nil, failed.final(isUnknown)
+		}
+		left := time.Until(deadline)
+		delay := max(min(delays.next(), left/2), retryAfter(failed.err))
+		if left-delay < 50*time.Millisecond {
+			// An attempt that the deadline cut short says less than the error response before it.
+			if failed.isTimeout && previous != nil && timeout < attemptTimeout {
+				failed = previous
+			}
+			return nil, failed.final(isUnknown)
+		}
+		previous = failed
+		sleep(ctx, delay)
+	}
+	err := interrupted(ctx, request)
+	err.setUnknown(isUnknown)
+	return nil, err
+}
+
+// attempt sends a request once on the current route, and fails over if the result calls for it.
+func (t *transport) attempt(
+	ctx context.Context, request *wire.Request, key string, timeout time.Duration,
+) (*response, *failure) {
+	route := t.routes.current()
+	response, failed := t.exchange(ctx, route, request, key, timeout)
+	if failed != nil && failed.leavesNode {
+		t.routes.failOver(route)
+	}
+	return response, failed
+}
+
+// learnKeyExpiry reports whether err rejects an idempotency key as too old, and dates later keys accordingly.
+func (t *transport) learnKeyExpiry(err error) bool {
+	problem, ok := as[*ProblemError](err)
+	if !ok || problem.Code != ErrIdempotencyKeyExpired {
+		return false
+	}
+	until := member[time.Time](problem, "forgotten_until").UnixMilli()
+	for known := t.keysExpiredUntil.Load(); known < until; known = t.keysExpiredUntil.Load() {
+		t.keysExpiredUntil.CompareAndSwap(known, until)
+	}
+	return until > 0
+}
+
+// newKey returns a version 7 UUID.
+func (t *transport) newKey() string {
+	// The cluster's limit keeps moving, so a key that is dated just after it would soon be rejected again.
+	const margin = 1000
+	milliseconds := time.Now().UnixMilli()
+	if until := t.keysExpiredUntil.Load(); until >= milliseconds {
+		milliseconds = until + margin
+	}
+	var id [16]byte
+	binary.BigEndian.PutUint64(id[:], uint64(milliseconds)<<16)
+	_, _ = rand.Read(id[6:]) // It never fails.
+	id[6], id[8] = id[6]&0x0f|0x70, id[8]&0x3f|0x80
+	text := hex.EncodeToString(id[:])
+	return text[:8] + "-" + text[8:12] + "-" + text[12:16] + "-" + text[16:20] + "-" + text[20:]
+}
+
+// renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
+// asks the following ones, and stays with the one that responds.
+func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
+	type result struct {
+		route    *route
+		response *response
+		failed   *failure
+	}
+	// A single URL may be a load balancer, where a new connection can reach another node.
+	limit := max(len(t.routes.endpoints), 2)
+	results := make(chan result, limit)
+	attempts, cancel := context.WithCancel(ctx)
+	first := t.routes.current()
+	var tried []*route
+	running := 0
+	start := func(route *route) {
+		tried = append(tried, route)
+		running++
+		go func() {
+			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)))
+			results <- result{route, response, failed}
+		}()
+	}
+	defer func() {
+		cancel()
+		for ; running > 0; running-- {
+			<-results
+		}
+		for _, route := range tried[1:] {
+			t.routes.discard(route)
+		}
+	}()
+
+	start(first)
+	hedge := time.NewTicker(max(ttl/12, 250*time.Millisecond))
+	defer hedge.Stop()
+	for {
+		select {
+		case <-hedge.C:
+		case r := <-results:
+			running--
+			if r.failed == nil || !r.failed.leavesNode {
+				if ctx.Err() == nil {
+					t.routes.replace(first, r.route)
+				}
+				if r.failed != nil {
+					return nil, r.failed.err
+				}
+				return r.response, nil
+			}
+			if running == 0 && len(tried) == limit {
+				t.routes.failOver(first)
+				return nil, r.failed.err
+			}
+		}
+		if len(tried) < limit {
+			start(t.routes.following(tried[len(tried)-1]))
+		}
+	}
+}

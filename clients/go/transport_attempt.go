@@ -1,0 +1,180 @@
+package coracle
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/http/httptrace"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"coracle.invalid/client/internal/clock"
+	"coracle.invalid/client/internal/wire"
+)
+
+// response is a complete successful response.
+type response struct {
+	request *wire.Request
+	status  int
+	header  http.Header
+	body    []byte
+	// sent is when the successful attempt started. Validity is counted from it.
+	sent clock.Instant
+}
+
+func (r *response) isEmpty() bool {
+	return r.status == http.StatusNoContent || r.status == http.StatusNotModified
+}
+
+// revision returns the revision that the response reflects, or 0.
+func (r *response) revision() int64 {
+	revision, _ := strconv.ParseInt(r.header.Get("Coracle-Revision"), 10, 64)
+	return revision
+}
+
+func (r *response) decode(result any) error {
+	err := json.Unmarshal(r.body, result)
+	if err == nil {
+		return nil
+	}
+	// The body is not quoted, because it may contain a secret.
+	failed := &ProtocolError{newBase(ErrProtocol, err, "the response to %v (status %d, %q) is not what Coracle sends",
+		r.request, r.status, r.header.Get("Content-Type"))}
+	failed.isUnknown = !r.request.IsRead()
+	return failed
+}
+
+// decoded decodes the result of a call.
+func decoded[T any](response *response, err error) (*T, error) {
+	if err != nil {
+		return nil, err
+	}
+	result := new(T)
+	if err := response.decode(result); err != nil {
+		return nil, err
+	}
+	return result, nil
+}
+
+var errNoResponse = errors.New("no response in time")
+
+// exchange sends a request once and reads the whole response.
+func (t *transport) exchange(
+	ctx context.Context, route *route, request *wire.Request, key string, timeout time.Duration,
+) (*response, *failure) {
+	started := time.Now()
+	limited, cancel := context.WithTimeoutCause(ctx, timeout+request.Wait, errNoResponse)
+	defer cancel()
+	sent := clock.Now()
+	head, failed := t.open(limited, route, request, key)
+	if failed == nil {
+		body, err := io.ReadAll(head.Body)
+		head.Body.Close()
+		if err == nil {
+			return &response{request, head.StatusCode, head.Header, body, sent}, nil
+		}
+		failed = connectionFailure(limited, route, request, err, true)
+	}
+	if ctx.Err() != nil && failed.isConnection {
+		err := interrupted(ctx, request)
+		err.setUnknown(failed.err.Effect() == EffectUnknown)
+		// Callers whose deadlines are shorter than the attempt's timeout would otherwise stay with a silent node forever.
+		isSilent := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(started) > request.Wait+time.Second/4
+		return nil, &failure{err: err, leavesNode: isSilent}
+	}
+	return nil, failed
+}
+
+// open returns the head of a successful response. After a 401, it tries once more if it can get another token.
+func (t *transport) open(
+	ctx context.Context, route *route, request *wire.Request, key string,
+) (*http.Response, *failure) {
+	if t.credentials == nil || request.IsAnonymous {
+		return t.roundTrip(ctx, route, request, key, "")
+	}
+	token, failed := t.token(ctx, route, "")
+	if failed != nil {
+		return nil, failed
+	}
+	head, failed := t.roundTrip(ctx, route, request, key, token)
+	if failed == nil || !errors.Is(failed.err, ErrUnauthenticated) || !t.credentials.isRenewable() {
+		return head, failed
+	}
+	// A waiting write can be rejected after part of it was applied.
+	isUnknown := failed.err.Effect() == EffectUnknown
+	if next, loginFailed := t.token(ctx, route, token); loginFailed != nil {
+		failed = loginFailed
+	} else if next != token {
+		head, failed = t.roundTrip(ctx, route, request, key, next)
+	}
+	if failed != nil && isUnknown && !failed.isVerdict() {
+		failed.err.setUnknown(true)
+	}
+	return head, failed
+}
+
+// roundTrip uses the http.Transport directly, so no redirect is followed.
+func (t *transport) roundTrip(
+	ctx context.Context, route *route, request *wire.Request, key, token string,
+) (*http.Response, *failure) {
+	pool, err := route.pool()
+	if err != nil {
+		return nil, &failure{err: &TLSError{newBase(ErrTLS, err, "the TLS settings cannot be loaded")}}
+	}
+	var connected atomic.Bool
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
+		GetConn: func(string) { connected.Store(false) },
+		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+	})
+	target := route.base + request.Path
+	if request.Query != "" {
+		target += "?" + request.Query
+	}
+	outgoing, err := http.NewRequestWithContext(ctx, request.Method, target, bytes.NewReader(request.Body))
+	if err != nil {
+		return nil, &failure{err: invalid("%v cannot be sent: %v", request, err)}
+	}
+	t.setHeaders(outgoing, request, key, token)
+	head, err := pool.RoundTrip(outgoing)
+	if err != nil {
+		return nil, connectionFailure(ctx, route, request, err, connected.Load())
+	}
+	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
+		return head, nil
+	}
+	defer head.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(head.Body, 16<<20))
+	if err != nil {
+		return nil, connectionFailure(ctx, route, request, err, true)
+	}
+	return nil, responseFailure(route, request, head, body)
+}
+
+func (t *transport) setHeaders(outgoing *http.Request, request *wire.Request, key, token string) {
+	header := outgoing.Header
+	header["User-Agent"] = []string{"coracle-go/" + Version}
+	header["Coracle-Values"] = []string{"base64"}
+	for _, field := range request.Header {
+		header.Add(field[0], field[1])
+	}
+	if key != "" {
+		// net/http silently resends a request whose header map has the entry "Idempotency-Key". If that second attempt
+		// could not connect, a write that was applied would be reported as never sent. The lower-case name means the
+		// same to the server, and leaves every retry of a write to this package.
+		header["idempotency-key"] = []string{key}
+	}
+	if token != "" {
+		header["Authorization"] = []string{"Bearer " + token}
+	}
+	// Like the server, ignore a malformed traceparent: tracing must not break a call.
+	if parent, _ := outgoing.Context().Value(traceparentKey{}).(string); parent != "" && wire.IsPrintable(parent) {
+		header["Traceparent"] = []string{parent}
+	}
+	if t.injectHeaders != nil {
+		t.injectHeaders(outgoing.Context(), header)
+	}
+}

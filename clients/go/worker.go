@@ -1,0 +1,240 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"strings"
+	"sync"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/clock"
+	"coracle.invalid/client/internal/wire"
+)
+
+const (
+	receiveWait = 20 * time.Second
+	// maxBatch is the server's limit for the messages of a receive and the receipts of a renewal.
+	maxBatch       = 100
+	maxReasonBytes = 250
+)
+
+// Permanent marks a handler's error as one that a retry cannot fix. The message becomes a dead letter immediately.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error { return e.error }
+
+// delivered is what a worker needs to know about a message.
+type delivered struct {
+	receipt    string
+	deliveries int64
+	validFor   time.Duration // 0 if the server did not send it
+}
+
+// deliverySource is a queue or subscription with messages of type M.
+type deliverySource[M any] struct {
+	label   string
+	request func(action string) *wire.Request
+	prepare func(*M) delivered
+	// hasRetryPolicy reports whether the server delays failed messages by itself.
+	hasRetryPolicy func(context.Context) bool
+}
+
+// worker receives as many messages as it has free handlers.
+type worker[M any] struct {
+	deliverySource[M]
+	*settings
+	client *Client
+	handle func(context.Context, *M) error
+	leases *leases
+	// receiving is done when the shutdown starts, and handling when it cancels the handlers.
+	receiving, handling context.Context
+	// busy has one element per open delivery.
+	busy     chan struct{}
+	handlers sync.WaitGroup
+}
+
+func work[M any](
+	ctx context.Context, c *Client, source deliverySource[M], handle func(context.Context, *M) error,
+	options []Option, moreOptions string,
+) error {
+	check := source.request("/receive")
+	s := parseOptions(check, options, "Concurrency Visibility ShutdownGrace"+moreOptions)
+	switch {
+	case check.Err != nil:
+		return invalid("%v", check.Err)
+	case handle == nil:
+		return invalid("the handler for %s is nil", source.label)
+	case s.concurrency < 1 || s.visibility < time.Second:
+		return invalid("a worker needs a concurrency of at least 1 and a visibility of at least 1s, not %d and %s",
+			s.concurrency, s.visibility)
+	}
+	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, busy: make(chan struct{}, s.concurrency)}
+	var stopReceiving, stopHandling, unlink context.CancelFunc
+	w.receiving, stopReceiving = either(ctx, c.open)
+	w.handling, stopHandling = outlasting(context.WithoutCancel(ctx), w.receiving, s.grace)
+	defer stopHandling()
+	w.handling, unlink = either(w.handling, c.open)
+	defer unlink()
+	w.leases = startLeases(c, source.label, source.request("/renew"), s.visibility)
+	defer w.leases.stop()
+
+	err := w.receiveAll()
+	stopReceiving()
+	w.handlers.Wait()
+	if c.open.Err() != nil && ctx.Err() == nil {
+		return interrupted(c.open, "the worker")
+	}
+	return err
+}
+
+func (w *worker[M]) receiveAll() error {
+	var delays backoff
+	for {
+		select {
+		case w.busy <- struct{}{}:
+			// Only this goroutine fills the channel, so the slot stays free.
+			<-w.busy
+		case <-w.receiving.Done():
+			return nil
+		}
+		err := w.receive(min(cap(w.busy)-len(w.busy), maxBatch))
+		switch {
+		case w.receiving.Err() != nil:
+			return nil
+		case err == nil:
+			delays = backoff{}
+			continue
+		case !isOutage(err) && !isAny(err, ErrTooManyInFlight, ErrTooManyWaiters, ErrQuotaExceeded, ErrDiskFull,
+			ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired):
+			return err
+		}
+		w.client.log.Warn("coracle: a worker cannot receive, and keeps trying", "from", w.label, "error", err)
+		sleep(w.receiving, delays.after(err))
+	}
+}
+
+// receive makes one call, and starts a handler for each message.
+func (w *worker[M]) receive(limit int) error {
+	request := w.request("/receive").Param("max", limit).Param("visibility", w.visibility).Param("wait", receiveWait)
+	response, err := w.client.transport.send(w.receiving, request)
+	received, err := decoded[struct {
+		Items []*M     `json:"items"`
+		Gap   *api.Gap `json:"gap"`
+	}](response, err)
+	if err != nil {
+		return err
+	}
+	waited, _ := time.ParseDuration(response.header.Get("Coracle-Waited"))
+	since := min(response.sent.Add(waited), clock.Now())
+	isReplay := response.header.Get("Idempotency-Replayed") == "true"
+	leases := make([]*lease, len(received.Items))
+	var doubtful []*lease
+	for i, message := range received.Items {
+		d := w.prepare(message)
+		if d.receipt == "" {
+			return invalid("%s delivers messages without receipts: use Queue.Broadcast instead of Work", w.label)
+		}
+		if d.validFor == 0 && !isReplay {
+			d.validFor = w.visibility
+		}
+		// Without valid_for, a replayed delivery is of unknown age, so it counts as expired until it is renewed.
+		leases[i] = newLease(d, since.Add(d.validFor))
+		if leases[i].validUntil.Remaining() < w.visibility/2 {
+			doubtful = append(doubtful, leases[i])
+		}
+	}
+	err = w.leases.confirm(w.receiving, doubtful)
+	for i, lease := range leases {
+		w.busy <- struct{}{}
+		w.handlers.Add(1)
+		w.leases.add(lease)
+		w.client.tasks.start(func() { w.process(received.Items[i], lease) })
+	}
+	if gap := received.Gap; gap != nil && w.onGap != nil {
+		w.onGap(*gap)
+	} else if gap != nil {
+		w.client.log.Warn("coracle: retention removed undelivered messages", "from", w.label, "after", gap.From, "to", gap.To)
+	}
+	return err
+}
+
+// process runs the handler and settles the delivery, however the handler ends.
+func (w *worker[M]) process(message *M, lease *lease) {
+	settlement := w.requeueUncounted()
+	defer func() {
+		w.settle(lease, settlement)
+		w.leases.remove(lease)
+		<-w.busy
+		w.handlers.Done()
+	}()
+	if w.receiving.Err() != nil || lease.valid.Err() != nil {
+		return
+	}
+	ctx, cancel := either(w.handling, lease.valid)
+	defer cancel()
+	err := errors.New("the handler called runtime.Goexit")
+	defer func() {
+		if value := recover(); value != nil {
+			err = fmt.Errorf("panic: %v", value)
+			w.client.log.Error("coracle: a handler panicked", "from", w.label, "error", err, "stack", string(debug.Stack()))
+		}
+		switch {
+		case err == nil:
+			settlement = w.request("/ack")
+		case lease.valid.Err() != nil:
+			// The server counts the timeout itself.
+			settlement = nil
+		case w.handling.Err() == nil:
+			settlement = w.requeueFailed(lease, err)
+		}
+	}()
+	err = w.handle(ctx, message)
+}
+
+func (w *worker[M]) requeueUncounted() *wire.Request {
+	return w.request("/nack").Param("count", false).Param("delay", time.Duration(0))
+}
+
+func (w *worker[M]) requeueFailed(lease *lease, cause error) *wire.Request {
+	reason := strings.Join(strings.Fields(cause.Error()), " ")
+	request := w.request("/nack").Param("reason", strings.ToValidUTF8(reason[:min(len(reason), maxReasonBytes)], ""))
+	if _, isPermanent := as[permanentError](cause); isPermanent {
+		return request.Param("fatal", true)
+	}
+	// Without a delay, all attempts would be used up within a second.
+	if w.hasRetryPolicy == nil || !w.hasRetryPolicy(w.handling) {
+		request.Param("delay", min(time.Second<<min(max(lease.deliveries-1, 0), 6), time.Minute))
+	}
+	return request
+}
+
+// settle sends an ack or nack, and repeats it for as long as the delivery lasts.
+func (w *worker[M]) settle(lease *lease, request *wire.Request) {
+	if request == nil {
+		return
+	}
+	request.Param("receipt", lease.receipt)
+	ctx, cancel := outlasting(w.client.cleanup, w.receiving, closeTimeout)
+	defer cancel()
+	for delays := (backoff{}); ; {
+		_, err := decoded[struct{}](w.client.transport.send(ctx, request))
+		// A receipt is also stale if the handler acknowledged it in a transaction.
+		if err == nil || errors.Is(err, ErrReceiptStale) {
+			return
+		}
+		if !isOutage(err) || lease.valid.Err() != nil || !sleep(ctx, delays.after(err)) {
+			w.client.log.Warn("coracle: a message was not settled, and may be delivered again", "from", w.label, "error", err)
+			return
+		}
+	}
+}

@@ -1,0 +1,154 @@
+package coracle
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/clock"
+	"coracle.invalid/client/internal/wire"
+)
+
+// lease is the time for which a delivery belongs to this worker. The mutex of its leases guards validUntil and expiry.
+type lease struct {
+	delivered
+	// valid is done when the delivery is lost.
+	valid      context.Context
+	end        context.CancelCauseFunc
+	validUntil clock.Instant
+	expiry     *clock.Timer
+}
+
+func newLease(d delivered, validUntil clock.Instant) *lease {
+	valid, end := context.WithCancelCause(context.Background())
+	return &lease{delivered: d, valid: valid, end: end, validUntil: validUntil}
+}
+
+// leases renews all open deliveries of a worker together.
+type leases struct {
+	client     *Client
+	label      string
+	request    *wire.Request
+	visibility time.Duration
+	stop       context.CancelFunc
+
+	mu   sync.Mutex
+	open map[*lease]struct{}
+}
+
+// startLeases keeps renewing during the worker's shutdown, until stop is called.
+func startLeases(c *Client, label string, renewal *wire.Request, visibility time.Duration) *leases {
+	// A renewal is idempotent, and a key for each would only fill the server's store of results.
+	renewal.IsKeyed = false
+	l := &leases{
+		client: c, label: "a delivery from " + label, request: renewal.Param("visibility", visibility),
+		visibility: visibility, open: map[*lease]struct{}{},
+	}
+	var ctx context.Context
+	ctx, l.stop = context.WithCancel(c.cleanup)
+	c.tasks.start(func() { l.keepAlive(ctx) })
+	return l
+}
+
+func (l *leases) keepAlive(ctx context.Context) {
+	var delays backoff
+	for due := clock.Now().Add(l.visibility / 3); clock.Sleep(ctx, due, nil); {
+		due = clock.Now().Add(l.visibility / 3)
+		l.mu.Lock()
+		open := slices.Collect(maps.Keys(l.open))
+		l.mu.Unlock()
+		var failed error
+		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).isLost), maxBatch) {
+			response, err := l.client.transport.renew(ctx, l.renewal(batch), l.visibility)
+			if err := l.apply(batch, response, err); err != nil {
+				failed = err
+			}
+		}
+		if failed == nil {
+			delays = backoff{}
+		} else if !isRejection(failed) {
+			due = clock.Now().Add(max(min(delays.next(), l.visibility/12), retryAfter(failed)))
+		}
+	}
+}
+
+func (l *lease) isLost() bool { return l.valid.Err() != nil }
+
+func (l *leases) renewal(batch []*lease) *wire.Request {
+	receipts := make([]string, len(batch))
+	for i, lease := range batch {
+		receipts[i] = lease.receipt
+	}
+	return l.request.Clone().JSON(api.Receipts{Receipts: receipts})
+}
+
+// confirm renews deliveries that have little or no known time left, before they are handed out.
+func (l *leases) confirm(ctx context.Context, batch []*lease) error {
+	if len(batch) == 0 {
+		return nil
+	}
+	response, err := l.client.transport.send(ctx, l.renewal(batch))
+	return l.apply(batch, response, err)
+}
+
+// apply records the result of a renewal.
+func (l *leases) apply(batch []*lease, response *response, err error) error {
+	settled, err := decoded[api.SettledMany](response, err)
+	// A single stale receipt is an error response. Among several, it is an item that is not ok.
+	if isAny(err, ErrReceiptStale, ErrQueueNotFound, ErrSubscriptionNotFound, ErrEpochChanged) {
+		for _, lease := range batch {
+			lease.end(claimLost(l.label, err))
+		}
+		return nil
+	} else if err != nil {
+		return err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, item := range settled.Items {
+		i := slices.IndexFunc(batch, func(lease *lease) bool { return lease.receipt == item.Receipt })
+		if i < 0 {
+			continue
+		}
+		if lease := batch[i]; !item.OK {
+			lease.end(claimLost(l.label, ErrReceiptStale))
+		} else {
+			lease.validUntil = max(lease.validUntil, response.sent.Add(l.visibility))
+		}
+	}
+	return nil
+}
+
+func (l *leases) add(lease *lease) {
+	l.mu.Lock()
+	l.open[lease] = struct{}{}
+	l.mu.Unlock()
+	l.expireWhenDue(lease)
+}
+
+// expireWhenDue ends a lease whose time has run out, or checks again when it would.
+func (l *leases) expireWhenDue(lease *lease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if _, isOpen := l.open[lease]; !isOpen {
+		return
+	}
+	if lease.validUntil.Remaining() <= 0 {
+		lease.end(claimLost(l.label, errors.New("it was not renewed in time")))
+		return
+	}
+	lease.expiry = clock.AfterFunc(lease.validUntil, func() { l.expireWhenDue(lease) })
+}
+
+func (l *leases) remove(lease *lease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.open, lease)
+	if lease.expiry != nil {
+		lease.expiry.Stop()
+	}
+}
