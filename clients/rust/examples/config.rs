@@ -10,8 +10,7 @@ use futures::StreamExt as _;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
     let mut settings = BTreeMap::new();
     let mut updates = coracle.kv().watch_prefix("config/web/").from_snapshot();

@@ -7,8 +7,7 @@ use coracle_client::api::Value;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
     coracle.kv().put("app/color", "blue").await?;
     let color = coracle.kv().get("app/color").await?.and_then(|entry| entry.value);

@@ -83,7 +83,7 @@ impl CleanupTask {
     /// background.
     pub async fn run(self) -> Result<(), Error> {
         let Some(order) = &self.0 else { return Ok(()) };
-        let result = order.client.send(order.call.clone()).await.map(drop);
+        let result = order.client.send_cleanup(order.call.clone()).await.map(drop);
         if !result.as_ref().is_err_and(Error::is_inconclusive) {
             self.cancel();
         }
@@ -120,7 +120,8 @@ impl RunningCleanup {
             RetryLimit::WhileAlive(life) => life.is_alive(),
         };
         let mut backoff = Backoff::default();
-        while client.send(call.clone()).await.is_err_and(|error| error.is_inconclusive()) && matters() {
+        while client.send_cleanup(call.clone()).await.is_err_and(|error| error.is_inconclusive()) && matters()
+        {
             tokio::time::sleep(backoff.next()).await;
         }
         self.is_done = true;

@@ -1,7 +1,9 @@
 //! The client, [`Coracle`], with one accessor for each resource type.
 
 mod builder;
+mod close;
 mod endpoint;
+mod environment;
 mod limits;
 
 use std::collections::BTreeMap;
@@ -13,12 +15,13 @@ use coracle_api::auth::Secret;
 use coracle_api::{self as api, Event, Limits, TraceParent, Version};
 use serde::de::DeserializeOwned;
 
+use self::close::Lifecycle;
 use crate::call::{ApiCall, MAX_DURATION};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{PendingCleanups, ShutdownCleanup};
 use crate::recipes::lock::LOCKS;
 use crate::recipes::semaphore::SEMAPHORES;
-use crate::transport::{ApiResponse, CredentialSource, Credentials, SharedTransport, Transport};
+use crate::transport::{CredentialSource, Credentials, SharedTransport, Transport};
 use crate::{
     Acquire, All, Auth, Barrier, Campaign, ClusterApi, Counter, Elections, Error, FencedResource, Group, Kv,
     Latch, Locks, OpenSession, Queue, Semaphores, Service, Services, Sessions, TlsOptions, Topic, TxnBuilder,
@@ -32,6 +35,7 @@ pub struct Coracle {
     pub(crate) transport: SharedTransport,
     pub(crate) pending_cleanups: Arc<PendingCleanups>,
     pub(crate) shutdown_cleanup: Arc<ShutdownCleanup>,
+    pub(crate) lifecycle: Arc<Lifecycle>,
     deadline: Duration,
     trace: Option<TraceParent>,
 }
@@ -112,6 +116,7 @@ impl Coracle {
             transport: Arc::new(transport),
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
+            lifecycle: Arc::default(),
             ..*self
         })
     }
@@ -329,10 +334,6 @@ impl Coracle {
         let call = ApiCall::write(reqwest::Method::POST, path).body(json, "application/json");
         let call = token.into_iter().fold(call, |call, token| call.header("authorization", token));
         Ok(self.send(call).await?.body)
-    }
-
-    pub(crate) async fn send(&self, call: ApiCall) -> Result<ApiResponse, Error> {
-        self.transport.send(&self.traced(call), self.deadline).await
     }
 
     pub(crate) fn traced(&self, call: ApiCall) -> ApiCall {

@@ -70,6 +70,13 @@ pub enum Error {
     /// The equivalent curl command, returned instead of sending the call. See [`crate::Builder::show_only`].
     #[error("{0}")]
     Shown(String),
+    /// [`crate::Coracle::close`] was called before or during the call.
+    #[error("the client is closed; create a new one")]
+    #[non_exhaustive]
+    Closed {
+        /// [`Effect::Unknown`] if a write was in progress.
+        effect: Effect,
+    },
 }
 
 impl Error {
@@ -126,7 +133,8 @@ impl Error {
             | Error::Tls(_)
             | Error::SessionLost(_)
             | Error::ClaimLost { .. }
-            | Error::Shown(_) => false,
+            | Error::Shown(_)
+            | Error::Closed { .. } => false,
         }
     }
 
@@ -143,7 +151,7 @@ impl Error {
     pub fn effect(&self) -> Effect {
         match self {
             Error::Problem(problem) => problem.effect,
-            Error::Unreachable { effect, .. } => *effect,
+            Error::Unreachable { effect, .. } | Error::Closed { effect } => *effect,
             Error::Protocol(_) | Error::SessionLost(_) | Error::ClaimLost { .. } => Effect::Unknown,
             Error::Invalid(_) | Error::Tls(_) | Error::NotAcquired { .. } | Error::Shown(_) => Effect::None,
         }

@@ -74,21 +74,14 @@ impl Session {
         // If the open request was retried, less than the full TTL remains.
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
         let (runtime, kept) = (Handle::current(), Arc::clone(&shared));
+        let guard = shared.client.lifecycle.guard();
         let keeper = runtime.spawn(async move {
-            let reason = tokio::select! {
-                reason = renewal::renew_loop(&kept, due) => reason,
-                () = loss_poll::poll_for_changes(&kept) => return,
-            };
-            if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
-                // The last renewal still holds, so the application has that time to stop cleanly.
-                kept.status.send_modify(|status| {
-                    status.rejection = Some(reason);
-                    status.set_state(SessionState::Suspended);
-                });
-                let valid_until = kept.status.borrow().valid_until;
-                clock::sleep_until(valid_until).await;
+            tokio::select! {
+                biased;
+                () = kept.client.lifecycle.closing() => drop(kept.end()),
+                () = kept.keep_alive(due) => {}
             }
-            kept.set_state(SessionState::Lost(reason));
+            drop(guard);
         });
         Self { inner: Arc::new(SessionInner { shared, task: keeper.abort_handle(), runtime }) }
     }
@@ -240,6 +233,30 @@ impl Session {
 }
 
 impl KeepAliveState {
+    /// Renews the session until it is lost.
+    async fn keep_alive(&self, due: BootInstant) {
+        let reason = tokio::select! {
+            reason = renewal::renew_loop(self, due) => reason,
+            () = loss_poll::poll_for_changes(self) => return,
+        };
+        if matches!(reason, LossReason::Unauthenticated | LossReason::Forbidden) {
+            // The last renewal still holds, so the application has that time to stop cleanly.
+            self.status.send_modify(|status| {
+                status.rejection = Some(reason);
+                status.set_state(SessionState::Suspended);
+            });
+            let valid_until = self.status.borrow().valid_until;
+            clock::sleep_until(valid_until).await;
+        }
+        self.set_state(SessionState::Lost(reason));
+    }
+
+    /// Marks the session as closed, and returns the task that closes it in the cluster.
+    fn end(&self) -> CleanupTask {
+        self.set_state(SessionState::Lost(LossReason::Closed));
+        CleanupTask::new(&self.client, close_call(self.id), RetryLimit::For(self.ttl))
+    }
+
     fn set_state(&self, state: SessionState) {
         self.status.send_if_modified(|status| status.set_state(state));
     }
@@ -248,10 +265,8 @@ impl KeepAliveState {
 impl SessionInner {
     /// Ends the session locally, and returns the task that closes it in the cluster.
     fn end(&self) -> CleanupTask {
-        let KeepAliveState { client, id, ttl, .. } = &*self.shared;
         self.task.abort();
-        self.shared.set_state(SessionState::Lost(LossReason::Closed));
-        CleanupTask::new(client, close_call(*id), RetryLimit::For(*ttl)).on_runtime(&self.runtime)
+        self.shared.end().on_runtime(&self.runtime)
     }
 }
 

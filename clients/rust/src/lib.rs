@@ -20,6 +20,7 @@
 //! - Authentication: it sends a token with every call, and logs in again when a login ends.
 //! - Streams: they resume after a disconnect without losing or repeating a change, and report any gap.
 //! - Service registrations: they are renewed, and recreated after a loss (`c.service("web").register(..)`).
+//! - Workers: they renew their deliveries, acknowledge on `Ok` and requeue on `Err` (`c.queue("mail").worker()`).
 //! - Sessions: they are kept alive. A loss is reported as an event, by cancelling the guarded block, and as an error.
 //!
 //! The client deliberately contains no state machine logic. Wait queues, fencing tokens and expiry are all in the
@@ -44,6 +45,7 @@ mod recipes;
 mod resumable_stream;
 mod session;
 mod session_status;
+pub mod testing;
 mod transport;
 mod txn;
 mod watch;
@@ -74,10 +76,11 @@ pub use recipes::queue::{Job, Queue, SendMessage};
 pub use recipes::receive::{Nack, Receive};
 pub use recipes::registration::{Instance, Registration, RegistrationEnd, RegistrationState};
 pub use recipes::semaphore::Semaphores;
-pub use recipes::service::{Pick, Seen, Service, Services};
+pub use recipes::service::{Pick, ResolvedInstance, Resolver, Seen, Service, Services};
 pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };
+pub use recipes::worker::Worker;
 pub use session::{OpenSession, Sessions};
 pub use session_status::SessionState;
 pub use transport::ROTATION_GRACE;

@@ -17,3 +17,4 @@ mod rejections;
 pub(crate) mod semaphore;
 pub(crate) mod service;
 pub(crate) mod topic;
+pub(crate) mod worker;

@@ -1,10 +1,11 @@
 //! Reads an NDJSON stream, and resumes it from its last position on any node when the connection fails.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BytesMut};
-use coracle_api::{Code, Problem, Retry, Span};
+use coracle_api::{Code, Effect, Problem, Retry, Span};
 use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
 
@@ -84,10 +85,17 @@ pub(crate) fn open_resumable<F: FrameHandler>(
         buffer: BytesMut::new(),
         scanned: 0,
         ready: VecDeque::new(),
-        ended: false,
     };
-    let updates = futures::stream::unfold(reader, |mut reader| async move {
-        reader.next().await.map(|update| (update, reader))
+    let updates = futures::stream::unfold(Some(reader), |reader| async move {
+        let mut reader = reader?;
+        let lifecycle = Arc::clone(&reader.client.lifecycle);
+        let update = tokio::select! {
+            biased;
+            () = lifecycle.closing() => return Some((Err(Error::Closed { effect: Effect::None }), None)),
+            update = reader.next() => update,
+        };
+        let rest = update.is_ok().then_some(reader);
+        Some((update, rest))
     });
     updates.boxed()
 }
@@ -113,29 +121,20 @@ struct ResumableReader<F: FrameHandler> {
     buffer: BytesMut,
     scanned: usize,
     ready: VecDeque<F::Update>,
-    ended: bool,
 }
 
 impl<F: FrameHandler> ResumableReader<F> {
-    async fn next(&mut self) -> Option<Result<F::Update, Error>> {
+    async fn next(&mut self) -> Result<F::Update, Error> {
         loop {
-            if self.ended {
-                return None;
-            }
             if let Some(update) = self.ready.pop_front() {
-                return Some(Ok(update));
+                return Ok(update);
             }
             let step = match self.open.take() {
-                None => self.reconnect().await,
-                Some(chunks) => self.read(chunks).await,
+                None => self.reconnect().await?,
+                Some(chunks) => self.read(chunks).await?,
             };
-            match step {
-                Ok(Some(update)) => return Some(Ok(update)),
-                Ok(None) => {}
-                Err(error) => {
-                    self.ended = true;
-                    return Some(Err(error));
-                }
+            if let Some(update) = step {
+                return Ok(update);
             }
         }
     }
@@ -165,7 +164,7 @@ impl<F: FrameHandler> ResumableReader<F> {
                 Ok(None)
             }
             Err(failure) => {
-                let effect = coracle_api::Effect::None;
+                let effect = Effect::None;
                 let (passing, pause) = match &failure {
                     AttemptError::Problem { problem, retry_after } => (
                         // The node may still count the broken connection toward the stream limit.

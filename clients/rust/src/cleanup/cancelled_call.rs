@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::time::Duration;
 
+use coracle_api::Effect;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -16,19 +17,26 @@ use crate::{Coracle, Error};
 pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
 /// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
-/// then, it is passed to `undo`, and the cleanup task that `undo` returns is run.
+/// then, it is passed to `undo`, and the cleanup task that `undo` returns is run. Closing the client has the same effect.
 pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: ApiCall,
     linger: Duration,
     undo: impl FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync + 'static,
 ) -> Result<ApiResponse, Error> {
+    let lifecycle = &client.lifecycle;
+    lifecycle.check_open()?;
+    let _guard = lifecycle.guard();
     let end = Instant::now() + linger.min(client.transport.attempt_timeout);
     let mut unanswered = UndoOnCancel { client, call: &call, end, runtime: Handle::current(), pending: None };
     let (client, call) = (client.clone(), call.clone());
     let (response, _) =
-        unanswered.pending.insert((Box::pin(async move { client.send(call).await }), Box::new(undo)));
-    let result = response.await;
+        unanswered.pending.insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
+    let result = tokio::select! {
+        biased;
+        () = lifecycle.closing() => return Err(Error::Closed { effect: Effect::Unknown }),
+        result = response => result,
+    };
     unanswered.pending = None;
     result
 }

@@ -33,6 +33,15 @@ impl PendingCleanups {
         PendingCleanupGuard { all: Arc::clone(self), path, number }
     }
 
+    /// Waits until no task is pending.
+    pub(crate) async fn all_finished(&self) {
+        loop {
+            let next = self.marks().values().flat_map(BTreeMap::values).next().map(watch::Sender::subscribe);
+            let Some(mut next) = next else { return };
+            let _ = next.changed().await;
+        }
+    }
+
     fn subscribe_to_path(&self, call: &ApiCall) -> Vec<watch::Receiver<()>> {
         self.marks()
             .get(call.path_without_query())

@@ -161,6 +161,7 @@ impl Builder {
             transport: Arc::new(transport),
             pending_cleanups: Arc::default(),
             shutdown_cleanup: Arc::default(),
+            lifecycle: Arc::default(),
             deadline: self.deadline,
             trace: None,
         })

@@ -29,6 +29,7 @@ pub struct Snapshot {
 
 impl Snapshot {
     pub(crate) async fn open(client: &Coracle) -> Result<Self, Error> {
+        client.lifecycle.check_open()?;
         let (transport, call) = (&client.transport, ApiCall::get("/v1/snapshot"));
         let end = Instant::now() + client.deadline();
         let (mut backoff, mut connect_failures) = (Backoff::default(), ConnectFailures::default());

@@ -219,7 +219,10 @@ impl Membership {
     #[must_use]
     #[doc(alias = "rejection")]
     pub fn refusal(&self) -> Option<LossReason> {
-        self.shared.removed.borrow().filter(|reason| *reason != LossReason::Revoked)
+        self.shared
+            .removed
+            .borrow()
+            .filter(|reason| !matches!(reason, LossReason::Revoked | LossReason::Closed))
     }
 
     /// Waits until the membership ends permanently: the member was removed or replaced, which is detected within about
@@ -340,6 +343,9 @@ async fn rejoin(join: &Join, shared: &MembershipState) -> Result<JoinedMember, L
             }
             Err(error) => error,
         };
+        if matches!(error, Error::Closed { .. }) {
+            return Err(LossReason::Closed);
+        }
         rejections.check(error.auth_rejection(), started)?;
         tokio::time::sleep(error.retry_delay(backoff.next())).await;
     }

@@ -25,11 +25,17 @@ pub(crate) static LOCKS: ClaimRoutes =
 #[derive(serde::Deserialize)]
 struct GrantResponse {
     token: u64,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "mode_or_shared")]
     mode: Mode,
     /// The revision of the response.
     #[serde(skip)]
     revision: Option<u64>,
+}
+
+/// Reads a mode that a newer server has added as shared, which promises the holder the least.
+fn mode_or_shared<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Mode, D::Error> {
+    let mode: String = serde::Deserialize::deserialize(deserializer)?;
+    Ok(if mode == Mode::Exclusive.as_str() { Mode::Exclusive } else { Mode::Shared })
 }
 
 type OnWaiting = Arc<dyn Fn(&Waiting) + Send + Sync>;

@@ -187,7 +187,7 @@ impl Queue {
         WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
     }
 
-    fn delivery_source(&self) -> DeliverySource {
+    pub(super) fn delivery_source(&self) -> DeliverySource {
         DeliverySource { client: self.client.clone(), path: self.path("") }
     }
 
@@ -289,7 +289,8 @@ impl SendMessage {
         self
     }
 
-    /// Adds an application-defined message header.
+    /// Adds an application-defined message header, whose name is stored in lower case. [`Queue::send_all`] keeps the
+    /// case.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.send.headers.insert(name.into(), value.into());
         self

@@ -28,8 +28,8 @@ pub(crate) trait DeliveryBatch: DeserializeOwned + Send {
 
     fn receipts(&self) -> Vec<String>;
 
-    /// Keeps only the deliveries for whose receipts `keep` returns true.
-    fn retain(&mut self, keep: impl Fn(&str) -> bool);
+    /// Keeps only the deliveries that have just been renewed, whose visibility timeouts have started again.
+    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool);
 
     /// Returns the deliveries' visibility timeout, if the client tracks it.
     fn visibility(&self, _asked: Option<Duration>) -> Option<Duration> {
@@ -54,13 +54,15 @@ impl DeliverySource {
     }
 
     pub(crate) async fn nack(&self, receipts: Vec<String>, nack: &Nack) -> Result<SettledMany, Error> {
-        let call = self
-            .write_call("nack")
+        self.client.request_json(self.nack_call(nack).json(&Receipts { receipts })?).await
+    }
+
+    fn nack_call(&self, nack: &Nack) -> ApiCall {
+        self.write_call("nack")
             .query_some("delay", nack.delay.map(Span::from))
             .query_some("count", nack.uncounted.then_some(false))
             .flag("fatal", nack.fatal)
-            .query_some("reason", nack.reason.as_deref());
-        self.client.request_json(call.json(&Receipts { receipts })?).await
+            .query_some("reason", nack.reason.as_deref())
     }
 
     pub(crate) async fn renew(
@@ -72,17 +74,17 @@ impl DeliverySource {
         self.client.request_json(call.json(&Receipts { receipts })?).await
     }
 
-    /// Makes one round of hedged attempts to renew a delivery whose visibility timeout is `visibility`.
-    pub(crate) async fn renew_hedged(
+    /// Makes one round of hedged attempts to renew deliveries whose visibility timeout is `visibility`.
+    pub(crate) async fn renew_hedged<T: DeserializeOwned>(
         &self,
-        receipt: &str,
+        receipts: Vec<String>,
         requested: Option<Duration>,
         visibility: Duration,
-    ) -> Result<SettledMany, Error> {
+    ) -> Result<T, Error> {
         // Repeating a renewal is harmless, so it needs no idempotency key.
         let call = ApiCall::new(Method::POST, format!("{}/renew", self.path))
             .query_some("visibility", requested.map(Span::from))
-            .json(&Receipts { receipts: vec![receipt.to_owned()] })?;
+            .json(&Receipts { receipts })?;
         let transport = &self.client.transport;
         let response = transport.send_hedged(&call, visibility, transport.attempt_timeout).await?;
         response.map_err(|failure| failure.into_error(Effect::Unknown))?.json()
@@ -91,6 +93,11 @@ impl DeliverySource {
     /// Returns a cleanup task that acknowledges deliveries.
     pub(crate) fn ack_later(&self, receipts: Vec<String>) -> Option<CleanupTask> {
         self.cleanup_task(self.write_call("ack"), receipts)
+    }
+
+    /// Returns a cleanup task that returns deliveries for redelivery.
+    pub(crate) fn nack_later(&self, receipts: Vec<String>, nack: &Nack) -> Option<CleanupTask> {
+        self.cleanup_task(self.nack_call(nack), receipts)
     }
 
     /// Returns a cleanup task that requeues deliveries the application has not seen, immediately and without counting
@@ -174,7 +181,7 @@ impl DeliverySource {
             renewed => renewed?.items,
         };
         giving_back.cancel();
-        batch.retain(|receipt| renewed.iter().any(|item| item.ok && item.receipt == receipt));
+        batch.retain_renewed(|receipt| renewed.iter().any(|item| item.ok && item.receipt == receipt));
         Ok(requested)
     }
 }

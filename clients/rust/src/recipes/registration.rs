@@ -116,7 +116,18 @@ impl RegisterRequest {
         });
         let due = shared.register().await?;
         let rejections = RejectionTracker::new(&shared.client, give_up_after);
-        let keeper = tokio::spawn(renew_loop(Arc::clone(&shared), due, rejections));
+        let (kept, guard) = (Arc::clone(&shared), shared.client.lifecycle.guard());
+        let keeper = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = kept.client.lifecycle.closing() => {
+                    kept.end(RegistrationEnd::Deregistered);
+                    drop(kept.deregister_task(*lock(&kept.generation)));
+                }
+                () = renew_loop(Arc::clone(&kept), due, rejections) => {}
+            }
+            drop(guard);
+        });
         Ok(Registration { shared, task: keeper, runtime: Handle::current() })
     }
 }

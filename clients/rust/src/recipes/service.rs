@@ -1,5 +1,7 @@
 //! Service discovery: registering, listing, picking and watching instances.
 
+mod resolver;
+
 use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -16,6 +18,8 @@ use crate::kv::RequestFuture;
 use crate::recipes::registration::{RegisterRequest, Registration};
 use crate::session::all_pages;
 use crate::{Coracle, Error, Update, WatchBuilder};
+
+pub use resolver::{ResolvedInstance, Resolver};
 
 /// A handle to one service. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]

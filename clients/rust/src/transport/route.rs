@@ -93,6 +93,12 @@ impl Routes {
         }
     }
 
+    /// Drops the idle connections. Calls in progress continue.
+    pub(crate) fn disconnect(&self) {
+        let mut current = self.current();
+        *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
+    }
+
     /// Finds out why an endpoint rejects the client certificate. TLS 1.3 sends the alert after the handshake, so this
     /// connects and then reads.
     pub(super) async fn probe_tls_rejection(&self, route: Route) -> Option<Refusal> {
@@ -114,8 +120,7 @@ impl Routes {
     pub(super) fn reload_tls(&self) -> bool {
         let is_new = self.tls().reload();
         if is_new {
-            let mut current = self.current();
-            *current = CurrentRoute { route: current.route, ..CurrentRoute::default() };
+            self.disconnect();
         }
         is_new
     }

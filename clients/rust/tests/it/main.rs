@@ -17,3 +17,4 @@ mod tls;
 mod topics;
 mod watch;
 mod work;
+mod worker;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coracle_api::Span;
 use coracle_api::queue::{Message, MessageState, Received};
+use coracle_api::{SettledMany, Span};
 use futures::StreamExt;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
@@ -57,7 +57,20 @@ impl Job {
                     renewed,
                     refused,
                 );
-                let task = tokio::spawn(async move { callback.send_replace(Some(keeping.await)) });
+                let (source, receipt) = (queue.delivery_source(), receipt.clone());
+                let guard = source.client.lifecycle.guard();
+                let task = tokio::spawn(async move {
+                    let reason = tokio::select! {
+                        biased;
+                        () = source.client.lifecycle.closing() => {
+                            drop(source.requeue(vec![receipt]));
+                            LossReason::Closed
+                        }
+                        reason = keeping => reason,
+                    };
+                    callback.send_replace(Some(reason));
+                    drop(guard);
+                });
                 Some(task.abort_handle())
             }
             _ => None,
@@ -185,8 +198,8 @@ impl DeliveryBatch for Received {
         self.items.iter().filter_map(|message| message.receipt.clone()).collect()
     }
 
-    fn retain(&mut self, keep: impl Fn(&str) -> bool) {
-        self.items.retain(|message| message.receipt.as_deref().is_none_or(&keep));
+    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
+        self.items.retain(|message| message.receipt.as_deref().is_none_or(&is_renewed));
     }
 
     fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
@@ -217,7 +230,8 @@ async fn renew_loop(
     loop {
         clock::sleep_until(due.min(until)).await;
         let (requested_at, generation) = (BootInstant::now(), transport.rotation.generation());
-        match clock::timeout_at(until, inbox.renew_hedged(&receipt, requested, visibility)).await {
+        let renewal = inbox.renew_hedged::<SettledMany>(vec![receipt.clone()], requested, visibility);
+        match clock::timeout_at(until, renewal).await {
             Some(Ok(settled)) if settled.items.first().is_some_and(|item| item.ok) => {
                 visibility = settled.visibility.map_or(visibility, Span::as_duration);
                 (due, until) = (requested_at + visibility / 3, requested_at + visibility);

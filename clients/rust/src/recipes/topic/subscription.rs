@@ -92,7 +92,7 @@ impl Subscription {
         self.delivery_source().renew(receipts, visibility).await
     }
 
-    fn delivery_source(&self) -> DeliverySource {
+    pub(crate) fn delivery_source(&self) -> DeliverySource {
         DeliverySource { client: self.topic.client.clone(), path: self.path("") }
     }
 
@@ -123,8 +123,8 @@ impl DeliveryBatch for TopicReceived {
         self.items.iter().map(|delivery| delivery.receipt.clone()).collect()
     }
 
-    fn retain(&mut self, keep: impl Fn(&str) -> bool) {
-        self.items.retain(|delivery| keep(&delivery.receipt));
+    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
+        self.items.retain(|delivery| is_renewed(&delivery.receipt));
     }
 }
 

@@ -1,15 +1,15 @@
 //! Uses counters to allocate unique IDs and to sell a limited number of seats.
 //!
-//! `cargo run -p coracle-client --example counter`
+//! `cargo run -p coracle-client --example counters`
 
 use coracle_client::Coracle;
 use coracle_client::api::Code;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
+    // docs:begin
     // Reserve a hundred IDs with one call.
     for id in coracle.counter("order-ids").reserve(100).await?.take(3) {
         println!("order {id}");
@@ -21,5 +21,6 @@ async fn main() -> anyhow::Result<()> {
         Err(error) if error.code() == Some(Code::OutOfRange) => println!("sold out"),
         Err(error) => return Err(error.into()),
     }
+    // docs:end
     Ok(())
 }

@@ -1,16 +1,16 @@
 //! Sells an item in one transaction that updates the stock, the order, the shipping queue and a topic.
 //!
-//! `cargo run -p coracle-client --example transaction`
+//! `cargo run -p coracle-client --example transactions`
 
 use coracle_client::Coracle;
 use coracle_client::api::Value;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
     coracle.kv().put("stock/7", "3").await?;
-    println!("sold: {}", sell(&coracle, "order/1").await?);
+    anyhow::ensure!(sell(&coracle, "order/1").await?, "the item is sold out");
+    println!("sold");
     Ok(())
 }
 
@@ -25,12 +25,15 @@ async fn sell(coracle: &Coracle, order: &str) -> anyhow::Result<bool> {
         if pieces == 0 {
             return Ok(false);
         }
-        let sale = coracle.txn().when_exists(order, false).when_revision("stock/7", stock.mod_revision);
+        // docs:begin
+        let sale = coracle.txn().when_exists(order, false);
+        let sale = sale.when_revision("stock/7", stock.mod_revision);
         let sale = sale.put("stock/7", (pieces - 1).to_string()).put(order, "paid");
         let sale = sale.send("ship", Value::from(order)).publish("orders.paid", order);
         if sale.await?.succeeded {
             return Ok(true);
         }
+        // docs:end
         // Another client changed the keys first, so read them again.
     }
 }

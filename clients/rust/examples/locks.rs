@@ -1,6 +1,6 @@
 //! Deploys under a lock, so that one machine deploys at a time while the others wait.
 //!
-//! `cargo run -p coracle-client --example lock`
+//! `cargo run -p coracle-client --example locks`
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use coracle_client::{Coracle, Fence};
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
+    // docs:begin
     // Wait up to a minute for the lock. It is renewed in the background.
     let lock = coracle.lock("deploy").owner("ci-7").wait(Duration::from_mins(1)).acquire().await?;
     println!("the lock is ours, token {}", lock.token());
@@ -18,6 +18,7 @@ async fn main() -> anyhow::Result<()> {
     // If the lock is lost, the block is cancelled immediately.
     lock.run(|fence| deploy(&coracle, fence)).await?;
     lock.release().await?;
+    // docs:end
     println!("deployed");
     Ok(())
 }

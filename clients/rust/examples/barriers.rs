@@ -1,6 +1,6 @@
 //! Three workers synchronize after each step, and the main program waits until all have finished.
 //!
-//! `cargo run -p coracle-client --example barrier`
+//! `cargo run -p coracle-client --example barriers`
 
 use std::time::Duration;
 
@@ -10,8 +10,7 @@ use futures::future::try_join_all;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
     let three = BarrierConfig { parties: Some(3), ..BarrierConfig::default() };
     coracle.barrier("step").create(&three).await?;
@@ -28,6 +27,7 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn work(coracle: &Coracle, me: &str) -> anyhow::Result<()> {
+    // docs:begin
     for step in 1..=3 {
         // Your work goes here.
         println!("{me} is through with step {step}");
@@ -36,5 +36,6 @@ async fn work(coracle: &Coracle, me: &str) -> anyhow::Result<()> {
         arrival.wait(Duration::from_mins(1)).wait_for_all().await?;
     }
     coracle.latch("done").count_down(me).await?;
+    // docs:end
     Ok(())
 }

@@ -1,6 +1,6 @@
 //! Runs at most four jobs at a time across all machines. The fifth waits.
 //!
-//! `cargo run -p coracle-client --example semaphore`
+//! `cargo run -p coracle-client --example semaphores`
 
 use std::time::Duration;
 
@@ -8,9 +8,9 @@ use coracle_client::Coracle;
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    let url = std::env::var("CORACLE_URL").unwrap_or_else(|_| "http://localhost:7070".to_owned());
-    let coracle = Coracle::connect([url]).await?;
+    let coracle = Coracle::from_env()?;
 
+    // docs:begin
     // The first client creates the semaphore. All clients must pass the same limit.
     let gpu = coracle.semaphore("gpu").limit(4).permits(1);
     let permit = gpu.wait(Duration::from_mins(1)).acquire().await?;
@@ -19,6 +19,7 @@ async fn main() -> anyhow::Result<()> {
     // If the permit is lost, the block is cancelled immediately.
     permit.run(|_| train()).await?;
     permit.release().await?;
+    // docs:end
     println!("done");
     Ok(())
 }

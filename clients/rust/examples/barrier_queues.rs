@@ -1,0 +1,33 @@
+//! Map and reduce: ten parts are produced in parallel, and one worker combines them.
+//!
+//! `cargo run -p coracle-client --example barrier_queues`
+
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
+use coracle_client::Coracle;
+use coracle_client::api::queue::{Barrier, Delivery, QueueConfig, QueueKind};
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let squares = Coracle::from_env()?.queue("squares");
+
+    // docs:begin
+    // After ten items have arrived, the queue delivers them as one batch message.
+    let ten = Barrier { size: Some(10), delivery: Delivery::Batch, ..Barrier::default() };
+    let config = QueueConfig { kind: QueueKind::Barrier, barrier: Some(ten), ..Default::default() };
+    squares.configure(&config).await?;
+    for n in 1..=10_u64 {
+        // This usually runs on ten machines. A part that is resent with the same ID counts once.
+        squares.send((n * n).to_string()).id(format!("part-{n}")).await?;
+    }
+    let job = squares.receive().wait(Duration::from_mins(1)).await?.pop().context("no batch")?;
+    let parts = job.message().items.iter().flatten();
+    let sum: u64 = parts.filter_map(|part| part.value.as_str()?.parse::<u64>().ok()).sum();
+    job.ack().await?;
+    // docs:end
+
+    ensure!(sum == 385, "the sum is wrong: {sum}");
+    println!("the sum is {sum}");
+    Ok(())
+}

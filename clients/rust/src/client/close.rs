@@ -1,0 +1,118 @@
+//! Closes a client, which releases everything that it holds and stops its background tasks.
+//!
+//! While the client is closing, only cleanup tasks send requests. Once it is closed, nothing does.
+
+use std::time::Duration;
+
+use coracle_api::{Effect, Span};
+use tokio::sync::watch;
+
+use super::Coracle;
+use crate::Error;
+use crate::call::ApiCall;
+use crate::transport::ApiResponse;
+
+/// The longest time that [`Coracle::close`] waits for the cluster.
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+enum Phase {
+    #[default]
+    Open,
+    Closing,
+    Closed,
+}
+
+/// Whether a client and its clones are open, and which of their tasks have something to release.
+#[derive(Debug, Default)]
+pub(crate) struct Lifecycle {
+    phase: watch::Sender<Phase>,
+    /// Has one receiver for each [`CloseGuard`].
+    guards: watch::Sender<()>,
+}
+
+/// Makes [`Coracle::close`] wait until it is dropped.
+#[derive(Debug)]
+pub(crate) struct CloseGuard {
+    _receiver: watch::Receiver<()>,
+}
+
+impl Lifecycle {
+    /// Returns a guard for a task that releases something when [`Self::closing`] resolves.
+    pub(crate) fn guard(&self) -> CloseGuard {
+        CloseGuard { _receiver: self.guards.subscribe() }
+    }
+
+    /// Resolves once [`Coracle::close`] has been called.
+    pub(crate) async fn closing(&self) {
+        self.reached(Phase::Closing).await;
+    }
+
+    /// Fails if [`Coracle::close`] has been called.
+    pub(crate) fn check_open(&self) -> Result<(), Error> {
+        if *self.phase.borrow() == Phase::Open { Ok(()) } else { Err(Error::Closed { effect: Effect::None }) }
+    }
+
+    async fn reached(&self, phase: Phase) {
+        // `self` owns the sender, so the channel cannot close.
+        let _ = self.phase.subscribe().wait_for(|now| *now >= phase).await;
+    }
+
+    fn advance(&self, phase: Phase) {
+        self.phase.send_modify(|now| *now = phase.max(*now));
+    }
+}
+
+impl Coracle {
+    /// Closes the client and all its clones. This closes their sessions, which releases their claims and group
+    /// memberships, deregisters their instances, and requeues the messages of their jobs and workers. Running and
+    /// later calls, streams and workers fail with [`Error::Closed`].
+    ///
+    /// Dropping each of those values releases it too, so a program needs this only to release everything at once.
+    ///
+    /// # Errors
+    /// [`Error::Unreachable`] if the cluster has not confirmed the releases within 5 s, or within the client's deadline
+    /// if that is shorter. The client is closed anyway, and what it held expires with its TTL.
+    pub async fn close(&self) -> Result<(), Error> {
+        self.lifecycle.advance(Phase::Closing);
+        let released = async {
+            self.lifecycle.guards.closed().await;
+            self.pending_cleanups.all_finished().await;
+        };
+        let limit = CLOSE_TIMEOUT.min(self.deadline);
+        let result = tokio::time::timeout(limit, released).await;
+        self.lifecycle.advance(Phase::Closed);
+        self.transport.routes.disconnect();
+        result.map_err(|_| Error::Unreachable {
+            detail: format!(
+                "what the client held will expire instead of being released after={}",
+                Span::from(limit)
+            ),
+            effect: Effect::Unknown,
+        })
+    }
+
+    pub(crate) async fn send(&self, call: ApiCall) -> Result<ApiResponse, Error> {
+        self.send_before(Phase::Closing, call).await
+    }
+
+    /// Sends a call that releases something, which is allowed while the client is closing.
+    pub(crate) async fn send_cleanup(&self, call: ApiCall) -> Result<ApiResponse, Error> {
+        self.send_before(Phase::Closed, call).await
+    }
+
+    /// Sends a call, and aborts it when the client reaches `phase`.
+    async fn send_before(&self, phase: Phase, call: ApiCall) -> Result<ApiResponse, Error> {
+        if *self.lifecycle.phase.borrow() >= phase {
+            return Err(Error::Closed { effect: Effect::None });
+        }
+        let call = self.traced(call);
+        tokio::select! {
+            biased;
+            result = self.transport.send(&call, self.deadline) => result,
+            () = self.lifecycle.reached(phase) => {
+                Err(Error::Closed { effect: if call.is_read() { Effect::None } else { Effect::Unknown } })
+            }
+        }
+    }
+}

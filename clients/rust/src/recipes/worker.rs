@@ -1,0 +1,328 @@
+//! Workers, which run a handler for each message of a queue or subscription and settle the delivery by its result.
+//!
+//! A worker receives only as many messages as it has free slots, so no delivery waits in a buffer. The handlers run
+//! inside the worker's future, and the renewals run in a task of their own.
+
+mod renewal;
+mod source;
+
+use std::fmt::{self, Display};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use coracle_api::queue::{Message, ReceivedV2};
+use coracle_api::{Code, Effect, Gap, TopicDelivery, TopicReceivedV2};
+use futures::FutureExt;
+use futures::future::{Fuse, FusedFuture};
+use futures::stream::{FuturesUnordered, StreamExt};
+
+use self::renewal::{OpenDelivery, Renewer};
+use self::source::{Settings, WorkBatch};
+use crate::backoff::Backoff;
+use crate::cleanup::wait_for_pending_cleanups;
+use crate::recipes::receive::{DeliverySource, ReceiveOptions};
+use crate::{Error, Nack, Queue, Subscription};
+
+/// The most messages in one receive, and the most receipts in one renewal.
+const MAX_BATCH: usize = 100;
+
+/// The longest `reason` that a server accepts, in bytes.
+const MAX_REASON: usize = 512;
+
+type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
+
+/// A worker of a [`Queue`] or [`Subscription`], whose handler receives messages of type `M`.
+///
+/// | The handler | Its message is |
+/// |---|---|
+/// | Returns `Ok` | Acknowledged |
+/// | Returns `Err`, or panics | Requeued with the error as its reason. It is redelivered after the queue's `retry` backoff, or else after 1 s, doubling up to a minute |
+/// | Is still running when its delivery is lost | Left to the next receiver, and the handler is cancelled |
+/// | Is cancelled by a shutdown | Requeued at once, without counting as a delivery |
+///
+/// Deliveries are renewed while their handlers run, and the worker keeps running through an outage of the cluster. All
+/// handlers share one task, so move blocking work to [`tokio::task::spawn_blocking`].
+#[must_use = "a worker starts with run() or run_until()"]
+pub struct Worker<M> {
+    source: DeliverySource,
+    concurrency: usize,
+    visibility: Option<Duration>,
+    grace: Duration,
+    on_error: Callback<Error>,
+    on_gap: Callback<Gap>,
+    messages: std::marker::PhantomData<fn() -> M>,
+}
+
+impl Queue {
+    /// Starts building a worker that processes this queue's messages.
+    pub fn worker(&self) -> Worker<Message> {
+        Worker::new(self.delivery_source())
+    }
+}
+
+impl Subscription {
+    /// Starts building a worker that processes this subscription's messages. The subscription must exist.
+    pub fn worker(&self) -> Worker<TopicDelivery> {
+        Worker::new(self.delivery_source())
+    }
+}
+
+impl<M> Worker<M> {
+    fn new(source: DeliverySource) -> Self {
+        Self {
+            source,
+            concurrency: 1,
+            visibility: None,
+            grace: Duration::from_secs(10),
+            on_error: None,
+            on_gap: None,
+            messages: std::marker::PhantomData,
+        }
+    }
+
+    /// Sets how many handlers run at a time, at least 1. The default is 1.
+    pub fn concurrency(mut self, concurrency: usize) -> Self {
+        self.concurrency = concurrency;
+        self
+    }
+
+    /// Sets the visibility timeout, which is how long a message stays unavailable if this worker dies. The default is
+    /// that of the queue or subscription when the worker starts, or 30 s if it has none or cannot be read.
+    pub fn visibility(mut self, visibility: Duration) -> Self {
+        self.visibility = Some(visibility);
+        self
+    }
+
+    /// Sets how long running handlers may continue once the worker has been told to stop. The default is 10 s.
+    pub fn grace(mut self, grace: Duration) -> Self {
+        self.grace = grace;
+        self
+    }
+
+    /// Sets a callback for the errors that the worker survives, such as an unreachable cluster or a lost delivery.
+    pub fn on_error(mut self, callback: impl Fn(&Error) + Send + Sync + 'static) -> Self {
+        self.on_error = Some(Arc::new(callback));
+        self
+    }
+}
+
+/// Implements `run` and `run_until` for one type of message, whose batch type stays private.
+macro_rules! run_methods {
+    ($($message:ty, $batch:ty;)*) => {
+        $(impl Worker<$message> {
+            /// Processes messages until the future is dropped, which cancels the running handlers.
+            ///
+            /// # Errors
+            /// Fails only if retrying cannot help, as with `permission_denied` or [`Error::Closed`].
+            pub async fn run<F, E>(self, handler: impl FnMut($message) -> F) -> Result<(), Error>
+            where
+                F: Future<Output = Result<(), E>>,
+                E: Display,
+            {
+                self.run_until(std::future::pending::<()>(), handler).await
+            }
+
+            /// Like [`Self::run`], but stops receiving when `stop` resolves. It returns once the running handlers have
+            /// finished, or have been cancelled after the [grace period](Self::grace).
+            ///
+            /// # Errors
+            /// See [`Self::run`].
+            pub async fn run_until<F, E>(self, stop: impl Future, handler: impl FnMut($message) -> F) -> Result<(), Error>
+            where
+                F: Future<Output = Result<(), E>>,
+                E: Display,
+            {
+                self.run_until_closed::<$batch, F, E>(stop, handler).await
+            }
+        })*
+    };
+}
+
+run_methods! { Message, ReceivedV2; TopicDelivery, TopicReceivedV2; }
+
+impl Worker<TopicDelivery> {
+    /// Sets a callback for each range of messages that retention removed before they were delivered.
+    pub fn on_gap(mut self, callback: impl Fn(&Gap) + Send + Sync + 'static) -> Self {
+        self.on_gap = Some(Arc::new(callback));
+        self
+    }
+}
+
+impl<M> Worker<M> {
+    async fn run_until_closed<B, F, E>(
+        &self,
+        stop: impl Future,
+        handler: impl FnMut(M) -> F,
+    ) -> Result<(), Error>
+    where
+        B: WorkBatch<Message = M>,
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        if self.concurrency == 0 {
+            return Err(Error::Invalid("a worker's concurrency must be at least 1".to_owned()));
+        }
+        let client = &self.source.client;
+        client.lifecycle.check_open()?;
+        let _guard = client.lifecycle.guard();
+        let result = tokio::select! {
+            biased;
+            () = client.lifecycle.closing() => Err(Error::Closed { effect: Effect::None }),
+            result = self.work::<B, F, E>(stop, handler) => result,
+        };
+        // The cancelled receive and handlers settle their messages in the background.
+        let calls = ["receive", "ack", "nack"].map(|verb| self.source.write_call(verb));
+        futures::future::join_all(calls.iter().map(|call| wait_for_pending_cleanups(client, call))).await;
+        result
+    }
+
+    async fn work<B, F, E>(&self, stop: impl Future, mut handler: impl FnMut(M) -> F) -> Result<(), Error>
+    where
+        B: WorkBatch<Message = M>,
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let mut stop = pin!(stop);
+        let settings = tokio::select! {
+            _ = &mut stop => return Ok(()),
+            settings = self.outlast(|| Settings::read::<B>(&self.source, self.visibility)) => settings?,
+        };
+        let renewer = Renewer::start(self.source.clone(), settings.visibility);
+        let mut running = FuturesUnordered::new();
+        let mut receiving = pin!(Fuse::terminated());
+        let mut result = loop {
+            let free = self.concurrency.saturating_sub(running.len());
+            if receiving.is_terminated() && free > 0 {
+                receiving.set(self.receive::<B>(free.min(MAX_BATCH), &renewer).fuse());
+            }
+            tokio::select! {
+                biased;
+                _ = &mut stop => break Ok(()),
+                Some(settled) = running.next() => if let Err(error) = settled {
+                    break Err(error);
+                },
+                received = &mut receiving, if !receiving.is_terminated() => match received {
+                    Ok(deliveries) => running.extend(deliveries.into_iter().map(|(message, delivery)| {
+                        // A handler can also panic before it returns its future.
+                        let work = catch_unwind(AssertUnwindSafe(|| handler(message)));
+                        self.handle(async { work.unwrap_or_else(|panic| resume_unwind(panic)).await }, delivery, settings)
+                    })),
+                    Err(error) => break Err(error),
+                },
+            }
+        };
+        receiving.set(Fuse::terminated());
+        let finish = async {
+            while let Some(settled) = running.next().await {
+                if result.is_ok() {
+                    result = settled;
+                }
+            }
+        };
+        let _ = tokio::time::timeout(self.grace, finish).await;
+        result
+    }
+
+    /// Waits for up to `max` messages, and starts to renew their deliveries.
+    async fn receive<B: WorkBatch<Message = M>>(
+        &self,
+        max: usize,
+        renewer: &Renewer,
+    ) -> Result<Vec<(M, OpenDelivery)>, Error> {
+        let options = ReceiveOptions {
+            max: u32::try_from(max).unwrap_or(1),
+            wait: Duration::MAX,
+            visibility: Some(renewer.visibility()),
+            session: None,
+        };
+        let on_gap = self.on_gap.clone();
+        let report_gap = move |batch: &B| {
+            if let (Some(gap), Some(callback)) = (batch.gap(), &on_gap) {
+                callback(&gap);
+            }
+        };
+        let (batch, since) =
+            self.outlast(|| self.source.receive(&options, Vec::new(), report_gap.clone())).await?;
+        report_gap(&batch);
+        let items = batch.into_items()?.into_iter();
+        Ok(items.map(|(message, terms)| (message, renewer.open(terms, since))).collect())
+    }
+
+    /// Runs one handler, and settles its delivery.
+    async fn handle<E: Display>(
+        &self,
+        work: impl Future<Output = Result<(), E>>,
+        mut delivery: OpenDelivery,
+        settings: Settings,
+    ) -> Result<(), Error> {
+        let failure = tokio::select! {
+            biased;
+            error = delivery.lost() => {
+                self.report(&error);
+                return Ok(());
+            }
+            outcome = AssertUnwindSafe(work).catch_unwind() => match outcome {
+                Ok(result) => result.err().map(|error| reason(&error)),
+                Err(_) => Some("the handler panicked".to_owned()),
+            },
+        };
+        let nack = failure.map(|reason| Nack {
+            reason: Some(reason),
+            delay: settings.redelivery_delay(delivery.deliveries()),
+            ..Nack::default()
+        });
+        match delivery.settle(nack.as_ref()).await {
+            Err(error) if error.is_stale_receipt() || is_temporary(&error) => self.report(&error),
+            settled => settled?,
+        }
+        Ok(())
+    }
+
+    /// Repeats a call for as long as it fails temporarily.
+    async fn outlast<T, C: Future<Output = Result<T, Error>>>(
+        &self,
+        call: impl Fn() -> C,
+    ) -> Result<T, Error> {
+        let mut backoff = Backoff::default();
+        loop {
+            match call().await {
+                Err(error) if is_temporary(&error) => {
+                    self.report(&error);
+                    tokio::time::sleep(error.retry_delay(backoff.next())).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    fn report(&self, error: &Error) {
+        if let Some(callback) = &self.on_error {
+            callback(error);
+        }
+    }
+}
+
+impl<M> fmt::Debug for Worker<M> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Worker({:?})", self.source.path)
+    }
+}
+
+/// Returns whether an error is caused by the cluster's condition, rather than by the request or the credentials.
+fn is_temporary(error: &Error) -> bool {
+    error.is_inconclusive()
+        || error.problem().is_some_and(|problem| problem.status == 429 || problem.status >= 500)
+        || matches!(
+            error.code(),
+            Some(Code::EpochChanged | Code::IdempotencyKeyExpired | Code::ReplyForgotten)
+        )
+}
+
+/// Formats a handler's error as one line that a server accepts.
+fn reason(error: &impl Display) -> String {
+    let mut text = format!("{error:#}").replace(char::is_control, " ");
+    text.truncate(text.floor_char_boundary(MAX_REASON));
+    text
+}

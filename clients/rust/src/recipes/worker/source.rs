@@ -1,0 +1,173 @@
+//! Describes the differences between queues and subscriptions that matter to a worker.
+
+use std::time::Duration;
+
+use coracle_api::queue::{Message, MessageV2, Queue, ReceivedV2};
+use coracle_api::{Gap, Span, Subscription, TopicDelivery, TopicDeliveryV2, TopicReceivedV2};
+
+use crate::Error;
+use crate::call::ApiCall;
+use crate::recipes::receive::{DeliveryBatch, DeliverySource};
+use crate::transport::ApiResponse;
+
+const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
+const FIRST_DELAY: Duration = Duration::from_secs(1);
+const MAX_DELAY: Duration = Duration::from_mins(1);
+
+/// The settings of a queue or subscription that a worker follows.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Settings {
+    pub visibility: Duration,
+    /// Whether the server delays the redelivery of a failed message.
+    has_backoff: bool,
+}
+
+impl Settings {
+    /// Reads the settings. `visibility` overrides the configured timeout.
+    pub async fn read<B: WorkBatch>(
+        source: &DeliverySource,
+        visibility: Option<Duration>,
+    ) -> Result<Self, Error> {
+        let stored = match source.client.send(ApiCall::get(&*source.path)).await {
+            Ok(response) => B::settings(&response)?,
+            // The first message creates a queue, and a worker may have no permission to inspect it.
+            Err(error) if error.problem().is_some_and(|problem| matches!(problem.status, 403 | 404)) => {
+                Self { visibility: DEFAULT_VISIBILITY, has_backoff: false }
+            }
+            Err(error) => return Err(error),
+        };
+        Ok(Self { visibility: visibility.unwrap_or(stored.visibility), ..stored })
+    }
+
+    /// Returns the delay after a message has failed on its nth delivery. Without any, a short fault would use up all
+    /// of its deliveries at once.
+    pub fn redelivery_delay(self, deliveries: u64) -> Option<Duration> {
+        let factor = 1 << deliveries.saturating_sub(1).min(10);
+        (!self.has_backoff).then(|| FIRST_DELAY.saturating_mul(factor).min(MAX_DELAY))
+    }
+}
+
+/// What a worker needs to renew and settle one delivery.
+pub(super) struct DeliveryTerms {
+    pub receipt: String,
+    pub deliveries: u64,
+    /// The rest of the visibility timeout, if the server reported it and the delivery was not renewed since.
+    pub valid_for: Option<Span>,
+}
+
+/// The response to a worker's receive.
+pub(super) trait WorkBatch: DeliveryBatch + 'static {
+    type Message;
+
+    /// Parses the response to a `GET` of the queue or subscription.
+    fn settings(response: &ApiResponse) -> Result<Settings, Error>;
+
+    fn gap(&self) -> Option<Gap>;
+
+    fn into_items(self) -> Result<Vec<(Self::Message, DeliveryTerms)>, Error>;
+}
+
+impl WorkBatch for ReceivedV2 {
+    type Message = Message;
+
+    fn settings(response: &ApiResponse) -> Result<Settings, Error> {
+        let Queue { config, .. } = response.json()?;
+        let visibility = config.visibility.map_or(DEFAULT_VISIBILITY, Span::as_duration);
+        Ok(Settings { visibility, has_backoff: config.retry.is_some() })
+    }
+
+    fn gap(&self) -> Option<Gap> {
+        None
+    }
+
+    fn into_items(self) -> Result<Vec<(Message, DeliveryTerms)>, Error> {
+        let item = |MessageV2 { message, valid_for, .. }| {
+            let broadcast =
+                "a worker cannot process a barrier queue with delivery=broadcast, which has no receipts";
+            let receipt = message.receipt.clone().ok_or_else(|| Error::Invalid(broadcast.to_owned()))?;
+            let terms = DeliveryTerms { receipt, deliveries: message.deliveries.into(), valid_for };
+            Ok((message, terms))
+        };
+        self.items.into_iter().map(item).collect()
+    }
+}
+
+impl DeliveryBatch for ReceivedV2 {
+    fn ends_wait(&self) -> bool {
+        !self.items.is_empty()
+    }
+
+    fn receipts(&self) -> Vec<String> {
+        self.items.iter().filter_map(|item| item.message.receipt.clone()).collect()
+    }
+
+    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
+        self.items.retain_mut(|item| {
+            item.valid_for = None;
+            item.message.receipt.as_deref().is_none_or(&is_renewed)
+        });
+    }
+
+    fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
+        requested
+    }
+}
+
+impl WorkBatch for TopicReceivedV2 {
+    type Message = TopicDelivery;
+
+    fn settings(response: &ApiResponse) -> Result<Settings, Error> {
+        let Subscription { visibility, .. } = response.json()?;
+        Ok(Settings { visibility: visibility.as_duration(), has_backoff: false })
+    }
+
+    fn gap(&self) -> Option<Gap> {
+        self.gap
+    }
+
+    fn into_items(self) -> Result<Vec<(TopicDelivery, DeliveryTerms)>, Error> {
+        let item = |TopicDeliveryV2 { delivery, valid_for, .. }| {
+            let terms = DeliveryTerms {
+                receipt: delivery.receipt.clone(),
+                deliveries: delivery.deliveries,
+                valid_for,
+            };
+            (delivery, terms)
+        };
+        Ok(self.items.into_iter().map(item).collect())
+    }
+}
+
+impl DeliveryBatch for TopicReceivedV2 {
+    fn ends_wait(&self) -> bool {
+        !self.items.is_empty() || self.gap.is_some()
+    }
+
+    fn receipts(&self) -> Vec<String> {
+        self.items.iter().map(|item| item.delivery.receipt.clone()).collect()
+    }
+
+    fn retain_renewed(&mut self, is_renewed: impl Fn(&str) -> bool) {
+        self.items.retain_mut(|item| {
+            item.valid_for = None;
+            is_renewed(&item.delivery.receipt)
+        });
+    }
+
+    fn visibility(&self, requested: Option<Duration>) -> Option<Duration> {
+        requested
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_delay_doubles_up_to_a_minute_unless_the_server_has_a_backoff() {
+        let settings = Settings { visibility: DEFAULT_VISIBILITY, has_backoff: false };
+        let seconds = [1, 2, 3, 7, u64::MAX].map(|nth| settings.redelivery_delay(nth).unwrap().as_secs());
+        assert_eq!(seconds, [1, 2, 4, 60, 60]);
+        assert_eq!(Settings { has_backoff: true, ..settings }.redelivery_delay(3), None);
+    }
+}

@@ -1,0 +1,96 @@
+//! Tests what the conformance suite cannot show of a worker: panics, dropped futures and permanent errors.
+
+use std::future::{Ready, pending};
+use std::time::Duration;
+
+use coracle_client::api::Code;
+use coracle_client::{Coracle, Error, Queue};
+use tokio::sync::Notify;
+
+use crate::fake::{Fake, Reply, until};
+
+const MESSAGE: &str = r#"{"items":[{"id":"7-0","receipt":"r1:7-0.9","value":"hello","content_type":"text/plain",
+    "deliveries":3,"sent":"2026-11-22T05:40:11Z","valid_for":"30s"}],"revision":9}"#;
+
+/// Starts a server with one message in its queue. Later receives get `then`.
+async fn one_message(then: fn() -> Reply) -> (Fake, Queue) {
+    let mut message = Some(Reply::json(200, MESSAGE));
+    let fake = Fake::start(move |request| match request.method.as_str() {
+        "GET" => Reply::problem(Code::QueueNotFound),
+        _ if request.target.contains("/receive") => message.take().unwrap_or_else(then),
+        _ => Reply::json(200, r#"{"items":[{"receipt":"r1:7-0.9","ok":true}],"revision":9}"#),
+    })
+    .await;
+    let queue = Coracle::builder().endpoints([&fake.url]).build().unwrap().queue("mail");
+    (fake, queue)
+}
+
+fn denied() -> Reply {
+    Reply::problem(Code::PermissionDenied)
+}
+
+/// Returns the acks and nacks that the server has seen.
+fn settled(fake: &Fake) -> Vec<String> {
+    let targets = fake.seen().into_iter().map(|request| request.target.replace("/v1/queues/mail/", ""));
+    targets.filter(|target| target.starts_with("ack") || target.starts_with("nack")).collect()
+}
+
+#[tokio::test]
+async fn a_panic_is_a_counted_failure() {
+    let expected = ["nack?delay=4s&reason=the%20handler%20panicked"];
+    let (fake, queue) = one_message(denied).await;
+    let stopped = queue.worker().run(async |_| -> Result<(), Error> { panic!("in the future") }).await;
+    assert_eq!(stopped.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert_eq!(settled(&fake), expected);
+
+    let (fake, queue) = one_message(denied).await;
+    queue.worker().run(|_| -> Ready<Result<(), Error>> { panic!("before it") }).await.unwrap_err();
+    assert_eq!(settled(&fake), expected);
+}
+
+#[tokio::test]
+async fn a_long_error_is_cut_to_one_line_of_whole_characters() {
+    let (fake, queue) = one_message(denied).await;
+    queue.worker().run(async |_| Err(format!("a\nb{}", "é".repeat(600)))).await.unwrap_err();
+    assert_eq!(settled(&fake), [format!("nack?delay=4s&reason=a%20b{}", "%C3%A9".repeat(254))]);
+}
+
+#[tokio::test]
+async fn a_permanent_error_lets_running_handlers_finish() {
+    let (fake, queue) = one_message(denied).await;
+    let receives = || fake.lines().iter().filter(|line| line.contains("/receive")).count();
+    let handler = async |_| {
+        until("the second receive", || receives() == 2).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+        Ok::<_, Error>(())
+    };
+    let stopped = queue.worker().concurrency(2).run(handler).await;
+    assert_eq!(stopped.unwrap_err().code(), Some(Code::PermissionDenied));
+    assert_eq!(settled(&fake), ["ack"]);
+}
+
+#[tokio::test]
+async fn a_cancelled_handler_requeues_its_message_uncounted() {
+    let (expected, started) = (["nack?delay=0s&count=false"], Notify::new());
+    let handler = |_| {
+        started.notify_one();
+        pending::<Result<(), Error>>()
+    };
+    let (fake, queue) = one_message(denied).await;
+    queue.worker().grace(Duration::ZERO).run_until(started.notified(), handler).await.unwrap();
+    assert_eq!(settled(&fake), expected);
+
+    let (fake, queue) = one_message(denied).await;
+    tokio::select! {
+        result = queue.worker().run(handler) => panic!("the worker ended: {result:?}"),
+        () = started.notified() => {}
+    }
+    until("the requeue", || settled(&fake) == expected).await;
+}
+
+#[tokio::test]
+async fn no_concurrency_is_an_error() {
+    let (_fake, queue) = one_message(denied).await;
+    let stopped = queue.worker().concurrency(0).run(async |_| Ok::<_, Error>(())).await;
+    assert!(matches!(stopped, Err(Error::Invalid(_))), "{stopped:?}");
+}
