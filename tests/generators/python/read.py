@@ -26,6 +26,6 @@ assert (change.root.revision, change.root.events[0].op) == (REVISION, "future_op
 assert isinstance(future, models.UnknownFrame) and future.type == "future_frame", future
 assert isinstance(bye.root, models.ByeFrame) and bye.root.reason.root == "future_reason", bye
 
-# A numbered class comes from a schema that has no name. Only small inline choices may have none.
-numbered = [name for name in vars(models) if name[-1].isdigit() and "Frame" in name]
+# A numbered class comes from a schema that has no name.
+numbered = [name for name in vars(models) if name[-1].isdigit()]
 assert not numbered, numbered
