@@ -121,6 +121,8 @@ async def run_all(scenarios: list[Scenario], setup: Setup, jobs: int, verbose: b
         print("\n      ".join(report), flush=True)
         return verdict
 
+    # Starting the longest scenarios first shortens the run.
+    scenarios = sorted(scenarios, key=lambda scenario: -scenario.sleep_seconds)
     async with asyncio.TaskGroup() as group:
         tasks = {
             scenario.name: group.create_task(run_and_report(scenario)) for scenario in scenarios

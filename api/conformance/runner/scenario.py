@@ -71,6 +71,10 @@ class Scenario:
     def name(self) -> str:
         return self.path.stem
 
+    @property
+    def sleep_seconds(self) -> float:
+        return sum(float(step.given.words[0]) for step in self.steps if step.verb == "sleep")
+
 
 def load(path: Path) -> Scenario:
     source = path.read_text(encoding="utf-8")

@@ -14,7 +14,7 @@ from .cluster import Cluster
 from .driver import Command, Driver
 from .faults import Fault, Selector
 from .matching import Failure, mismatch, require, resolve, show
-from .proxy import Proxy
+from .proxy import Exchange, Proxy
 from .scenario import Clause, Field, ScenarioError, Step
 from .timeline import DEADLINE, Timeline
 
@@ -176,22 +176,22 @@ class Steps:
             fault.cleared.set()
 
     async def do_interrupt(self, given: Clause, expected: Clause) -> dict[str, Any]:
+        is_optional = given.take("optional", False)
         selector, (how,), text = _selector(given), expected.words, expected.take("send", "")
         if how not in ("cut", "end", "silence"):
             raise ScenarioError(f"unknown interruption {how!r}")
-        exchanges = await self._timeline.wait(
-            lambda: (
-                [
-                    each
-                    for each in self._proxy.exchanges
-                    if selector.matches(each.request)
-                    and not each.is_muted
-                    and (each.is_streaming or how == "cut")
-                ]
-                or None
-            ),
-            "an open request to interrupt",
-        )
+
+        def probe() -> list[Exchange] | None:
+            found = [
+                each
+                for each in self._proxy.exchanges
+                if selector.matches(each.request)
+                and not each.is_muted
+                and (each.is_streaming or how == "cut")
+            ]
+            return found if found or is_optional else None
+
+        exchanges = await self._timeline.wait(probe, "an open request to interrupt")
         for exchange in exchanges:
             exchange.send(
                 (wire.chunk(text.encode()) if text else b"")
@@ -200,7 +200,7 @@ class Steps:
             exchange.is_muted = True
             if how != "silence":
                 exchange.client.close()
-        return exchanges[-1].request
+        return exchanges[-1].request if exchanges else {}
 
     async def do_request(self, given: Clause, expected: Clause) -> dict[str, Any]:
         nth, after = given.take("nth", 1), given.take("after", {"number": 0, "time": 0})
