@@ -52,7 +52,8 @@ impl AttemptError {
     pub(super) fn is_from_state_machine(&self) -> bool {
         let AttemptError::Problem { problem, .. } = self else { return false };
         match problem.code {
-            Code::RouteNotFound | Code::Unrecognised => false,
+            // A restored cluster may contain an earlier attempt without remembering its idempotency key.
+            Code::RouteNotFound | Code::EpochChanged | Code::Unrecognised => false,
             code => code == Code::QuotaExceeded || matches!(problem.status, 404 | 409 | 410 | 412),
         }
     }

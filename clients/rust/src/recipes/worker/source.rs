@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use coracle_api::queue::{Message, MessageV2, Queue, ReceivedV2};
-use coracle_api::{Gap, Span, Subscription, TopicDelivery, TopicDeliveryV2, TopicReceivedV2};
+use coracle_api::queue::{Message, MessageV2, ReceivedV2};
+use coracle_api::{Gap, Span, TopicDelivery, TopicDeliveryV2, TopicReceivedV2};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use crate::Error;
 use crate::call::ApiCall;
@@ -47,6 +49,22 @@ impl Settings {
     }
 }
 
+/// The same settings in a response. The types of `coracle_api` would reject settings that a newer server adds.
+#[derive(Deserialize)]
+struct StoredSettings {
+    visibility: Option<Span>,
+    retry: Option<IgnoredAny>,
+}
+
+impl From<StoredSettings> for Settings {
+    fn from(StoredSettings { visibility, retry }: StoredSettings) -> Self {
+        Self {
+            visibility: visibility.map_or(DEFAULT_VISIBILITY, Span::as_duration),
+            has_backoff: retry.is_some(),
+        }
+    }
+}
+
 /// What a worker needs to renew and settle one delivery.
 pub(super) struct DeliveryTerms {
     pub receipt: String,
@@ -71,9 +89,11 @@ impl WorkBatch for ReceivedV2 {
     type Message = Message;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
-        let Queue { config, .. } = response.json()?;
-        let visibility = config.visibility.map_or(DEFAULT_VISIBILITY, Span::as_duration);
-        Ok(Settings { visibility, has_backoff: config.retry.is_some() })
+        #[derive(Deserialize)]
+        struct Queue {
+            config: StoredSettings,
+        }
+        Ok(response.json::<Queue>()?.config.into())
     }
 
     fn gap(&self) -> Option<Gap> {
@@ -117,8 +137,7 @@ impl WorkBatch for TopicReceivedV2 {
     type Message = TopicDelivery;
 
     fn settings(response: &ApiResponse) -> Result<Settings, Error> {
-        let Subscription { visibility, .. } = response.json()?;
-        Ok(Settings { visibility: visibility.as_duration(), has_backoff: false })
+        Ok(response.json::<StoredSettings>()?.into())
     }
 
     fn gap(&self) -> Option<Gap> {
