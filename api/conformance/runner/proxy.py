@@ -32,10 +32,22 @@ class Exchange:
     client: asyncio.StreamWriter
     is_streaming: bool = False
     is_muted: bool = False
+    task: asyncio.Task[None] | None = None
 
     def send(self, data: bytes) -> None:
         if not self.is_muted and not self.client.is_closing():
             self.client.write(data)
+
+    def interrupt(self, how: str, last_text: str) -> None:
+        if last_text:
+            self.send(wire.chunk(last_text.encode()))
+        if how == "end" and self.task:
+            # The connection stays open, because the client may reuse it for its next request.
+            self.send(wire.chunk(b""))
+            self.task.cancel()
+        elif how == "cut":
+            self.client.close()
+        self.is_muted = True
 
 
 class Proxy:
@@ -87,6 +99,7 @@ class Proxy:
                 exchange = Exchange(self._record(endpoint, message), writer)
                 fault = self._take_fault(exchange.request)
                 responding = asyncio.create_task(self._handle(exchange, message, node_port, fault))
+                exchange.task = responding
         except wire.CONNECTION_ERRORS:
             pass
         except ValueError as error:
@@ -172,7 +185,7 @@ class Proxy:
             if not exchange.is_muted:
                 exchange.client.close()
         except asyncio.CancelledError:
-            self._note(exchange.request, "connection closed")
+            self._note(exchange.request, "interrupted" if exchange.is_muted else "disconnected")
             raise
         except Exception as error:
             self._timeline.abort(f"the proxy failed: {error!r}")

@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
-from . import wire
 from .cluster import Cluster
 from .driver import Command, Driver
 from .faults import Fault, Selector
@@ -193,13 +192,7 @@ class Steps:
 
         exchanges = await self._timeline.wait(probe, "an open request to interrupt")
         for exchange in exchanges:
-            exchange.send(
-                (wire.chunk(text.encode()) if text else b"")
-                + (wire.chunk(b"") if how == "end" else b"")
-            )
-            exchange.is_muted = True
-            if how != "silence":
-                exchange.client.close()
+            exchange.interrupt(how, text)
         return exchanges[-1].request if exchanges else {}
 
     async def do_request(self, given: Clause, expected: Clause) -> dict[str, Any]:
