@@ -226,7 +226,7 @@ impl PeerTracker {
         let epoch = self.epoch(&applied.store);
         let theirs = if self.is_bootstrapped_without(by, &applied) {
             // The lost members returned with empty disks and formed a majority. Only the cluster ID decides.
-            RestoredCluster { predecessor_incarnation: None, ..theirs.clone() }
+            RestoredCluster { predecessor_incarnation: None, ..*theirs.clone() }
         } else {
             theirs.clone().seen_by(self.incarnation(&applied.store))
         };
