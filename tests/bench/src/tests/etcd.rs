@@ -168,7 +168,7 @@ fn prepared_keys_are_verified_in_pages() {
     fill(&state).unwrap();
     assert_eq!((state.borrow().keys.len(), state.borrow().ranges), (70, 3));
     let failure = fill(&faulty(Some(Fault::KeepsNothing))).unwrap_err();
-    assert!(format!("{failure:#}").ends_with("are gone count=70"), "{failure:#}");
+    assert!(format!("{failure:#}").ends_with("are missing count=70"), "{failure:#}");
 }
 
 #[test]
