@@ -37,7 +37,7 @@ let running = 0;
 async function execute(command: Command): Promise<void> {
   running++;
   try {
-    write({ id: command.id, ok: (await commands[command.op](command)) ?? {} });
+    write({ id: command.id, ok: (await Promise.resolve<unknown>(commands[command.op](command))) ?? {} });
   } catch (error) {
     write({ id: command.id, error: describeError(error) });
   } finally {

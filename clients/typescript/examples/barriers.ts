@@ -5,7 +5,6 @@ import { Coracle } from 'coracle-client';
 
 await using coracle = new Coracle();
 await coracle.barrier('step').create({ kind: 'cyclic', parties: 2 });
-await coracle.latch('done').delete();
 await coracle.latch('done').create({ members: ['w1', 'w2'] });
 const steps: number[] = [];
 
@@ -22,3 +21,4 @@ async function worker(me: string): Promise<void> {
 
 await Promise.all([worker('w1'), worker('w2'), coracle.latch('done').waitOpen({ wait: '1m' })]);
 assert.deepEqual(steps, [1, 1, 2, 2, 3, 3]);
+await coracle.latch('done').delete();

@@ -24,4 +24,4 @@ await mail.work((job) => deliver(job.json(), job.signal), {
 // docs:end
 
 assert.deepEqual(new Set(delivered), new Set([{ to: 'ann' }, { to: 'bob' }, { to: 'cy' }]));
-assert.equal((await mail.show()).length, 0);
+assert.deepEqual(await mail.receive(), []);

@@ -29,6 +29,11 @@ export function integer(value: unknown, what: string, min = 0): number {
   throw invalid(what, min === -Infinity ? 'a safe integer' : `an integer of at least ${min}`, value);
 }
 
+export function flag(value: unknown, what: string): boolean | undefined {
+  if (value === undefined || typeof value === 'boolean') return value;
+  throw invalid(what, 'true or false', value);
+}
+
 export function callable(value: unknown, what: string): void {
   if (typeof value !== 'function') throw invalid(what, 'a function', value);
 }

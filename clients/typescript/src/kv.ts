@@ -1,6 +1,6 @@
 /** The key-value store. */
 
-import { checkOptions, integer } from './arguments.js';
+import { checkOptions, flag, integer } from './arguments.js';
 import { valueBody } from './body.js';
 import { CALL, READ, WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
@@ -77,8 +77,8 @@ function writeQuery(options: PutOptions): Query {
   const { ifMatch, ifAbsent, returnPrevious, keepSession, session, ttl } = options;
   return {
     if_match: ifMatch === undefined ? undefined : integer(ifMatch, 'ifMatch'),
-    if_none_match: ifAbsent ? '*' : undefined,
-    return: returnPrevious ? 'previous' : undefined,
+    if_none_match: flag(ifAbsent, 'ifAbsent') ? '*' : undefined,
+    return: flag(returnPrevious, 'returnPrevious') ? 'previous' : undefined,
     keep_session: keepSession,
     session: liveId(session),
     ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl'),

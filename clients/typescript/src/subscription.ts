@@ -58,7 +58,7 @@ export class Subscription {
   }
 
   /** Returns up to `max` messages, or none if `wait` times out. Each must be settled with `ack` or `nack`. */
-  receive(options: Omit<ReceiveOptions, 'after'> = {}): Promise<Delivery<api.TopicDelivery>[]> {
+  receive(options: ReceiveOptions = {}): Promise<Delivery<api.TopicDelivery>[]> {
     return this.#inbox.receive(options);
   }
 

@@ -16,6 +16,7 @@ import type { ClientOptions } from './config.js';
 import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
 import { UnreachableError, messageOf } from './errors.js';
+import { parseObject } from './transport/response.js';
 
 export interface ServerOptions {
   /** The server binary. Default: `CORACLE_BIN`, else the `coracle-server` package, else `coracle` on the `PATH`. */
@@ -70,17 +71,16 @@ export async function startServer(options: ServerOptions = {}): Promise<TestServ
     await settlesWithin(exited, STOP_TIMEOUT);
   };
 
-  let url;
+  let url: unknown;
   try {
-    const line = once(createInterface(child.stdout), 'line').then(
-      ([first]) => JSON.parse(first as string) as { url?: string },
-    );
-    const started = abortable(Promise.race([line, exited]), [options.signal]);
-    const result = (await settlesWithin(started, timeout)) ? await started : `it was not ready within ${timeout} ms`;
-    url = typeof result === 'string' ? undefined : result.url;
-    if (url === undefined) {
+    const line = once(createInterface(child.stdout), 'line').then(([first]) => {
+      url = parseObject(Buffer.from(first as string))?.['url'];
+      return 'it printed no URL';
+    });
+    const outcome = abortable(Promise.race([line, exited]), [options.signal]);
+    const reason = (await settlesWithin(outcome, timeout)) ? await outcome : `it was not ready within ${timeout} ms`;
+    if (typeof url !== 'string') {
       const advice = 'set CORACLE_BIN to the server binary, or install the coracle-server package';
-      const reason = typeof result === 'string' ? result : 'it printed no URL';
       throw new UnreachableError(`cannot start ${binary}: ${reason}; ${advice}\n${log}`.trim());
     }
   } catch (error) {
@@ -96,11 +96,12 @@ export async function startServer(options: ServerOptions = {}): Promise<TestServ
     await Promise.all(clients.splice(0).map((client) => client.close({ timeout: 0 })));
     await stopNode();
   };
+  const nodeUrl = url;
   return {
-    url,
+    url: nodeUrl,
     pid: child.pid ?? 0,
     client(settings = {}) {
-      const client = new Coracle({ url, env: {}, ...settings });
+      const client = new Coracle({ url: nodeUrl, env: {}, ...settings });
       clients.push(client);
       return client;
     },

@@ -21,6 +21,7 @@ import { positionIn } from './watch.js';
 import type { Gap } from './watch.js';
 
 export interface TopicMessageOptions {
+  /** Names consist of lowercase letters, digits and dashes. */
   headers?: Readonly<Record<string, string>> | undefined;
   /** Identifies the message for `max_per_key` and for the filters of subscriptions. */
   key?: string | undefined;

@@ -75,7 +75,7 @@ export class Operations {
   ack(delivery: Delivery): this {
     if (!(delivery instanceof Delivery)) throw invalid('the delivery', 'one from receive or work', delivery);
     this.deliveries.push(delivery);
-    return this.#add({ op: 'ack', ...delivery.origin, receipt: delivery.message.receipt });
+    return this.#add({ op: 'ack', ...delivery.origin, receipt: delivery.receipt });
   }
 
   #add(operation: object): this {

@@ -1,6 +1,6 @@
 /** Watches: the current state and then every change, once and in order, across disconnects. */
 
-import { checkOptions, integer, invalid } from './arguments.js';
+import { checkOptions, flag, integer, invalid } from './arguments.js';
 import { CALL } from './core.js';
 import type { Core } from './core.js';
 import { ProtocolError } from './errors.js';
@@ -56,7 +56,7 @@ export class WatchReader<Item, Event> implements FrameReader<Update<Item, Event>
 
   constructor({ after, initial, onGap }: WatchOptions) {
     if (![undefined, 'snapshot', 'error'].includes(onGap)) throw invalid('onGap', '"snapshot" or "error"', onGap);
-    if (after === undefined) this.#position = initial === false ? 'now' : 'snapshot';
+    if (after === undefined) this.#position = flag(initial, 'initial') === false ? 'now' : 'snapshot';
     else this.#position = integer(after, 'after');
     this.#onGap = onGap === 'error' ? onGap : undefined;
   }

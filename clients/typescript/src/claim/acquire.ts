@@ -4,6 +4,7 @@ import { throwIfAborted } from '../abort.js';
 import { callable } from '../arguments.js';
 import { now } from '../clock.js';
 import type { Core } from '../core.js';
+import { milliseconds } from '../duration.js';
 import { NotAcquiredError, ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { revisionOf } from '../transport/call.js';
@@ -12,7 +13,6 @@ import { segment, withQuery } from '../transport/url.js';
 import type { Grant, Held } from './held.js';
 import { ClaimRequest, waitStep } from './request.js';
 import type { ClaimOptions } from './request.js';
-import { milliseconds } from '../duration.js';
 
 /** The work to do while a claim is held. Pass the claim's `signal` to everything that can be cancelled. */
 export type Block<H, T> = (held: H) => T | PromiseLike<T>;

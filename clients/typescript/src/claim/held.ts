@@ -102,9 +102,9 @@ export class Held implements AsyncDisposable {
 
   /** Runs `block` and then releases the claim. `signal` is forwarded to the block. @internal */
   async run<T>(block: (held: this) => T | PromiseLike<T>, signal: AbortSignal | undefined): Promise<T> {
-    const stopListening = onAbort([signal], () => {
-      (this.#controller ??= new AbortController()).abort(signal?.reason);
-    });
+    const forward = (): void => (this.#controller ??= new AbortController()).abort(signal?.reason);
+    const stopListening = onAbort([signal], forward);
+    if (signal?.aborted) forward();
     let result: T;
     try {
       result = await inForeground((async () => block(this))());

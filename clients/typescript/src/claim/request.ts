@@ -3,8 +3,8 @@
  * release is correct at any time: after the grant, during the wait, or before the first request has arrived.
  */
 
-import { abortable, unwrapSessionLoss } from '../abort.js';
-import { now, settlesWithin } from '../clock.js';
+import { abortable, isAborted, unwrapSessionLoss } from '../abort.js';
+import { now, settlesWithin, sleep } from '../clock.js';
 import { CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
 import { milliseconds } from '../duration.js';
@@ -13,6 +13,7 @@ import { InvalidError, ProblemError, SessionLostError, UnreachableError, isProbl
 import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
+import { Backoff } from '../transport/backoff.js';
 import { header } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { uuid } from '../transport/idempotency.js';
@@ -132,15 +133,28 @@ export class ClaimRequest {
       return;
     }
     const headers = this.#isNameStored ? { 'coracle-claim': this.#name } : undefined;
-    // A shared session would keep the claim alive, so its release is retried for as long as the session lives.
-    const timeout = this.#ownsSession ? undefined : Infinity;
     const results = await Promise.allSettled(
       this.#releasePaths.map((path) => {
         const target = withQuery(path, { ...query, session: lease.id });
-        return this.#core.cleanUp({ method: 'POST', target, headers }, [lease.signal], timeout);
+        return this.#sendRelease(this.#core.prepare({ method: 'POST', target, headers, background: true }, {}));
       }),
     );
     await this.finish();
     for (const result of results) if (result.status === 'rejected') throw unwrapSessionLoss(result.reason);
+  }
+
+  /** A shared session would keep the claim alive, so its release is retried for as long as the session lives. */
+  async #sendRelease(call: Call): Promise<unknown> {
+    const { transport } = this.#core;
+    const signals = [transport.closed, this.lease.signal];
+    for (const backoff = new Backoff(); ;) {
+      try {
+        return await transport.send(call, signals);
+      } catch (error) {
+        const isDecided = isProblem(error) && error.status < 500 && error.retry !== 'same_request';
+        if (this.#ownsSession || isDecided || isAborted(signals)) throw error;
+      }
+      await sleep(backoff.next(), signals, true);
+    }
   }
 }

@@ -469,7 +469,7 @@ export class Api extends ApiBase {
   }
 
   /** Acknowledge deliveries, which removes their messages. */
-  queuesAck(params: { name: string; receipt?: readonly string[]; body?: api.Receipts }, options?: WriteOptions): Promise<api.SettledMany> {
+  queuesAck(params: { name: string; receipt?: readonly string[]; body?: api.ReceiptsRequest }, options?: WriteOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/queues/{name}/ack', params, options, { body: 'json' });
   }
 
@@ -524,7 +524,7 @@ export class Api extends ApiBase {
   }
 
   /** Requeue deliveries now or later, or move them to the dead-letter queue. */
-  queuesNack(params: { name: string; receipt?: readonly string[]; delay?: Duration; count?: boolean; fatal?: boolean; reason?: string; body?: api.Receipts }, options?: WriteOptions): Promise<api.SettledMany> {
+  queuesNack(params: { name: string; receipt?: readonly string[]; delay?: Duration; count?: boolean; fatal?: boolean; reason?: string; body?: api.ReceiptsRequest }, options?: WriteOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/queues/{name}/nack', params, options, { body: 'json' });
   }
 
@@ -543,6 +543,11 @@ export class Api extends ApiBase {
     return this.call('PUT /v1/queues/{name}', params, options, { body: 'json' });
   }
 
+  /** Get the receipts of the deliveries that are attached to a session. */
+  queuesReceipts(params: { name: string; session: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.Receipts> {
+    return this.call('GET /v1/queues/{name}/receipts', params, options);
+  }
+
   /** Receive messages, or wait for them. */
   queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; wait?: Duration; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
@@ -554,7 +559,7 @@ export class Api extends ApiBase {
   }
 
   /** Restart the visibility timeout of deliveries. */
-  queuesRenew(params: { name: string; receipt?: readonly string[]; visibility?: Duration; body?: api.Receipts }, options?: CallOptions): Promise<api.SettledMany> {
+  queuesRenew(params: { name: string; receipt?: readonly string[]; visibility?: Duration; body?: api.ReceiptsRequest }, options?: CallOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/queues/{name}/renew', params, options, { kind: 'renewal', body: 'json' });
   }
 
@@ -739,7 +744,7 @@ export class Api extends ApiBase {
   }
 
   /** Acknowledge deliveries. */
-  topicsSubscriptionsAck(params: { topic: string; name: string; receipt?: readonly string[]; body?: api.Receipts }, options?: WriteOptions): Promise<api.SettledMany> {
+  topicsSubscriptionsAck(params: { topic: string; name: string; receipt?: readonly string[]; body?: api.ReceiptsRequest }, options?: WriteOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/ack', params, options, { body: 'json' });
   }
 
@@ -759,7 +764,7 @@ export class Api extends ApiBase {
   }
 
   /** Requeue deliveries. */
-  topicsSubscriptionsNack(params: { topic: string; name: string; receipt?: readonly string[]; delay?: Duration; count?: boolean; fatal?: boolean; reason?: string; body?: api.Receipts }, options?: WriteOptions): Promise<api.SettledMany> {
+  topicsSubscriptionsNack(params: { topic: string; name: string; receipt?: readonly string[]; delay?: Duration; count?: boolean; fatal?: boolean; reason?: string; body?: api.ReceiptsRequest }, options?: WriteOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/nack', params, options, { body: 'json' });
   }
 
@@ -768,13 +773,18 @@ export class Api extends ApiBase {
     return this.call('PUT /v1/topics/{topic}/subscriptions/{name}', params, options, { body: 'json' });
   }
 
+  /** Get the receipts of the deliveries that are attached to a session. */
+  topicsSubscriptionsReceipts(params: { topic: string; name: string; session: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.Receipts> {
+    return this.call('GET /v1/topics/{topic}/subscriptions/{name}/receipts', params, options);
+  }
+
   /** Receive messages to acknowledge by receipt. */
   topicsSubscriptionsReceive(params: { topic: string; name: string; max?: number; wait?: Duration; visibility?: Duration; ack?: boolean; acks?: readonly string[]; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.TopicReceived | undefined> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/receive?format=json', params, options);
   }
 
   /** Extend the visibility timeout of deliveries. */
-  topicsSubscriptionsRenew(params: { topic: string; name: string; receipt?: readonly string[]; visibility?: Duration; body?: api.Receipts }, options?: CallOptions): Promise<api.SettledMany> {
+  topicsSubscriptionsRenew(params: { topic: string; name: string; receipt?: readonly string[]; visibility?: Duration; body?: api.ReceiptsRequest }, options?: CallOptions): Promise<api.SettledMany> {
     return this.call('POST /v1/topics/{topic}/subscriptions/{name}/renew', params, options, { kind: 'renewal', body: 'json' });
   }
 

@@ -1923,8 +1923,14 @@ export interface QueueSentMany {
   revision: number;
 }
 
-/** Body of `ack`, `nack` and `renew`, for lists of receipts that are too long for the query string. */
+/** A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`. */
 export interface Receipts {
+  /** The receipts of the deliveries. */
+  receipts: string[];
+}
+
+/** A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`. */
+export interface ReceiptsRequest {
   /** The receipts of the deliveries. */
   receipts?: readonly string[] | undefined;
 }

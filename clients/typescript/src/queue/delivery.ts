@@ -1,7 +1,7 @@
 /** A message from a queue or subscription that this process must acknowledge or return. */
 
 import { onAbort } from '../abort.js';
-import { checkOptions } from '../arguments.js';
+import { checkOptions, invalid } from '../arguments.js';
 import { inForeground } from '../clock.js';
 import { WRITE } from '../core.js';
 import type { Core, WriteOptions } from '../core.js';
@@ -27,7 +27,7 @@ export interface Message {
 export type Origin = { readonly queue: string } | { readonly topic: string; readonly subscription: string };
 
 export interface NackOptions extends WriteOptions {
-  /** Why the delivery failed. It is stored with a dead letter. */
+  /** Why the delivery failed. It is stored with a dead letter, and is cut to 512 bytes. */
   reason?: string | undefined;
   /** How long to hide the message before it is delivered again. */
   delay?: Duration | undefined;
@@ -40,6 +40,16 @@ export interface NackOptions extends WriteOptions {
 export const STALE: Loss = { reason: 'revoked', detail: 'its receipt is stale, so another receiver may have it' };
 const SETTLED: Loss = { reason: 'released', detail: 'it was already acknowledged or returned' };
 
+/** The server would reject a longer reason, which would leave the message in flight. */
+const MAX_REASON_BYTES = 512;
+
+function shorten(reason: string): string {
+  if (typeof reason !== 'string') throw invalid('reason', 'a string', reason);
+  const bytes = new Uint8Array(MAX_REASON_BYTES);
+  const { written } = new TextEncoder().encodeInto(reason.replace(/\p{Control}/gu, ' '), bytes);
+  return new TextDecoder().decode(bytes.subarray(0, written));
+}
+
 /** One delivery. Its visibility timeout is renewed in the background until `ack` or `nack`. */
 export class Delivery<M extends Message = Message> implements AsyncDisposable {
   /** The message as the server sent it, with its ID, group and other fields. */
@@ -48,6 +58,7 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
   readonly headers: Readonly<Record<string, string>>;
   /** How often the message has been delivered, including this time. */
   readonly attempt: number;
+  readonly receipt: string;
   /** @internal */
   readonly origin: Origin;
   /** Set while the delivery is renewed. @internal */
@@ -61,7 +72,8 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
   #lossWhileSettling: Loss | undefined;
 
   /** @internal */
-  constructor(core: Core, path: string, origin: Origin, message: M) {
+  constructor(core: Core, path: string, origin: Origin, message: M, receipt: string) {
+    this.receipt = receipt;
     this.message = message;
     this.value = message.value ?? new Value(new Uint8Array());
     this.headers = message.headers ?? {};
@@ -69,8 +81,7 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
     this.origin = origin;
     this.#core = core;
     this.#path = path;
-    const onClosing = (): void => void this.giveBack(CLIENT_CLOSED);
-    this.#stopListening = message.receipt === undefined ? () => undefined : onAbort([core.closing], onClosing);
+    this.#stopListening = onAbort([core.closing], () => void this.giveBack(CLIENT_CLOSED));
   }
 
   /** Aborts with a `ClaimLostError` if the message may have gone to another receiver, or a shutdown returns it. */
@@ -113,7 +124,8 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
   /** Reports a failure. The message is delivered again, or becomes a dead letter. */
   async nack(options: NackOptions = {}): Promise<void> {
     checkOptions(options, [...WRITE, 'reason', 'delay', 'count', 'fatal']);
-    const { reason, count, fatal } = options;
+    const { count, fatal } = options;
+    const reason = options.reason === undefined ? undefined : shorten(options.reason);
     const delay = options.delay === undefined ? undefined : formatDuration(options.delay, 'delay');
     await this.#settle('nack', { reason, delay, count, fatal }, options);
   }
@@ -125,10 +137,9 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
 
   /** Ends the delivery, and requeues the message without counting a failure. It never rejects. @internal */
   async giveBack(loss: Loss): Promise<void> {
-    const { receipt } = this.message;
+    const { receipt } = this;
     if (this.#loss || this.#isSettling) return;
     this.end(loss);
-    if (receipt === undefined) return;
     const target = withQuery(`${this.#path}/nack`, { receipt, count: false, delay: '0s' });
     // If this fails, the visibility timeout requeues the message.
     await this.#core.cleanUp({ method: 'POST', target }).catch(() => undefined);
@@ -156,13 +167,9 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
   }
 
   async #settle(verb: 'ack' | 'nack', query: Query, options: WriteOptions): Promise<void> {
-    const { receipt } = this.message;
+    const { receipt } = this;
     // After a local timeout, only the cluster knows whether the receipt is still good.
     if (this.#loss && ['revoked', 'released', 'closed'].includes(this.#loss.reason)) throw this.#errorFor(this.#loss);
-    if (receipt === undefined) {
-      this.end(SETTLED);
-      return;
-    }
     const { transport } = this.#core;
     const target = withQuery(`${this.#path}/${verb}`, { receipt, ...query });
     const call = this.#core.prepare({ method: 'POST', target, background: true }, options);

@@ -32,8 +32,6 @@ export interface InboxOptions extends CallOptions {
 export interface ReceiveOptions extends InboxOptions, WaitOptions {
   /** The most messages to return, up to 100. Default: 1. */
   max?: number | undefined;
-  /** For a barrier queue with `broadcast` delivery, the last generation that was seen. */
-  after?: number | undefined;
 }
 
 export interface InboxSettings {
@@ -89,7 +87,7 @@ export class Inbox<M extends Message> {
   }
 
   async receive(options: ReceiveOptions): Promise<Delivery<M>[]> {
-    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'onGap', 'after']);
+    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'onGap']);
     if (options.onGap !== undefined) callable(options.onGap, 'onGap');
     const end = waitEnd(options);
     for (;;) {
@@ -101,7 +99,7 @@ export class Inbox<M extends Message> {
   async prepare(wait: number, options: ReceiveOptions): Promise<Receive> {
     const max = integer(options.max ?? 1, 'max', 1);
     const visibility = milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
-    const query = { max, visibility: formatDuration(visibility, 'visibility'), after: options.after };
+    const query = { max, visibility: formatDuration(visibility, 'visibility') };
     const call: Call = { method: 'POST', target: withQuery(`${this.#path}/receive`, query), wait };
     return { call: this.core.prepare(call, options), visibility };
   }
@@ -140,7 +138,7 @@ export class Inbox<M extends Message> {
     const deadlines = new Map<string, number>();
     const doubtful = [];
     for (const { receipt, valid_for } of items) {
-      if (receipt === undefined) continue;
+      if (receipt === undefined) throw new ProtocolError('a delivery has no receipt', 'unknown');
       // A replay from an older server does not say how much of the visibility timeout is left.
       const until = since + (parseDuration(valid_for) ?? (isReplay ? 0 : visibility));
       if (until - now() > visibility / 3) deadlines.set(receipt, until);
@@ -160,15 +158,13 @@ export class Inbox<M extends Message> {
 
   #open(item: M, deadlines: Map<string, number>, keepAlive: KeepAlive, visibility: number): Delivery<M> | undefined {
     const { receipt } = item;
-    const until = receipt === undefined ? Infinity : (deadlines.get(receipt) ?? -Infinity);
-    if (until <= now()) return undefined;
-    const delivery = new Delivery(this.core, this.#path, this.#origin, item);
-    // A broadcast has no receipts, and nothing to renew.
-    if (receipt === undefined) return delivery;
+    const until = deadlines.get(receipt ?? '') ?? -Infinity;
+    if (receipt === undefined || until <= now()) return undefined;
+    const delivery = new Delivery(this.core, this.#path, this.#origin, item, receipt);
     this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
     let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
     if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.#path, visibility)));
-    renewals.add(delivery, receipt, until);
+    renewals.add(delivery, until);
     return delivery;
   }
 

@@ -160,12 +160,30 @@ export class Queue {
 
   /** Returns all items of a barrier queue's `batch` job. The job itself has only the first ones. */
   async batchItems(job: Job, options: ReadOptions = {}): Promise<api.QueueMessage[]> {
+    checkOptions(options, READ);
     const { items, size = 0, generation } = job.message;
     if (!items) throw new InvalidError('the job is not a batch of a barrier queue');
-    if (items.length >= size) return items;
-    const all = [];
-    for await (const item of this.messages({ ...options, generation })) if (!item.role) all.push(item);
-    return all;
+    return items.length >= size ? items : this.#itemsOf(generation, options);
+  }
+
+  /**
+   * Returns the newest generation of a barrier queue with `broadcast` delivery, if it is later than `after`.
+   * It returns `undefined` if `wait` times out. A broadcast needs no acknowledgement.
+   */
+  async receiveBroadcast(
+    options: WaitOptions & { after?: number | undefined } = {},
+  ): Promise<{ generation: number; items: api.QueueMessage[] } | undefined> {
+    checkOptions(options, [...CALL, 'wait', 'after']);
+    const end = waitEnd(options);
+    // With `after`, any other kind of queue rejects the request instead of delivering a message.
+    const target = withQuery(`${this.#path}/receive`, { after: options.after ?? 0 });
+    do {
+      const call: Call = { method: 'POST', target, kind: 'read', wait: waitStep(end) };
+      const { generation, items, more } = await this.#core.fetch<api.QueueReceived>(call, options);
+      if (generation === undefined) continue;
+      return { generation, items: more ? await this.#itemsOf(generation, options) : items };
+    } while (now() < end);
+    return undefined;
   }
 
   /** Lists messages without receiving them. The state `dead` lists the dead letters. */
@@ -233,6 +251,13 @@ export class Queue {
 
   watch(options: WatchOptions = {}): Watch<api.Queue> {
     return watch(this.#core, this.#path, options);
+  }
+
+  async #itemsOf(generation: number | undefined, options: ReadOptions): Promise<api.QueueMessage[]> {
+    const items = [];
+    const target = withQuery(`${this.#path}/messages`, { generation, limit: 1000 });
+    for await (const item of this.#core.pages<api.QueueMessage>(target, options)) if (!item.role) items.push(item);
+    return items;
   }
 
   #sendBatch(path: string, items: object[], options: WriteOptions): Promise<api.QueueSentMany> {

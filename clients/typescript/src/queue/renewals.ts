@@ -40,7 +40,8 @@ export class DeliveryRenewals {
   }
 
   /** Renews a delivery, which is valid `until` a time on the client's clock, until it ends. */
-  add(delivery: Delivery, receipt: string, until: number): void {
+  add(delivery: Delivery, until: number): void {
+    const { receipt } = delivery;
     const validity = new Validity(this.#keepAlive, this.#visibility, until, delivery.end.bind(delivery));
     const stop = (): void => {
       validity.stop();

@@ -29,7 +29,8 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
 }
 
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
-const MAX_REASON = 500;
+/** How long a shutdown waits for the cluster to take messages back. */
+const REQUEUE_TIMEOUT = 5000;
 
 function logError(error: unknown): void {
   console.error('coracle: a worker continues after an error:', error);
@@ -70,9 +71,7 @@ class Worker<M extends Message> {
     } finally {
       const finished = Promise.all(this.#running.values());
       await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
-      await Promise.all(
-        [...this.#running.keys()].map((job) => settlesWithin(job.giveBack(SHUTDOWN), grace + CLEANUP_GRACE)),
-      );
+      await Promise.all([...this.#running.keys()].map((job) => settlesWithin(job.giveBack(SHUTDOWN), REQUEUE_TIMEOUT)));
       await settlesWithin(finished, CLEANUP_GRACE);
     }
   }
@@ -81,7 +80,6 @@ class Worker<M extends Message> {
     const signals = [this.#inbox.core.closing, this.#options.signal];
     const backoff = new Backoff();
     let receive: Receive | undefined;
-    let after: number | undefined;
     for (;;) {
       throwIfAborted(signals);
       const max = Math.min(concurrency - this.#running.size, MAX_BATCH);
@@ -90,17 +88,11 @@ class Worker<M extends Message> {
         continue;
       }
       try {
-        receive ??= await this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max, after });
+        receive ??= await this.#inbox.prepare(RECEIVE_STEP, { ...this.#options, max });
         const jobs = await this.#inbox.send(receive, this.#options);
         receive = undefined;
         backoff.reset();
-        for (const job of jobs) {
-          // A broadcast stays available, so the next receive must ask for a later one.
-          if (job.message.receipt === undefined) after = (job.message as { generation?: number }).generation;
-          // It can also have more items than were asked for.
-          while (this.#running.size >= concurrency) await Promise.race(this.#running.values());
-          this.#running.set(job, this.#process(job));
-        }
+        for (const job of jobs) this.#running.set(job, this.#process(job));
       } catch (error) {
         if (isAborted(signals) || isPermanent(error)) throw error;
         // After an outage, the same request recovers the messages of a response that was lost.
@@ -140,10 +132,7 @@ class Worker<M extends Message> {
     const settings = await this.#inbox.settings({ signal: job.signal }).catch(() => undefined);
     // Without a delay, a message that keeps failing would use up all its deliveries at once.
     const delay = settings?.hasRetry ? undefined : Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
-    const reason = messageOf(error)
-      .slice(0, MAX_REASON)
-      .replace(/[\p{Surrogate}\p{Control}]/gu, ' ');
-    await job.nack({ reason, delay });
+    await job.nack({ reason: messageOf(error), delay });
   }
 
   #report(error: unknown, job?: Delivery<M>): void {

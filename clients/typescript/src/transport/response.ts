@@ -91,10 +91,11 @@ function retryAfter(value: string | undefined): number {
   return delay > 0 ? delay : 0;
 }
 
+/** These have the status of a verdict, but come from a node that does not know what became of earlier attempts. */
+const UNDECIDED = ['route_not_found', 'epoch_changed', 'idempotency_key_expired', 'reply_forgotten'];
+
 /** Returns whether the failure comes from the replicated log, which has seen all earlier attempts of the call. */
 export function settlesEarlierAttempts({ problem }: Failure): boolean {
-  if (!problem || ['route_not_found', 'idempotency_key_expired', 'reply_forgotten'].includes(problem.code)) {
-    return false;
-  }
+  if (!problem || UNDECIDED.includes(problem.code)) return false;
   return problem.code === 'quota_exceeded' || [404, 409, 410, 412].includes(problem.status);
 }

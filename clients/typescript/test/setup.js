@@ -1,0 +1,75 @@
+// A node for each test file, a proxy in front of it, and waits with generous deadlines.
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import http from 'node:http';
+import { after } from 'node:test';
+import { setTimeout } from 'node:timers/promises';
+import { promisify } from 'node:util';
+import { startServer } from 'coracle-client/testing';
+
+export const PATIENCE = 60_000;
+
+export const server = await startServer();
+after(() => server.stop());
+
+/** Returns a client that is closed after the test. */
+export function connect(t, options) {
+  const client = server.client(options);
+  t.after(() => client.close());
+  return client;
+}
+
+export async function until(condition) {
+  for (const end = performance.now() + PATIENCE; !(await condition()); await setTimeout(10)) {
+    assert.ok(performance.now() < end, `timed out waiting for ${condition}`);
+  }
+}
+
+export async function collect(iterable) {
+  const items = [];
+  for await (const item of iterable) items.push(item);
+  return items;
+}
+
+/** Starts an HTTP server that is closed after the test, and returns its URL. */
+export async function serve(t, handler) {
+  const listener = http.createServer(handler);
+  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => {
+    listener.close();
+    listener.closeAllConnections();
+  });
+  return `http://127.0.0.1:${listener.address().port}`;
+}
+
+/** Forwards requests to the node. It awaits `onStep` before forwarding each request and each response. */
+export function proxy(t, onStep) {
+  return serve(t, async (request, response) => {
+    const body = Buffer.concat(await request.toArray());
+    await onStep(request, 'request');
+    const { method, headers } = request;
+    const upstream = http.request(server.url + request.url, { method, headers, agent: false }).end(body);
+    t.after(() => upstream.destroy());
+    upstream.on('error', () => response.destroy());
+    upstream.on('response', async (message) => {
+      message.on('error', () => response.destroy());
+      await onStep(request, 'response');
+      message.pipe(response.writeHead(message.statusCode, message.headers));
+    });
+  });
+}
+
+/** Runs a module in a new process, with a `coracle` client, and returns its output once it has ended by itself. */
+export async function runProgram(source, { options = {}, flags = [] } = {}) {
+  const prelude = `
+    import assert from 'node:assert/strict';
+    import { Coracle, Value } from 'coracle-client';
+    const coracle = new Coracle(${JSON.stringify({ url: server.url, env: {}, ...options })});`;
+  const args = [...flags, '--input-type=module', '--eval', prelude + source];
+  const cwd = new URL('..', import.meta.url);
+  const { stdout, stderr } = await promisify(execFile)(process.execPath, args, { cwd, timeout: PATIENCE });
+  assert.equal(stderr, '');
+  return stdout.trim();
+}
