@@ -149,6 +149,20 @@ class Claim(Lease):
         if not task.result():
             raise self.error("revoked")
 
+    async def transfer(self, request: Request) -> None:
+        # A renewal that overtakes the response must not take the transfer for a loss.
+        self.session.observers.pop(self._on_renewal, None)
+        try:
+            await self.engine.caller.send(request)
+        except BaseException as error:
+            if isinstance(error, CoracleError) and error.effect == "none" and not self.loss():
+                self.session.observers[self._on_renewal] = None
+            else:
+                self.end("revoked")
+                self.start_release()
+            raise
+        self.start_release(is_needed=False)
+
     def error(self, reason: LossReason) -> CoracleError:
         return ClaimLostError(str(self.target), reason)
 

@@ -94,19 +94,11 @@ class AsyncHeld(BaseHeld):
         await self._claim.release()
 
     async def transfer(self, to: str) -> None:
-        """Passes the claim to the session with the ID `to`."""
+        """Passes the claim to the session with the ID `to`. If that is rejected, it stays held."""
         self.check()
-        claim = self._claim
         query = {"session": self.session_id, "token": self.token, "to": to}
         request = write("POST", f"{self._only_path()}/transfer", query)
-        claim.end("released")
-        try:
-            await claim.engine.caller.send(request)
-        except BaseException:
-            # The claim is given up in any case, because the transfer may have been applied.
-            claim.start_release()
-            raise
-        claim.start_release(is_needed=False)
+        await self._claim.transfer(request)
 
     async def __aenter__(self) -> Self:
         self._guard = CancelOnLoss(self._claim)

@@ -22,6 +22,7 @@ SESSION_GONE = (codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND, codes.EPOCH_CHAN
 
 MAX_LOSS_POLLS = 256
 """Each poll takes a file descriptor. Further sessions learn of a loss at their next renewal."""
+_ALIGNMENT = 0.2
 _POLL_DELAY = 0.5
 """A shorter hold needs no poll, and a busy session is polled at most twice a second."""
 
@@ -47,7 +48,7 @@ class KeepAlive(Lease):
         self.progress: Mapping[str, object] | None = None
         self._path = f"/v1/sessions/{segment(self.id)}"
         self._revision = created.revision
-        self._due = self.valid_until - 2 * self.ttl / 3
+        self._due = self._aligned(self.valid_until - 2 * self.ttl / 3)
         self._has_failed = False
         self._rejection: LossReason | None = None
         self._renew_now = Signal()
@@ -85,6 +86,10 @@ class KeepAlive(Lease):
 
     def _expiry(self) -> LossReason | None:
         return (self._rejection or "out_of_time") if now() >= self.valid_until else None
+
+    def _aligned(self, due: float) -> float:
+        """Moves a renewal slightly earlier, so that many sessions share one wake-up."""
+        return due - due % min(_ALIGNMENT, self.ttl / 30)
 
     async def _run(self) -> None:
         try:
@@ -138,7 +143,7 @@ class KeepAlive(Lease):
             return
         valid_until = response.sent + renewed.valid_for.total_seconds()
         self.valid_until = max(self.valid_until, valid_until)
-        self._due = response.sent + self.ttl / 3
+        self._due = self._aligned(response.sent + self.ttl / 3)
         self._has_failed, self._rejection = False, None
         self._revision = max(self._revision, renewed.revision)
         self.last_renewal = (renewed, response.revision or 0)
@@ -153,8 +158,8 @@ class KeepAlive(Lease):
             await wait_async(ended, pause)
             if self.loss():
                 return
-            pause = self.ttl / 3
             if engine.loss_polls >= MAX_LOSS_POLLS:
+                pause = 3 * WAIT_STEP
                 continue
             engine.loss_polls += 1
             try:
@@ -162,7 +167,7 @@ class KeepAlive(Lease):
                 pause = _POLL_DELAY
                 self._renew_now.set()
             except CoracleError as error:
-                pause = max(pause, error.retry_after)
+                pause = max(self.ttl / 3, error.retry_after)
                 if has_code(error, *SESSION_GONE):
                     self._renew_now.set()
             finally:

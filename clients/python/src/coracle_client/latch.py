@@ -21,8 +21,8 @@ class AsyncLatch(AsyncResource[models.Latch]):
         request = write("PUT", self._path).with_json(settings)
         return (await self._core.send(request)).decode(models.Latch)
 
-    async def count_down(self, id: str | None = None) -> models.CountedDown:
-        """Counts down by one. Each `id` counts only once."""
+    async def count_down(self, id: str) -> models.CountedDown:
+        """Counts down by one for the job `id`. Each `id` counts only once."""
         request = write("POST", f"{self._path}/count_down", {"id": id})
         return (await self._core.send(request)).decode(models.CountedDown)
 

@@ -61,8 +61,6 @@ class LocalCopy(ABC, Generic[T]):
     def _start(self) -> tuple[Engine, Signal, Task[None]]:
         engine, stop = self._core.engine, Signal()
         engine.check_open()
-        if self._following and self._following[0].is_inherited:
-            self._loaded = Signal()
         task = engine.background.spawn(lambda: self._follow(engine, stop, self._publish))
         self._following = (engine, stop, task)
         return self._following

@@ -40,9 +40,9 @@ class BaseSession:
         if type(percent) is not int or not 0 <= percent <= 100:
             raise InvalidError(f"percent must be an int from 0 to 100, not {percent!r}")
         if note is not None and not (
-            isinstance(note, str) and note.isprintable() and len(note.encode()) <= 256
+            isinstance(note, str) and note.isprintable() and len(note.encode()) <= 512
         ):
-            raise InvalidError("note must be one line of text of at most 256 bytes")
+            raise InvalidError("note must be one line of text of at most 512 bytes")
         self._keepalive.progress = {"percent": percent, "note": note}
 
     async def _close(self) -> None:

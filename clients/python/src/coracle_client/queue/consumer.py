@@ -96,15 +96,11 @@ class AsyncConsumer(_Consumer):
         wait: Duration | None = 0,
         visibility: Duration | None = None,
         session: BaseSession | None = None,
-        after: int | None = None,
     ) -> Jobs[AsyncJob]:
-        """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled.
-
-        `after` is the last generation that was seen of a broadcasting barrier queue.
-        """
+        """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled."""
         engine, stop = self._core.engine, Signal()
         engine.check_open()
-        query = {"max": max, "session": session_id(session), "after": after}
+        query = {"max": max, "session": session_id(session)}
         limit = wait_seconds(wait)
         timeout = None if visibility is None else seconds(visibility, "visibility")
         task = engine.background.spawn(lambda: self._receive(engine, query, limit, timeout, stop))

@@ -12,7 +12,7 @@ from ..resource import AsyncResource, Resource
 from ..runtime.blocking import blocking
 from ..runtime.engine import Core
 from ..session import BaseSession, session_id
-from ..transport.request import read, write
+from ..transport.request import Request, read, with_query, write
 from ..transport.retry import wait_steps
 from ..value import ValueLike, as_value, batch_items
 from .consumer import AsyncConsumer, Consumer
@@ -80,6 +80,20 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
             if response.status != 202:
                 break
         return response.decode(models.QueueSent)
+
+    async def receive_broadcast(
+        self, after: int = 0, *, wait: Duration | None = 0
+    ) -> models.QueueReceived | None:
+        """Returns the released items of a barrier queue with `delivery="broadcast"`.
+
+        The result's `generation` is later than `after`. It returns `None` at the end of `wait`.
+        """
+        target = with_query(f"{self._path}/receive", {"after": after})
+        for step, _ in wait_steps(wait_seconds(wait)):
+            response = await self._core.send(Request("POST", target, wait=step))
+            if (received := response.decode(models.QueueReceived)).generation is not None:
+                return received
+        return None
 
     async def ack(self, receipt: str) -> None:
         """Acknowledges a delivery by its receipt. Jobs have their own `ack`."""
@@ -152,6 +166,7 @@ class Queue(Consumer, Resource[models.Queue]):
     send = blocking(AsyncQueue.send)
     send_many = blocking(AsyncQueue.send_many)
     send_and_wait = blocking(AsyncQueue.send_and_wait)
+    receive_broadcast = blocking(AsyncQueue.receive_broadcast)
     ack = blocking(AsyncQueue.ack)
     configure = blocking(AsyncQueue.configure)
     messages = blocking(AsyncQueue.messages)

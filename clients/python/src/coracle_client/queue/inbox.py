@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import math
 from collections.abc import Mapping, Sequence
 
 from ..clock import now
@@ -12,6 +11,7 @@ from ..errors import (
     ClaimLostError,
     ClosedError,
     CoracleError,
+    InvalidError,
     LossReason,
     ProblemError,
     UnreachableError,
@@ -90,20 +90,19 @@ class Inbox:
         try:
             # A replayed response may be old, so only a renewal shows that a message is still ours.
             if response.headers.get("idempotency-replayed") == "true":
-                await self._confirm([it for it in deliveries if it.receipt], timeout, aborts)
+                await self._confirm(deliveries, timeout, aborts)
             if any_set(aborts):
                 raise ClosedError
         except CoracleError:
             await self.give_back(deliveries)
             raise
         deliveries = [it for it in deliveries if not it.loss()]
-        self._track([it for it in deliveries if it.receipt])
+        self._track(deliveries)
         return deliveries, gap
 
     async def settle(self, delivery: Delivery, verb: str, query: Mapping[str, object]) -> None:
         """Sends an `ack` or `nack`, and retries it for as long as the delivery is valid."""
-        if delivery.finished.is_set or not delivery.receipt:
-            delivery.finish("released")
+        if delivery.finished.is_set:
             if (reason := delivery.loss()) and reason != "released":
                 raise delivery.error(reason)
             return
@@ -129,7 +128,7 @@ class Inbox:
 
     async def give_back(self, deliveries: Sequence[Delivery]) -> None:
         """Requeues messages without counting a failure. If that fails, they time out instead."""
-        deliveries = [it for it in deliveries if it.receipt and not it.finished.is_set]
+        deliveries = [it for it in deliveries if not it.finished.is_set]
         for delivery in deliveries:
             delivery.finish("closed")
         for batch in _batches(deliveries):
@@ -151,11 +150,11 @@ class Inbox:
         start = min(response.sent + response.waited, now())
         deliveries = []
         for message in messages:
+            if not message.receipt:
+                raise InvalidError(f"the {self.source} broadcasts; use receive_broadcast()")
             valid_for = message.valid_for
             left = self._visibility if valid_for is None else valid_for.total_seconds()
-            deliveries.append(
-                Delivery(self, message, start + left if message.receipt else math.inf)
-            )
+            deliveries.append(Delivery(self, message, start + left))
         return deliveries, gap
 
     async def _confirm(

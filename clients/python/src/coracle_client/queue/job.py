@@ -18,15 +18,17 @@ from .inbox import GIVE_BACK, Delivery
 from .source import Message
 
 _MAX_RETRY_DELAY = 60
-_MAX_REASON_BYTES = 256
+_MAX_REASON_BYTES = 512
 
 
 async def conclude(delivery: Delivery, error: BaseException | None) -> None:
     """Settles a delivery by the outcome of its handler. It runs on the keep-alive thread."""
-    inbox = delivery.inbox
+    inbox, loss = delivery.inbox, delivery.loss()
+    # An interrupted handler may have returned early, so its return does not mean success.
+    if loss and loss != "closed":
+        delivery.finish(loss)
     try:
-        # An interrupted handler may have returned early, so its return does not mean success.
-        if delivery.loss() == "closed" or not isinstance(error, Exception | None):
+        if loss == "closed" or not isinstance(error, Exception | None):
             await inbox.settle(delivery, "nack", GIVE_BACK)
         elif error is None:
             await inbox.settle(delivery, "ack", {})

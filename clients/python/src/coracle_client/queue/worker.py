@@ -63,6 +63,7 @@ class Worker:
         self._active: set[Delivery] = set()
         self._gaps: SimpleQueue[Gap] = SimpleQueue()
         self._slot_freed, self._stop = Signal(), Signal()
+        self._is_interrupted = False
 
     async def supervise(
         self, dispatch: Callable[[Delivery], object], stop: StopFlag | None, grace: float
@@ -78,6 +79,7 @@ class Worker:
             await engine.wait(task.done, timeout=grace)
         finally:
             self._stop.set()
+            self._is_interrupted = True
             for delivery in self._active.copy():
                 delivery.end("closed")
             await engine.wait(task.done)
@@ -87,7 +89,10 @@ class Worker:
 
     def finish(self, delivery: Delivery, error: BaseException | None) -> None:
         """Reports the outcome of a handler, from any thread."""
-        if isinstance(error, Exception) and delivery.loss() in (None, "released"):
+        if error is not None and delivery.loss() in (None, "released"):
+            if not isinstance(error, Exception):
+                # A handler that exits or cancels itself has failed, or it would run forever.
+                error = RuntimeError(f"the handler raised {error!r}")
             log.error("a handler of the %s failed", self._source, exc_info=error)
         if not self._engine.closed.is_set:  # Closing has given the message back.
             self._engine.background.spawn(lambda: self._conclude(delivery, error))
@@ -150,9 +155,9 @@ class Worker:
             if gap:
                 self._gaps.put(gap)
             for delivery in deliveries:
-                if not delivery.receipt:
-                    raise InvalidError(f"the {self._source} broadcasts; use receive(after=...)")
                 self._active.add(delivery)
+                if self._is_interrupted:
+                    delivery.end("closed")
                 dispatch(delivery)
 
 
@@ -177,11 +182,8 @@ def work_in_threads(
                 result = handler(Job(delivery))
                 if inspect.isawaitable(result) or inspect.isgenerator(result):
                     raise InvalidError(f"the handler returned {result!r} instead of doing its work")
-            except Exception as error:
-                worker.finish(delivery, error)
             except BaseException as error:
-                # A handler that calls `sys.exit` has failed, or its message would return forever.
-                worker.finish(delivery, RuntimeError(f"the handler raised {error!r}"))
+                worker.finish(delivery, error)
             else:
                 worker.finish(delivery, None)
 
@@ -223,9 +225,8 @@ async def work_in_tasks(
     def start(delivery: Delivery) -> None:
         def finished(task: asyncio.Task[None]) -> None:
             tasks.discard(task)
-            worker.finish(
-                delivery, asyncio.CancelledError() if task.cancelled() else task.exception()
-            )
+            is_cancelled = task.cancelled()
+            worker.finish(delivery, asyncio.CancelledError() if is_cancelled else task.exception())
 
         task = loop.create_task(handle(delivery), context=context.copy())
         tasks.add(task)

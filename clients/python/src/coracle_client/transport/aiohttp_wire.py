@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 from collections.abc import Sequence
 
 import aiohttp
@@ -15,6 +16,8 @@ from .response import Response
 from .wire import Attempt, failure, within
 
 _FAILURES = (aiohttp.ClientError, aiohttp.http.HttpProcessingError, OSError)
+_LARGE_BODY = 1 << 20
+"""aiohttp warns about larger bodies unless it can send them in parts."""
 _NOT_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 
 
@@ -97,12 +100,12 @@ class AiohttpWire:
 
     async def _request(self, pool: _Pool, attempt: Attempt) -> Response:
         route, endpoint = attempt.route, attempt.route.endpoint
-        scheme = "https" if endpoint.is_tls else "http"
+        scheme, body = "https" if endpoint.is_tls else "http", attempt.body
         reply = await pool.session.request(
             attempt.method,
             URL(f"{scheme}://{endpoint.authority}{attempt.target}", encoded=True),
             headers=attempt.headers,
-            data=attempt.body and aiohttp.BytesPayload(attempt.body),
+            data=io.BytesIO(body) if body and len(body) > _LARGE_BODY else body,
             allow_redirects=False,
             ssl=route.tls.get() if endpoint.is_tls else True,
             # A failed connection has no effect, so it must be reported before the overall timeout.

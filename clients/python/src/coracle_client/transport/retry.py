@@ -28,6 +28,7 @@ from .response import Response
 from .wire import Attempt, Wire
 
 ATTEMPT_TIMEOUT = 6.0
+_LAST_ATTEMPT = 0.5
 WAIT_STEP = 10.0
 """Longer waits are split into requests of this many seconds, to notice a silent node."""
 
@@ -122,16 +123,14 @@ class Transport:
                     continue
                 if any_set(aborts):
                     break
-                pause = backoff.next(error)
-                may_try_next = isinstance(error, TlsError) and tls_failures < len(
-                    self.routes.endpoints
-                )
-                left = deadline - now()
-                if not (is_transient(error) or may_try_next) or error.retry_after >= left:
+                has_untried = 0 < tls_failures < len(self.routes.endpoints)
+                may_pass = has_untried if isinstance(error, TlsError) else is_transient(error)
+                # The last pause is shortened, so that one more attempt fits before the deadline.
+                latest = deadline - now() - min(_LAST_ATTEMPT, self.timeout / 4)
+                if not may_pass or error.retry_after >= latest:
                     raise
-                # The last pause is shortened, so that the whole timeout is used.
-                await self.wire.wait(aborts, max(min(pause, left - 0.25), error.retry_after, 0.01))
-                if deadline - now() < 0.2 and not any_set(aborts):
+                await self.wire.wait(aborts, min(backoff.next(error), latest))
+                if now() >= deadline and not any_set(aborts):
                     raise
             wait = max(wait_end - now(), 0.001) if request.wait else 0.0
         raise ClosedError(effect=effect)

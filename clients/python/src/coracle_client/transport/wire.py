@@ -61,6 +61,8 @@ def failure(route: Route, error: BaseException, *, may_have_sent: bool) -> Corac
         return TlsError(f"TLS with {route.endpoint} failed: {rejection}")
     if isinstance(error, TimeoutError):
         detail = "timed out"
+    elif isinstance(error, EOFError):
+        detail = "the connection was closed"
     elif isinstance(error, OSError):
         detail = str(error) or type(error).__name__
     else:

@@ -1,0 +1,20 @@
+"""Writes configuration, and follows it with a watch and a mirror."""
+
+from coracle_client import Change, Coracle
+
+with Coracle() as c:
+    # docs:begin
+    put = c.kv.put("config/web/color", "blue")
+    c.kv.put("config/web/color", "red", if_match=put.revision)  # Fails if the key has changed.
+
+    with c.kv.mirror("config/web/") as config:  # A mapping that stays current.
+        color = config["config/web/color"].text()
+
+    for update in c.kv.watch(prefix="config/web/", after=put.revision):
+        if isinstance(update, Change):
+            print([(event.op, event.key, event.value) for event in update.events])
+            break
+    # docs:end
+
+    assert color == "red"
+    assert [event.key for event in update.events] == ["config/web/color"]

@@ -1,0 +1,112 @@
+"""The three HTTP implementations, against servers that misbehave."""
+
+import asyncio
+import time
+
+import pytest
+
+import coracle_client as cc
+from coracle_client.transport.request import write
+
+BODY = b'{"previous":0,"value":1,"revision":1}'
+OK = b"HTTP/1.1 200 OK\r\n"
+COMPLETE = OK + b"Content-Length: %d\r\n\r\n%s" % (len(BODY), BODY)
+
+
+def put(times=1):
+    return [write("PUT", "/v1/counters/a").with_json(1) for _ in range(times)]
+
+
+def with_http_client(url, requests, **options):
+    with cc.Coracle(url, **options) as client:
+        return [cc.runtime.blocking.run(client._core.send(it)) for it in requests][-1]
+
+
+def with_aiohttp(url, requests, **options):
+    async def main():
+        async with cc.AsyncCoracle(url, **options) as client:
+            return [await client._core.send(it) for it in requests][-1]
+
+    return asyncio.run(main())
+
+
+def with_keepalive_thread(url, requests, **options):
+    async def main():
+        return [await engine.keepalive.send(it) for it in requests][-1]
+
+    with cc.Coracle(url, **options) as client:
+        engine = client._core.engine
+        return cc.runtime.blocking.run(engine.join(engine.background.spawn(main)))
+
+
+@pytest.fixture(params=[with_http_client, with_aiohttp, with_keepalive_thread])
+def send(request):
+    return request.param
+
+
+@pytest.mark.parametrize(
+    "response",
+    [
+        b"HTTP/1.1 100 Continue\r\n\r\n" + COMPLETE,
+        b"HTTP/1.0 200 OK\r\n\r\n" + BODY,
+        OK
+        + b"Transfer-Encoding: chunked\r\n\r\n5;a=b\r\n%s\r\n%x\r\n%s\r\n0\r\nTrailer: 1\r\n\r\n"
+        % (BODY[:5], len(BODY) - 5, BODY[5:]),
+    ],
+    ids=["continue", "until-close", "chunked"],
+)
+def test_framing(scripted, send, response):
+    server = scripted(lambda request, connection: connection.sendall(response))
+    assert send(server.url, put()).body == BODY
+
+
+def test_a_host_name_and_a_path_prefix(scripted, send):
+    server = scripted(lambda request, connection: connection.sendall(COMPLETE))
+    send(server.url.replace("127.0.0.1", "localhost") + "/proxy/", put())
+    assert server.requests[0].startswith(b"PUT /proxy/v1/counters/a HTTP/1.1\r\n")
+
+
+def test_a_trickling_response_cannot_pass_the_timeout(scripted, send):
+    def trickle(request, connection):
+        connection.sendall(OK + b"Content-Length: 1000000\r\n\r\n")
+        while True:
+            connection.sendall(b" ")
+            time.sleep(0.05)
+
+    with pytest.raises(cc.UnreachableError, match="timed out"):
+        send(scripted(trickle).url, put(), timeout=0.5)
+
+
+def test_a_write_on_a_reused_connection_that_breaks_has_an_unknown_effect(scripted, send):
+    def respond_once(request, connection):
+        connection.sendall(COMPLETE)
+        while not server.read_request(connection).startswith((b"PUT", b"1PUT")):
+            pass
+        server.stop_listening()
+
+    server = scripted(respond_once)
+    with pytest.raises(cc.UnreachableError, match="cannot connect") as caught:
+        send(server.url, put(times=2), timeout=3)
+    assert caught.value.effect == "unknown"
+
+
+def test_a_response_that_echoes_the_token_does_not_leak_it(scripted, send):
+    server = scripted(lambda request, connection: connection.sendall(b"hunter2 " + request))
+    with pytest.raises(cc.UnreachableError) as caught:
+        send(server.url, put(), timeout=0.5, token="hunter2")
+    error = caught.value
+    while error:
+        assert "hunter2" not in repr(error)
+        error = error.__cause__ or error.__context__
+
+
+def test_an_oversized_value_is_rejected_by_name(coracle_server, send):
+    request = write("PUT", "/v1/kv/a").with_value(bytes(1_500_000))
+    with pytest.raises(cc.ProblemError, match="too_large"):
+        send(coracle_server.url, [request])
+
+
+def test_a_missing_certificate_file(scripted, send, tmp_path):
+    url = scripted(lambda request, connection: None).url.replace("http", "https")
+    with pytest.raises(cc.TlsError, match=r"missing\.pem"):
+        send(url, put(), cacert=tmp_path / "missing.pem")

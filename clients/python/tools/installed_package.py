@@ -1,0 +1,30 @@
+"""The tests that `check` runs in an empty directory, against the installed wheel."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import coracle_client
+
+WITHOUT_DEPENDENCIES = """
+import coracle_client
+
+with coracle_client.Coracle() as c, c.lock("a") as held:
+    c.kv.put("key", "value", fence=held)
+try:
+    coracle_client.AsyncCoracle()
+except ModuleNotFoundError as error:
+    print(error)
+"""
+
+
+def test_the_package_is_installed_and_typed():
+    folder = Path(coracle_client.__file__).parent
+    assert folder == Path("site/coracle_client").resolve()
+    assert (folder / "py.typed").exists()
+
+
+def test_the_sync_client_needs_only_the_standard_library(coracle):
+    command = [sys.executable, "-S", "-c", WITHOUT_DEPENDENCIES]
+    assert "[async]" in subprocess.check_output(command, text=True)
+    assert coracle.kv.get("key").value.text() == "value"
