@@ -22,8 +22,21 @@ def without_streams(parameter):
     return {**parameter, "schema": {"enum": words}, "example": words[0]} if words else None
 
 
+def widen_unsigned(schema):
+    """The document says `int64` for the sake of generators, but the server accepts any unsigned 64-bit number."""
+    if isinstance(schema, dict):
+        if schema.get("format") == "int64" and schema.get("minimum", -1) >= 0:
+            schema["format"] = "uint64"
+            schema.setdefault("maximum", 2**64 - 1)
+        schema = list(schema.values())
+    if isinstance(schema, list):
+        for part in schema:
+            widen_unsigned(part)
+
+
 @schemathesis.hook
 def before_load_schema(context, raw_schema):
+    widen_unsigned(raw_schema)
     shared = raw_schema["components"]["parameters"]
     for operations in raw_schema["paths"].values():
         for operation in operations.values():
