@@ -10,6 +10,7 @@ mod put_latency;
 use std::collections::BTreeSet;
 
 use coracle_raft::node::LongestRead;
+use coracle_store::limits;
 
 use crate::openapi;
 use crate::support::client::{Client, Frames};
@@ -22,7 +23,8 @@ const ROWS: u64 = 2_100;
 /// The default number of objects of each type.
 const MANY: u64 = 3_000;
 
-/// Each route and the requests made to it. `{old}` stands for an old revision.
+/// Each route and the requests made to it. `{old}` stands for an old revision, and `{receiver}` for a session
+/// with the maximum number of deliveries.
 const LOOKS: &[(&str, &str, &[&str])] = &[
     (
         "keys",
@@ -137,6 +139,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         ],
     ),
     ("queues", "/v1/queues/{name}/messages/{id}", &["{message}"]),
+    ("queues", "/v1/queues/{name}/receipts", &["/v1/queues/crowded/receipts?session={receiver}"]),
     ("topics", "/v1/topics", &["/v1/topics?limit=1000", "/v1/topics?watch=true"]),
     (
         "topics",
@@ -161,6 +164,11 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &["/v1/topics/crowded/subscriptions?limit=1000", "/v1/topics/heavy/subscriptions?limit=1000"],
     ),
     ("topics", "/v1/topics/{topic}/subscriptions/{name}", &["/v1/topics/heavy/subscriptions/s000001"]),
+    (
+        "topics",
+        "/v1/topics/{topic}/subscriptions/{name}/receipts",
+        &["/v1/topics/crowded/subscriptions/all/receipts?session={receiver}"],
+    ),
     ("barriers", "/v1/barriers", &["/v1/barriers?limit=1000", "/v1/barriers?watch=true"]),
     ("barriers", "/v1/barriers/{name}", &["/v1/barriers/crowded", "/v1/barriers/crowded?watch=true"]),
     ("latches", "/v1/latches", &["/v1/latches?limit=1000", "/v1/latches?watch=true"]),
@@ -194,6 +202,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/services/crowded?zone=none&min=1&wait=1ms",
             "/v1/services/crowded?format=prometheus",
             "/v1/services/crowded?watch=true",
+            "/v1/services/crowded?healthy=true&watch=true&after={old}",
         ],
     ),
     // It reads the checkpoint, and not the state.
@@ -261,6 +270,24 @@ async fn fill(crowd: &Dataset, family: &str) {
     }
 }
 
+/// Makes the reads of a resource type as expensive as its settings and deliveries allow.
+async fn prepare(running: &TestServer, family: &str, receiver: &str) {
+    let source = match family {
+        "queues" => "/v1/queues/crowded",
+        "topics" => "/v1/topics/crowded/subscriptions/all",
+        "services" => {
+            return drop(running.expect(201, "PUT", "/v1/services/crowded", r#"{"protect":0.5}"#).await);
+        }
+        _ => return,
+    };
+    if family == "topics" {
+        running.expect(201, "PUT", source, r#"{"from":"first"}"#).await;
+    }
+    for _ in 0..limits::HOLDS / 100 {
+        running.expect(200, "POST", &format!("{source}/receive?max=100&session={receiver}"), "").await;
+    }
+}
+
 /// Runs all reads of one resource type.
 async fn beside(family: &str) {
     let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
@@ -269,6 +296,8 @@ async fn beside(family: &str) {
     let node = running.server.node().clone();
     let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;
+    let receiver = running.session().await;
+    prepare(&running, family, &receiver).await;
     let old = crowd.node.status().revision.0 / 2;
     let queue = Client::connect(running.address).await.get("/v1/queues/heavy/messages?limit=1").await;
     let message = queue.json()["items"][0]["id"].as_str().unwrap_or_default().to_owned();
@@ -280,7 +309,10 @@ async fn beside(family: &str) {
     let mut wrong = Vec::new();
     for url in LOOKS.iter().filter(|(of, ..)| *of == family).flat_map(|(.., urls)| urls.iter()) {
         let message = format!("/v1/queues/heavy/messages/{message}");
-        let requested = url.replace("{old}", &old.to_string()).replace("{message}", &message);
+        let requested = url
+            .replace("{old}", &old.to_string())
+            .replace("{message}", &message)
+            .replace("{receiver}", &receiver);
         let LongestRead { rows, took } = look(&running, &crowd, &requested).await;
         if let Some(alone) = &alone {
             let beside = PutLatencies::during(

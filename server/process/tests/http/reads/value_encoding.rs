@@ -183,8 +183,9 @@ fn operations_that_return_values_document_the_parameter() {
     for (method, path, operation) in operations() {
         let responses = operation["responses"].as_object().unwrap().values();
         let mut bodies = responses.map(|response| &response["content"]["application/json"]);
-        // All deletes share this schema, but only that of a key returns the previous value.
-        let skipped = || BTreeSet::from(["#/components/schemas/Deleted".to_owned()]);
+        // Many writes share these schemas, but only those with `return=previous` fill in the value.
+        let skipped =
+            || BTreeSet::from(["Deleted", "Put"].map(|name| format!("#/components/schemas/{name}")));
         if bodies.any(|body| has_value(body, &mut skipped())) {
             let is_documented =
                 operation["parameters"].as_array().unwrap().iter().any(|it| it["name"] == "values");
