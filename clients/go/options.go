@@ -117,7 +117,8 @@ func Min(bound int64) Option { return param("Min", "min", bound) }
 // Max makes an addition fail with [ErrOutOfRange] if the counter would exceed the bound.
 func Max(bound int64) Option { return param("Max", "max", bound) }
 
-// Header adds a header to a message. Its name and value can be any text.
+// Header adds a header to a message. In a queue, it can be any text. A topic's header names are limited to lower-case
+// letters, digits and dashes.
 func Header(name, value string) Option {
 	return setting("Header", func(s *settings) {
 		if s.headers == nil {

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"errors"
 	"iter"
 	"time"
 
@@ -72,7 +73,11 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			return err == nil && queue.Config.Retry != nil
 		},
 	}
-	return work(ctx, q.client, source, handle, options, "")
+	err := work(ctx, q.client, source, handle, options, "")
+	if errors.Is(err, ErrUnknownParameter) {
+		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}
+	}
+	return err
 }
 
 // Ack acknowledges a delivery that [Queue.Work] does not manage, such as the receipt from [Queue.Send].

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"maps"
-	"time"
 
 	"coracle.invalid/client/api"
 	"coracle.invalid/client/internal/clock"
@@ -16,7 +15,7 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 	// Only the response to a registration has the generation that can undo it, so it is awaited after a cancellation.
 	lasting, unlink := either(values, c.cleanup)
 	defer unlink()
-	lasting, cancel := outlasting(lasting, r.active, 2*time.Second)
+	lasting, cancel := outlasting(lasting, r.active, closeTimeout)
 	defer cancel()
 
 	due := clock.Now().Add(r.ttl / 3)
@@ -112,14 +111,6 @@ func (r *Registration) renew() error {
 		request.Param(name, value)
 	}
 	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl))
-	if errors.Is(err, ErrInvalidArgument) && len(sent) > 0 {
-		// A bad status or load must not cost the registration, so it is dropped.
-		r.service.client.log.Error("coracle: a change to an instance was rejected", "of", r.label(), "error", err)
-		r.mu.Lock()
-		clear(r.changes)
-		r.body.Status = ""
-		r.mu.Unlock()
-	}
 	if err != nil {
 		return err
 	}

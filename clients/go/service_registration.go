@@ -110,9 +110,18 @@ func (r *Registration) Done() <-chan struct{} { return r.active.Done() }
 func (r *Registration) Err() error { return context.Cause(r.active) }
 
 // SetStatus changes the instance's health. It is sent in the background, immediately.
-func (r *Registration) SetStatus(status api.InstanceStatus) {
+func (r *Registration) SetStatus(status api.InstanceStatus) error {
+	// The server would reject every renewal with an unknown status.
+	known := []api.InstanceStatus{
+		api.InstanceStatusStarting, api.InstanceStatusPassing, api.InstanceStatusWarning,
+		api.InstanceStatusCritical, api.InstanceStatusDraining, api.InstanceStatusMaintenance,
+	}
+	if !slices.Contains(known, status) {
+		return invalid("%q is not an instance's status: use one of %v", status, known)
+	}
 	r.change("status", status, func() { r.body.Status = status })
 	signal(r.renewNow)
+	return r.Err()
 }
 
 // SetWeight changes the instance's share of calls, clamped to 0 to 1000. It is sent in the background, immediately.
@@ -122,9 +131,11 @@ func (r *Registration) SetWeight(weight int) {
 	signal(r.renewNow)
 }
 
-// SetLoad reports the instance's load, clamped to 0 to 1. It is sent with the next renewal.
+// SetLoad reports the instance's load, clamped to 0 to 1. It is sent with the next renewal. NaN is ignored.
 func (r *Registration) SetLoad(load float64) {
-	r.change("load", math.Round(min(max(load, 0), 1)*1000)/1000, func() {})
+	if !math.IsNaN(load) {
+		r.change("load", math.Round(min(max(load, 0), 1)*1000)/1000, func() {})
+	}
 }
 
 func (r *Registration) change(name string, value any, remember func()) {

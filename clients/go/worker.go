@@ -141,9 +141,6 @@ func (w *worker[M]) receive(limit int) error {
 	var doubtful []*lease
 	for i, message := range received.Items {
 		d := w.prepare(message)
-		if d.receipt == "" {
-			return invalid("%s delivers messages without receipts: use Queue.Broadcast instead of Work", w.label)
-		}
 		if d.validFor == 0 && !isReplay {
 			d.validFor = w.visibility
 		}
@@ -194,11 +191,17 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		case lease.valid.Err() != nil:
 			// The server counts the timeout itself.
 			settlement = nil
-		case w.handling.Err() == nil:
+		case !w.isCuttingOff():
 			settlement = w.requeueFailed(lease, err)
 		}
 	}()
 	err = w.handle(ctx, message)
+}
+
+// isCuttingOff reports whether the shutdown is interrupting handlers. A handler can notice that through another context
+// or a closed client before its own context is canceled.
+func (w *worker[M]) isCuttingOff() bool {
+	return w.handling.Err() != nil || w.client.open.Err() != nil || w.grace <= 0 && w.receiving.Err() != nil
 }
 
 func (w *worker[M]) requeueUncounted() *wire.Request {

@@ -82,7 +82,7 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		registration, err = d.client.Service(c.Service).Register(ctx, instance, options...)
 		c.handle.Store(registration)
 	case "update":
-		handle[*coracle.Registration](d, c.Target).SetStatus(api.InstanceStatus(c.Status))
+		err = handle[*coracle.Registration](d, c.Target).SetStatus(api.InstanceStatus(c.Status))
 		handle[*coracle.Registration](d, c.Target).SetWeight(c.Weight)
 	case "deregister":
 		err = handle[*coracle.Registration](d, c.Target).Deregister(ctx)

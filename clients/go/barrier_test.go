@@ -1,0 +1,88 @@
+package coracle_test
+
+import (
+	"context"
+	"iter"
+	"testing"
+	"time"
+
+	coracle "coracle.invalid/client"
+	"coracle.invalid/client/api"
+)
+
+func TestACanceledPartyBreaksACyclicBarrier(t *testing.T) {
+	ctx, client := connect(t)
+	barrier := client.Barrier("cyclic")
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindCyclic, Parties: api.Ptr[int64](3)}))
+	expect(t, errorOf(barrier.Enter(ctx, "a", coracle.Wait(0))), coracle.ErrNotAcquired)
+	canceled, cancel := context.WithCancel(ctx)
+	session := coracle.InSession(must(client.Session(ctx, time.Hour)))
+	quitter := background(func() error { return errorOf(barrier.Enter(canceled, "a", session)) })
+	other := background(func() error { return errorOf(barrier.Enter(ctx, "b")) })
+	eventually(t, "both wait", func() bool { return must(barrier.Get(ctx)).Waiting == 2 })
+	cancel()
+	expect(t, <-quitter, context.Canceled)
+	expect(t, <-other, coracle.ErrBarrierBroken)
+}
+
+func TestPartiesLeaveADoubleBarrierTogether(t *testing.T) {
+	ctx, client := connect(t)
+	barrier := client.Barrier("double")
+	expect(t, barrier.Create(ctx, api.NewBarrier{Kind: api.BarrierKindDouble, Parties: api.Ptr[int64](2)}))
+	fast := background(func() error {
+		return barrier.Run(ctx, "fast", func(context.Context, coracle.Arrival) error { return nil })
+	})
+	expect(t, barrier.Run(ctx, "slow", func(context.Context, coracle.Arrival) error {
+		eventually(t, "the other party is leaving", func() bool { return must(barrier.Get(ctx)).Inside == 1 })
+		equal(t, len(fast), 0)
+		return nil
+	}))
+	expect(t, <-fast)
+}
+
+func TestGatesAndLatchesCanBeAwaitedBeforeTheyExist(t *testing.T) {
+	ctx, client := connect(t)
+	gate, latch := client.Barrier("gate"), client.Latch("latch")
+	expect(t, gate.Wait(ctx, coracle.Wait(0)), coracle.ErrNotAcquired)
+	waits := []<-chan error{
+		background(func() error { return gate.Wait(ctx) }),
+		background(func() error { return latch.Wait(ctx) }),
+	}
+	expect(t, gate.Close(ctx))
+	expect(t, latch.Create(ctx, api.LatchConfig{Count: api.Ptr[int64](1)}))
+	expect(t, gate.Wait(ctx, coracle.Wait(time.Millisecond)), coracle.ErrBarrierWaiting)
+	expect(t, latch.Wait(ctx, coracle.Wait(0)), coracle.ErrLatchClosed)
+	expect(t, gate.Open(ctx))
+	must(latch.CountDown(ctx, "a"))
+	expect(t, <-waits[0])
+	expect(t, <-waits[1])
+}
+
+func TestAMemberRejoinsAfterALossButNotAfterARemoval(t *testing.T) {
+	ctx, client := connect(t)
+	group := client.Group("rejoin")
+	member := must(group.Join(ctx, "a", coracle.Text("old")))
+	next, stop := iter.Pull2(member.Slots(ctx, 64))
+	defer stop()
+	share := func() int {
+		slots, err, _ := next()
+		return len(must(slots, err))
+	}
+	equal(t, share(), 64)
+	other := must(group.Join(ctx, "b", coracle.Value{}))
+	equal(t, share() < 64, true)
+	expect(t, other.Leave(ctx))
+	equal(t, share(), 64)
+
+	expect(t, member.SetValue(ctx, coracle.Text("new")))
+	session := must(group.Get(ctx, 0)).Members[0].Session
+	must(client.API().SessionsDelete(ctx, session, nil))
+	equal(t, share(), 0)
+	equal(t, share(), 64)
+	equal(t, must(group.Get(ctx, 0)).Members[0].Value.String(), "new")
+
+	must(client.API().GroupsMembersDelete(ctx, "rejoin", "a", nil))
+	eventually(t, "the membership ends", func() bool { return member.Err() != nil })
+	_, err, _ := next()
+	expect(t, err, coracle.ErrClaimLost)
+}

@@ -1,0 +1,92 @@
+package coracle_test
+
+import (
+	"context"
+	"fmt"
+	"testing"
+	"time"
+
+	coracle "coracle.invalid/client"
+	"coracle.invalid/client/api"
+)
+
+func TestKeysCanBeAnyBytes(t *testing.T) {
+	ctx, client := connect(t)
+	kv, key := client.KV(), "bytes/\xff\x00/"
+	mirror := must(kv.Mirror(ctx, "bytes/\xff"))
+	equal(t, must(kv.Put(ctx, key, coracle.Bytes(nil), coracle.IfAbsent())).Key, key)
+	result := must(client.Txn().If(coracle.KeyValue(key, api.ComparisonEqual, coracle.Bytes(nil))).Put(key, coracle.Text("2")).Commit(ctx))
+	equal(t, result.Succeeded, true)
+	eventually(t, "the mirror equals the store", func() bool {
+		mirrored, _ := mirror.Get(key)
+		return fmt.Sprint(mirrored) == fmt.Sprint(*must(kv.Get(ctx, key)))
+	})
+	equal(t, must(kv.Delete(ctx, key, coracle.ReturnPrevious())).Previous.Value.String(), "2")
+	expect(t, errorOf(kv.Get(ctx, key)), coracle.ErrKeyNotFound)
+}
+
+func TestAListHasAllPages(t *testing.T) {
+	ctx, client := connect(t)
+	const keys = 1100
+	for start := 0; start < keys; start += 100 {
+		txn := client.Txn()
+		for n := range 100 {
+			txn.Put(fmt.Sprintf("pages/%04d", start+n), coracle.Text("v"))
+		}
+		must(txn.Commit(ctx))
+	}
+	left := keys
+	for entry, err := range client.KV().List(ctx, coracle.Prefix("pages/"), coracle.Descending(), coracle.KeysOnly()) {
+		left--
+		equal(t, must(entry, err).Key, fmt.Sprintf("pages/%04d", left))
+		equal(t, entry.Value.Bytes == nil, true)
+	}
+	equal(t, left, 0)
+	expect(t, errorOf(client.KV().DeletePrefix(ctx, "")), coracle.ErrInvalidArgument)
+	equal(t, must(client.KV().DeletePrefix(ctx, "pages/")).Deleted, keys)
+}
+
+func TestAWatchEndsWithItsContext(t *testing.T) {
+	ctx, client := connect(t)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	key := must(client.KV().Append(ctx, "watched/", coracle.Text("1"), coracle.TTL(time.Hour))).Key
+	var last error
+	for update, err := range client.KV().Watch(ctx, coracle.Key(key)) {
+		if last = err; update.Type == coracle.UpdateSnapshot {
+			equal(t, update.Items[0].Key, key)
+			cancel()
+		}
+	}
+	expect(t, last, context.Canceled)
+}
+
+func TestATransactionTakesEveryConditionAndOperation(t *testing.T) {
+	ctx, client := connect(t)
+	session := must(client.Session(ctx, time.Minute, coracle.SessionName("txn"), coracle.LockDelay(time.Second), coracle.KeepKeysOnExpiry()))
+	must(client.Counter("txn").Set(ctx, 40))
+	txn := client.Txn().
+		If(coracle.CounterValue("txn", api.ComparisonLess, 41), coracle.SessionAlive(session.ID()), coracle.KeyAbsent("txn/a")).
+		Put("txn/a", coracle.Text("1"), coracle.InSession(session)).Delete("txn/b").DeletePrefix("txn/c/").
+		Add("txn", 1, coracle.Max(41)).
+		Send("txn", coracle.Text("m"), coracle.Header("Ä", "ö"), coracle.Delay(time.Second), coracle.TTL(time.Hour), coracle.MessageGroup("g")).
+		Publish("txn", coracle.Text("m"), coracle.MessageKey("k")).
+		Else().Get("txn/a")
+	equal(t, must(txn.Commit(ctx)).Succeeded, true)
+	equal(t, must(txn.Commit(ctx)).Results[0].Entry.Session, session.ID())
+	equal(t, must(client.Counter("txn").Get(ctx)).Value, 41)
+
+	topic := client.Topic("txn")
+	must(topic.Publish(ctx, coracle.Text("2"), coracle.Header("city", "é"), coracle.ExpectLastSeq(1)))
+	must(topic.PublishAll(ctx, []coracle.Message{{Value: coracle.Text("3")}}))
+	var seen []string
+	for update, err := range topic.Subscribe(ctx, coracle.FromTime(time.Now().Add(-time.Hour))) {
+		if must(update, err).Type == coracle.UpdateSynced {
+			break
+		}
+		for _, message := range update.Messages {
+			seen = append(seen, message.Value.String()+message.Key+message.Headers["city"])
+		}
+	}
+	equal(t, fmt.Sprint(seen), "[mk 2é 3]")
+}

@@ -1,0 +1,90 @@
+package coracle_test
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	coracle "coracle.invalid/client"
+	"coracle.invalid/client/api"
+)
+
+func TestPicksFollowTheWeights(t *testing.T) {
+	ctx, client := connect(t)
+	service := client.Service("weights")
+	resolver := must(service.Resolver(ctx, coracle.Tag("x")))
+	must(service.Register(ctx, coracle.Instance{ID: "a", Address: "::1", Port: 80, Weight: 300, Tags: []string{"x"}}))
+	must(service.Register(ctx, coracle.Instance{ID: "untagged", Address: "h"}))
+	b := must(service.Register(ctx, coracle.Instance{ID: "b", Address: "h", Tags: []string{"x"}}))
+	eventually(t, "both are known", func() bool { return len(resolver.Instances()) == 2 })
+	picks := map[string]int{}
+	for range 400 {
+		instance, _ := resolver.Pick()
+		picks[coracle.HostPort(instance)]++
+	}
+	equal(t, picks["[::1]:80"], 300)
+	equal(t, picks["h"], 100)
+	expect(t, service.Report(ctx, "a", true))
+
+	for _, status := range []api.InstanceStatus{"starting", "critical", "draining", "maintenance", "warning", "passing"} {
+		expect(t, b.SetStatus(status))
+		eventually(t, "the status is "+string(status), func() bool { return must(service.Instances(ctx))[1].Status == status })
+	}
+	expect(t, b.SetStatus("fine"), coracle.ErrInvalid)
+	eventually(t, "both are healthy", func() bool { return len(resolver.Instances()) == 2 })
+	b.SetLoad(1.0 / 3)
+	b.SetWeight(0)
+	eventually(t, "weight 0 is never picked", func() bool {
+		_, found := resolver.Pick("a")
+		return !found
+	})
+}
+
+func TestTheRoundTripperSkipsAnInstanceThatIsDown(t *testing.T) {
+	ctx, client := connect(t)
+	up := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, r.Host+r.URL.Path+string(must(io.ReadAll(r.Body))))
+	}))
+	defer up.Close()
+	// The test's dialer refuses the second instance, so no port needs to stay closed.
+	caller := &http.Client{Transport: client.RoundTripper(&http.Transport{
+		DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+			if address != up.Listener.Addr().String() {
+				return nil, &net.OpError{Op: "dial", Err: net.ErrClosed}
+			}
+			return net.Dial(network, address)
+		},
+	})}
+	defer caller.CloseIdleConnections()
+	expect(t, errorOf(caller.Get("http://nothing/")), coracle.ErrNoHealthyInstance)
+
+	must(client.Service("echo").Register(ctx, coracle.Instance{Address: "127.0.0.1", Port: up.Listener.Addr().(*net.TCPAddr).Port}))
+	must(client.Service("echo").Register(ctx, coracle.Instance{Address: "down.invalid", Port: 1}))
+	for _, host := range []string{"echo", "echo", "echo", up.Listener.Addr().String()} {
+		response := must(caller.Post("http://"+host+"/a", "text/plain", strings.NewReader("b")))
+		equal(t, string(must(io.ReadAll(response.Body))), host+"/ab")
+		response.Body.Close()
+	}
+}
+
+func TestACanceledRegistrationIsUndone(t *testing.T) {
+	canceled, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	returned := make(chan struct{})
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if cancel(); r.Method == "PUT" {
+			<-returned
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	_, err := client.Service("undone").Register(canceled, coracle.Instance{Address: "h"}, coracle.TTL(time.Hour))
+	close(returned)
+	expect(t, err, context.Canceled)
+	expect(t, client.Close())
+	equal(t, len(must(node.Client.Service("undone").Instances(ctx))), 0)
+}

@@ -1,0 +1,7 @@
+module coracle.invalid/examples/web_service
+
+go 1.24
+
+require coracle.invalid/client v0.1.2
+
+replace coracle.invalid/client => ../../clients/go
