@@ -4,6 +4,7 @@ import asyncio
 import time
 
 import pytest
+from conftest import until
 
 import coracle_client as cc
 from coracle_client.transport.request import write
@@ -110,3 +111,15 @@ def test_a_missing_certificate_file(scripted, send, tmp_path):
     url = scripted(lambda request, connection: None).url.replace("http", "https")
     with pytest.raises(cc.TlsError, match=r"missing\.pem"):
         send(url, put(), cacert=tmp_path / "missing.pem")
+
+
+def test_a_mirror_outlasts_the_error_page_of_a_proxy(scripted):
+    stream = OK + b"Content-Type: application/x-ndjson\r\n\r\n"
+    responses = [
+        stream + b'{"type":"snapshot","revision":1,"items":[]}\n',
+        b"HTTP/1.1 500 Error\r\nContent-Type: text/html\r\n\r\n<html>",
+        stream + b'{"type":"change","revision":2,"events":[]}\n',
+    ]
+    server = scripted(lambda _, connection: responses and connection.sendall(responses.pop(0)))
+    with cc.Coracle(server.url) as client, client.kv.mirror("") as mirror:
+        until(lambda: mirror.revision == 2)

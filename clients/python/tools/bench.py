@@ -20,7 +20,7 @@ from coracle_client.testing import Server
 
 PAIRS = 9
 CALLS = 300
-CYCLES = 50
+CYCLES = 30
 LOCKS = 1000
 HOLD_SECONDS = 10
 TARGET = "/v1/kv/bench?format=json"
@@ -85,7 +85,9 @@ async def hold_locks(url: str) -> None:
         holders = []
         for index in range(LOCKS):
             holders.append(asyncio.create_task(hold(f"held-{index}")))
-            await granted.acquire()
+            if index % 10 == 9:
+                for _ in range(10):
+                    await granted.acquire()
         await asyncio.sleep(2)
         cpu, wall = time.process_time(), time.monotonic()
         await asyncio.sleep(HOLD_SECONDS)

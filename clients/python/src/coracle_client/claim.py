@@ -23,7 +23,7 @@ from .generated import codes
 from .generated.models import Blocker, SessionRenewed
 from .keepalive import SESSION_GONE, KeepAlive
 from .lease import Lease
-from .runtime.background import Task
+from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal
 from .transport.request import Request, write
@@ -281,6 +281,7 @@ class Claim(Lease):
         except ProblemError as error:
             if error.code in _ALREADY_ENDED or error.status == 404:
                 return False
+            log.warning("the release of %s was rejected: %s", self.target, error)
             raise
         except ClosedError:
             if self.session.loss() != "closed":  # Closing the session releases the claim too.

@@ -125,7 +125,11 @@ class Reader(Generic[U]):
     async def _read_frames(self, deadline: float) -> None:
         is_usable, self._is_reading = False, True
         try:
-            route, body = self._connection or await self._connect(deadline)
+            try:
+                route, body = self._connection or await self._connect(deadline)
+            except ProtocolError as error:
+                # A URL that has worked now leads to a proxy's error page, which is an outage.
+                raise UnreachableError(str(error)) if self._is_established else error from None
             silence = max(2.5 * self._heartbeat, 1.0)
             if not self._is_established:
                 silence = min(silence, deadline - now())
