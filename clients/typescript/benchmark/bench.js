@@ -13,7 +13,7 @@ import { Etcd3 } from 'etcd3';
 import { startServer } from '../dist/testing.js';
 
 const PAIRS = 5;
-const CALLS = 2000;
+const CALLS = 1500;
 const LOCKS = 1000;
 
 /** Returns the CPU time of all threads of this process, in milliseconds. */

@@ -156,6 +156,14 @@ export function isPermanent(error: unknown): boolean {
   return !(error instanceof UnreachableError || error instanceof ProtocolError);
 }
 
+/** Returns the loss if `error` is a rejection that ends a registration or membership for good. */
+export function rejectionLoss(error: unknown): Loss | undefined {
+  if (!isProblem(error) || !isPermanent(error)) return undefined;
+  const detail = error.message;
+  if (error.status === 401) return { reason: 'unauthenticated', detail };
+  return { reason: error.status === 403 ? 'forbidden' : 'revoked', detail };
+}
+
 export function messageOf(error: unknown): string {
   if (error instanceof Error) return error.message || error.name;
   try {

@@ -7,8 +7,9 @@ import { ClaimRequest, WAIT_STEP } from './claim/request.js';
 import { inForeground, settlesWithin, sleep } from './clock.js';
 import { CALL, CLEANUP_GRACE } from './core.js';
 import type { CallOptions, Core } from './core.js';
+import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
-import { ClaimLostError, isPermanent, isProblem, messageOf } from './errors.js';
+import { ClaimLostError, InvalidError, UnreachableError, isProblem, rejectionLoss } from './errors.js';
 import type { Loss } from './errors.js';
 import type * as api from './generated/types.js';
 import { CLIENT_CLOSED } from './session/lease.js';
@@ -95,7 +96,8 @@ export class Membership implements AsyncDisposable {
     checkOptions(options, CALL);
     const { value = this.#data.value, progress = this.#data.progress } = changes;
     const call = this.#joinCall({ value, progress });
-    const request = await this.#current(options.signal);
+    const timeout = milliseconds(options.timeout ?? this.#core.transport.timeout, 'timeout');
+    const request = await this.#current(options.signal, timeout);
     try {
       await request.send(call, options);
       this.#data = { value, progress };
@@ -120,7 +122,7 @@ export class Membership implements AsyncDisposable {
       let next = last;
       try {
         if (this.isJoined || last?.slots.length === 0) {
-          const { lease } = await this.#current(options.signal);
+          const { lease } = await this.#current(options.signal, Infinity);
           const call: Call = { method: 'GET', target: withQuery(path, { after }), wait: after && WAIT_STEP };
           const reply = await this.#core.send<api.Group | undefined>(call, options, [lease.signal]);
           after = revisionOf(reply);
@@ -130,7 +132,7 @@ export class Membership implements AsyncDisposable {
         }
       } catch (error) {
         throwIfAborted([this.#core.closing, options.signal]);
-        if (isProblem(error) && isPermanent(error)) throw error;
+        if (error instanceof InvalidError || rejectionLoss(error)) throw error;
         after = undefined;
         if (this.isJoined)
           await sleep(Math.min(backoff.next(), this.#request?.lease.remaining() ?? 0), [options.signal]);
@@ -151,10 +153,14 @@ export class Membership implements AsyncDisposable {
     return this.leave();
   }
 
-  async #current(signal: AbortSignal | undefined): Promise<ClaimRequest> {
+  async #current(signal: AbortSignal | undefined, timeout: number): Promise<ClaimRequest> {
     while (!this.signal.aborted) {
       if (this.isJoined && this.#request) return this.#request;
-      await inForeground(abortable(this.#rejoined ?? Promise.resolve(), [this.#core.closing, signal]));
+      const rejoined = abortable(this.#rejoined ?? Promise.resolve(), [this.#core.closing, signal]);
+      if (!(await settlesWithin(rejoined, timeout))) {
+        throw new UnreachableError(`the member ${this.id} has not rejoined groups/${this.#group} in time`);
+      }
+      await rejoined;
     }
     throw this.signal.reason;
   }
@@ -197,8 +203,8 @@ export class Membership implements AsyncDisposable {
         await this.#join({ signal: this.signal });
         return;
       } catch (error) {
-        const reason = isProblem(error, 'unauthenticated') ? 'unauthenticated' : 'forbidden';
-        if (isProblem(error) && isPermanent(error)) void this.#end({ reason, detail: messageOf(error) });
+        const loss = rejectionLoss(error);
+        if (loss) void this.#end(loss);
         await sleep(backoff.next(), [this.signal], true).catch(() => undefined);
       }
     }

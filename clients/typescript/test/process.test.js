@@ -1,6 +1,7 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { startServer } from 'coracle-client/testing';
 import { connect, runProgram, serve, server, until } from './setup.js';
@@ -93,6 +94,17 @@ test('the fetch platform supports calls, claims, watches and workers, and follow
     await assert.rejects(new Coracle({ url: '${redirecting}' }).kv.get('a'), /redirect/);
     await assert.rejects(new Coracle({ url: '${redirecting}', tokenFile: 'token' }).kv.get('a'), /only in Node/);`;
   assert.equal(await runProgram(source, { flags: ['--conditions=browser'] }), '[1] Zürich true');
+});
+
+test('a browser loads no module of Node', () => {
+  const modules = new Set([import.meta.resolve('coracle-client')]);
+  for (const url of modules) {
+    for (const [, name] of readFileSync(new URL(url), 'utf8').matchAll(/(?:from |import\()'([^']+)'/g)) {
+      assert.match(name, /^[.#]/, `${url} imports ${name}`);
+      modules.add(name === '#platform' ? import.meta.resolve('../dist/platform/web.js') : new URL(name, url).href);
+    }
+  }
+  assert.ok(modules.size > 30);
 });
 
 test('the fixture ends when its parent is killed', async (t) => {

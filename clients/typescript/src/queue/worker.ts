@@ -43,7 +43,7 @@ export async function work<M extends Message>(
 ): Promise<void> {
   checkOptions(options, [...CALL, 'visibility', 'onGap', 'concurrency', 'gracePeriod', 'onError']);
   callable(handler, 'the handler');
-  callable(options.onError ?? logError, 'onError');
+  for (const name of ['onError', 'onGap'] as const) if (options[name] !== undefined) callable(options[name], name);
   await inForeground(new Worker(inbox, handler, options).run());
 }
 

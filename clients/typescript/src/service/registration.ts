@@ -9,7 +9,7 @@ import { CALL, CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
 import { formatDuration, milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { ClaimLostError, ProtocolError, UnreachableError, isPermanent, isProblem, messageOf } from '../errors.js';
+import { ClaimLostError, ProtocolError, UnreachableError, isProblem, rejectionLoss } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { isRejection } from '../session/keep-alive.js';
@@ -201,8 +201,8 @@ export class Registration implements AsyncDisposable {
         await this.#register(keepAlive);
         return;
       } catch (error) {
-        const reason = isProblem(error, 'unauthenticated') ? 'unauthenticated' : 'forbidden';
-        if (isProblem(error) && isPermanent(error)) this.#end({ reason, detail: messageOf(error) });
+        const loss = rejectionLoss(error);
+        if (loss) this.#end(loss);
         await sleep(backoff.next(), [this.signal], true).catch(() => undefined);
       }
     }

@@ -39,7 +39,9 @@ function networkFailure(error: unknown, endpoint: string, effect: Effect): Failu
   const advice = platform.tlsAdvice(error);
   // `fetch` and connections to several addresses wrap the error that has the details.
   const inner: unknown = error instanceof AggregateError ? error.errors[0] : (error as Error).cause;
-  const cause = messageOf(inner ?? error).trim();
+  const message = messageOf(inner ?? error).trim();
+  // OpenSSL surrounds its reason with codes and source locations.
+  const cause = /SSL routines:[^:]*:([^:]+)/.exec(message)?.[1] ?? message;
   if (advice !== undefined) {
     const detail = `TLS with ${endpoint} failed: ${cause}; ${advice}`;
     // In TLS 1.3, the server rejects a client certificate after the client has sent its request, unread.

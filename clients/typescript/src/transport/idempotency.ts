@@ -15,7 +15,8 @@ export function uuid(time = Date.now()): string {
   for (const end = used + 10; used < end; used++) digits += HEX[random[used] ?? 0] ?? '';
   const date = Math.max(time, 0).toString(16).padStart(12, '0');
   const variant = (8 + (parseInt(digits.charAt(3), 16) & 3)).toString(16);
-  return `${date.slice(0, 8)}-${date.slice(8)}-7${digits.slice(0, 3)}-${variant}${digits.slice(4, 7)}-${digits.slice(7, 19)}`;
+  const tail = `7${digits.slice(0, 3)}-${variant}${digits.slice(4, 7)}-${digits.slice(7, 19)}`;
+  return `${date.slice(0, 8)}-${date.slice(8)}-${tail}`;
 }
 
 /** Dates keys so that the cluster accepts them, even if the local clock is behind. */
