@@ -8,7 +8,7 @@ use super::fixture::{Process, Scene, children, eventually, parent, send, status}
 
 const CONTAINER: &str = "unshare --map-root-user --pid --fork --kill-child --mount-proc";
 
-async fn scene() -> Option<Scene> {
+async fn fixture() -> Option<Scene> {
     let fixture = Scene::new().await;
     if fixture.start(&format!("{CONTAINER} true")).code().await != Some(0) {
         skip::missing(&format!("user and PID namespaces ({})", fixture.read("said").trim()));

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use super::fixture::{Scene, children, gone, is_gone, send};
 
 /// Creates the queue `q` with one message, which becomes a dead letter after its first failure.
-async fn scene() -> Scene {
+async fn fixture() -> Scene {
     let fixture = Scene::new().await;
     fixture.cluster.nodes[0].http().put("/v1/queues/q", r#"{"max_deliveries":1}"#).expect(201).await;
     fixture.run("coracle queue send q x").await;
