@@ -166,7 +166,9 @@ def calls(api: Api) -> list[str]:
 def codes(api: Api) -> list[str]:
     rows = [("Err" + exported(code), "Code", f'= "{code}"') for code in api.codes]
     doc = "The server's error codes, for use with [errors.Is]. A newer server may add codes."
-    return [*comment(doc), "const (", *aligned(rows), ")"]
+    known = textwrap.wrap(" ".join(f"{name}," for name, _, _ in rows), 110)
+    lines = [*comment(doc), "const (", *aligned(rows), ")", ""]
+    return [*lines, "var knownCodes = []Code{", *(f"\t{line}" for line in known), "}"]
 
 
 def emit(api: Api) -> dict[str, str]:

@@ -87,3 +87,21 @@ const (
 	ErrWouldDeadlock         Code = "would_deadlock"
 	ErrWouldLoseQuorum       Code = "would_lose_quorum"
 )
+
+var knownCodes = []Code{
+	ErrAlreadyExists, ErrBarrierBroken, ErrBarrierNotFound, ErrBarrierWaiting, ErrClaimEnded, ErrCommitTimeout,
+	ErrCompacted, ErrCrossOriginDenied, ErrCursorExpired, ErrDiskFull, ErrDuplicateKey, ErrElectionVacant,
+	ErrEpochChanged, ErrFenceStale, ErrHostNotAllowed, ErrIdempotencyInFlight, ErrIdempotencyKeyExpired,
+	ErrIdempotencyKeyReused, ErrInstanceNotFound, ErrInstanceReplaced, ErrInternal, ErrInvalidArgument,
+	ErrKeyNotFound, ErrLastAdmin, ErrLatchClosed, ErrLatchNotFound, ErrLimitMismatch, ErrLimitReached,
+	ErrLockHeld, ErrLockNotFound, ErrMemberNotFound, ErrMessageNotFound, ErrMethodNotAllowed,
+	ErrNoHealthyInstance, ErrNoLeader, ErrNotAcceptable, ErrNotCaughtUp, ErrNotConsumer, ErrNotElected,
+	ErrNotHolder, ErrNotImplemented, ErrNotLeader, ErrNotReady, ErrOutOfRange, ErrOverloaded, ErrPermissionDenied,
+	ErrPermitsExhausted, ErrQueueFull, ErrQueueKindMismatch, ErrQueueNotEmpty, ErrQueueNotFound, ErrQuotaExceeded,
+	ErrRateLimited, ErrReceiptStale, ErrReplyForgotten, ErrRevisionMismatch, ErrRoleNotFound, ErrRouteNotFound,
+	ErrSemaphoreNotFound, ErrSeqMismatch, ErrServiceNotFound, ErrSessionExpired, ErrSessionNotFound,
+	ErrSessionRequired, ErrSetByFlags, ErrShuttingDown, ErrSubscriptionBusy, ErrSubscriptionNotFound,
+	ErrTokenNotFound, ErrTooLarge, ErrTooManyInFlight, ErrTooManyOps, ErrTooManyStreams, ErrTooManyWaiters,
+	ErrTopicFull, ErrTopicNotFound, ErrUnauthenticated, ErrUnknownParameter, ErrUnsupportedMediaType,
+	ErrUserNotFound, ErrWouldDeadlock, ErrWouldLoseQuorum,
+}

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"net/http"
+	"slices"
 	"strconv"
 	"time"
 
@@ -33,7 +34,9 @@ func (f *failure) final(isUnknown bool) error {
 // idempotency key. Only such an error settles an earlier attempt of unknown effect.
 func (f *failure) isVerdict() bool {
 	problem, ok := f.err.(*ProblemError)
-	if !ok || problem.Code == ErrRouteNotFound || problem.Code == ErrIdempotencyInFlight {
+	// An unknown code can come from anywhere. After epoch_changed, the restored cluster may contain the write.
+	if !ok || !slices.Contains(knownCodes, problem.Code) ||
+		isAny(problem, ErrRouteNotFound, ErrIdempotencyInFlight, ErrEpochChanged) {
 		return false
 	}
 	switch problem.Status {
