@@ -1,0 +1,50 @@
+package coracle.conformance;
+
+import coracle.client.Claimable;
+import coracle.client.Inbox;
+import coracle.client.Watch;
+import coracle.client.Worker;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/** Drives the API with futures, in which cancelling a future cancels its call. */
+final class AsyncCommands extends Commands {
+    @Override
+    <T> T call(Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
+        return async.get().join();
+    }
+
+    @Override
+    void hold(Command command, Claimable<?> claimable) {
+        joinUnlessCancelled(command, claimable.async().run(command.millis("wait_ms"), held -> {
+            command.announce(held);
+            return command.finished(0);
+        }));
+    }
+
+    @Override
+    Worker work(Command command, Inbox<?, ?> inbox) {
+        return inbox.async().work((int) command.number("concurrency"), job -> {
+            long number = command.announce(job);
+            var finished = command.finished(number);
+            finished.whenComplete((value, error) -> {
+                if (finished.isCancelled()) {
+                    command.emit("job_cancelled", Map.of("job", number));
+                }
+            });
+            return finished;
+        });
+    }
+
+    @Override
+    <U> void follow(Command command, Watch<U> watch, Consumer<U> action) {
+        joinUnlessCancelled(command, watch.forEachAsync(action));
+    }
+
+    private static void joinUnlessCancelled(Command command, CompletableFuture<?> future) {
+        command.cancelled.thenRun(() -> future.cancel(true));
+        future.join();
+    }
+}

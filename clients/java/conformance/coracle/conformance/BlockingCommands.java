@@ -1,0 +1,53 @@
+package coracle.conformance;
+
+import coracle.client.Claimable;
+import coracle.client.Inbox;
+import coracle.client.Watch;
+import coracle.client.Worker;
+import java.util.Map;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ExecutionException;
+import java.util.function.Consumer;
+import java.util.function.Supplier;
+
+/** Drives the blocking API, in which an interrupt cancels. */
+final class BlockingCommands extends Commands {
+    @Override
+    <T> T call(Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
+        return blocking.get();
+    }
+
+    @Override
+    void hold(Command command, Claimable<?> claimable) {
+        command.cancelled.thenRun(Thread.currentThread()::interrupt);
+        claimable.run(command.millis("wait_ms"), held -> {
+            command.announce(held);
+            try {
+                command.finished(0).get();
+            } catch (InterruptedException | ExecutionException notified) {
+                // The block ends without an error of its own, so that the client has to report the loss.
+            }
+        });
+    }
+
+    @Override
+    Worker work(Command command, Inbox<?, ?> inbox) {
+        return inbox.work((int) command.number("concurrency"), job -> {
+            long number = command.announce(job);
+            try {
+                command.finished(number).get();
+            } catch (InterruptedException cancellation) {
+                command.emit("job_cancelled", Map.of("job", number));
+                throw cancellation;
+            }
+        });
+    }
+
+    @Override
+    <U> void follow(Command command, Watch<U> watch, Consumer<U> action) {
+        command.cancelled.thenRun(Thread.currentThread()::interrupt);
+        try (watch) {
+            watch.forEach(action);
+        }
+    }
+}

@@ -1,0 +1,123 @@
+package coracle.client;
+
+import coracle.client.errors.NotAcquiredException;
+import coracle.client.errors.SessionLostException;
+import coracle.client.generated.ErrorCode;
+import coracle.client.internal.Context;
+import coracle.client.internal.Names;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Fields;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Response;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import java.util.function.Supplier;
+
+/** Waits for one claim in steps. The position belongs to the session, so each step may go to a different node. */
+final class Acquisition {
+    /**
+     * What is claimed.
+     *
+     * @param request builds the request for one step
+     * @param grants reads the holds from a successful response
+     */
+    record Target(
+            String family,
+            List<String> names,
+            String releaseVerb,
+            Supplier<Call> request,
+            Function<Response, List<Claim.Hold>> grants) {
+        /** Creates the target for a single object. */
+        static Target of(String family, String name, String releaseVerb, Supplier<Call> request) {
+            return new Target(
+                    family,
+                    List.of(name),
+                    releaseVerb,
+                    request,
+                    response -> response.decode(json ->
+                            List.of(new Claim.Hold(family, name, new Fields(json).required("token", Fields.LONG)))));
+        }
+
+        Call release(String name) {
+            return Call.post("/v1/" + family + "/" + Text.segment(name) + "/" + releaseVerb);
+        }
+
+        @Override
+        public String toString() {
+            return family + "/" + String.join(",", names);
+        }
+    }
+
+    private final Context context;
+    private final ClaimSettings settings;
+    private final Target target;
+    private final Duration wait;
+
+    Acquisition(Claimable<?> handle, Duration wait) {
+        context = handle.context;
+        settings = handle.settings;
+        target = handle.target();
+        this.wait = Durations.checked("the wait", wait);
+    }
+
+    CompletableFuture<Claim> run(Cancellation cancellation) {
+        var objects = target.names().stream()
+                .map(name -> target.family() + "/" + Names.fold(name))
+                .toList();
+        return settings.prepare(context, objects, cancellation).thenCompose(release -> {
+            Context.Deadline deadline = context.deadline(wait);
+            var granted = cancellation.orElse(
+                    release.session().keepAlive().ended(), stop -> Futures.repeat(() -> step(release, deadline, stop)));
+            return Futures.recover(
+                    granted,
+                    error -> release.withdraw(
+                            target.names().stream().map(target::release).toList(), explain(error)));
+        });
+    }
+
+    private CompletableFuture<Optional<Claim>> step(Release release, Context.Deadline deadline, Cancellation stop) {
+        Duration step = deadline.step(Context.WAIT_STEP);
+        Call call = target.request()
+                .get()
+                .query("owner", settings.owner())
+                .waiting(step)
+                .flag("keep", !step.isZero());
+        return release.request(call, stop).thenApply(response -> {
+            if (!response.isPending()) {
+                List<Claim.Hold> holds = target.grants().apply(response);
+                release.session().check();
+                return Optional.of(new Claim(
+                        context,
+                        target,
+                        release,
+                        holds,
+                        response.revision().orElse(holds.get(0).token())));
+            }
+            if (deadline.hasPassed()) {
+                long position = response.decode(json -> new Fields(json).required("position", Fields.LONG));
+                throw new NotAcquiredException(
+                        target + " was not granted within " + Durations.format(wait)
+                                + "; our position in its wait queue was " + position,
+                        null);
+            }
+            return Optional.empty();
+        });
+    }
+
+    private RuntimeException explain(RuntimeException error) {
+        if (Failures.hasCode(error, ErrorCode.LOCK_HELD, ErrorCode.PERMITS_EXHAUSTED, ErrorCode.NOT_ELECTED)) {
+            return new NotAcquiredException(target + " was not granted: " + error.getMessage(), error);
+        }
+        if (Failures.isSessionGone(error)) {
+            return new SessionLostException("the session ended while it waited for " + target, error);
+        }
+        return error;
+    }
+}

@@ -1,0 +1,53 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.errors.Effect;
+import coracle.client.errors.UnreachableException;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.json.Text;
+import java.time.Duration;
+import java.util.List;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+
+/** The options that all claims have, and the steps that start each of them. */
+record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String owner) {
+    static final ClaimSettings DEFAULT = new ClaimSettings(null, Session.DEFAULT_TTL, null);
+
+    ClaimSettings withSession(Session shared) {
+        return new ClaimSettings(Arguments.required("the session", shared), ttl, owner);
+    }
+
+    ClaimSettings withTtl(Duration duration) {
+        return new ClaimSettings(session, Durations.positive("the TTL", duration), owner);
+    }
+
+    ClaimSettings withOwner(String name) {
+        return new ClaimSettings(session, ttl, Text.checked("the owner", name));
+    }
+
+    /** Waits for earlier releases of the objects, and opens a session unless one was given. */
+    CompletableFuture<Release> prepare(Context context, List<String> objects, Cancellation cancellation) {
+        var released = context.engine().cleanupsOf(objects);
+        var ready = released.isDone()
+                ? released
+                : cancellation.waitFor(context.scheduler().endedWithin(context.timeout(), released));
+        return ready.thenCompose(ignored -> {
+            if (!released.isDone()) {
+                throw new UnreachableException(
+                        "an earlier release of " + objects + " has not reached the cluster yet", Effect.NONE, null);
+            }
+            if (session != null) {
+                session.check();
+                return completedFuture(new Release(context, session, false, objects));
+            }
+            return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(owner), cancellation)
+                    .thenApply(own -> new Release(context, own, true, objects));
+        });
+    }
+}

@@ -1,0 +1,180 @@
+package coracle.client;
+
+import coracle.client.errors.InvalidException;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Credentials;
+import coracle.client.internal.transport.Tls;
+import java.net.URI;
+import java.net.URISyntaxException;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.time.InstantSource;
+import java.util.Arrays;
+import java.util.List;
+import java.util.Locale;
+import java.util.Map;
+import java.util.Optional;
+import java.util.function.Function;
+import java.util.stream.Stream;
+import javax.net.ssl.SSLContext;
+
+/** The settings of a client. The client copies them when it is created, and reads files only when it needs them. */
+public final class Config {
+    private List<String> endpoints = List.of("http://127.0.0.1:7070");
+    private Duration timeout = Duration.ofSeconds(30);
+    private Credentials credentials = new Credentials.None();
+    private Tls tls = new Tls(null, null, null, null);
+    private InstantSource wallClock = InstantSource.system();
+
+    /** Creates the default settings, which ignore the environment. */
+    public Config() {}
+
+    /** Reads the {@code CORACLE_*} variables that the command line uses. */
+    public static Config fromEnvironment() {
+        return fromEnvironment(System.getenv());
+    }
+
+    /** Reads the settings from the given variables. An empty variable counts as unset. */
+    public static Config fromEnvironment(Map<String, String> variables) {
+        Function<String, Optional<String>> variable =
+                name -> Optional.ofNullable(variables.get("CORACLE_" + name)).filter(text -> !text.isEmpty());
+        var given = Stream.of("TOKEN", "TOKEN_FILE", "USER")
+                .filter(name -> variable.apply(name).isPresent())
+                .map(name -> "CORACLE_" + name)
+                .toList();
+        if (given.size() > 1) {
+            throw new InvalidException(String.join(" and ", given) + " are set together; set only one of them");
+        }
+        var config = new Config();
+        variable.apply("URL").ifPresent(config::url);
+        variable.apply("TIMEOUT").map(Durations::parse).ifPresent(config::timeout);
+        variable.apply("TOKEN").ifPresent(config::token);
+        variable.apply("TOKEN_FILE").map(Path::of).ifPresent(config::tokenFile);
+        variable.apply("USER")
+                .ifPresent(user -> config.login(
+                        user,
+                        variable.apply("PASSWORD_FILE")
+                                .map(Path::of)
+                                .orElseThrow(() -> new InvalidException(
+                                        "CORACLE_USER is set, so set CORACLE_PASSWORD_FILE too"))));
+        variable.apply("CACERT").map(Path::of).ifPresent(config::caFile);
+        Optional<Path> key = variable.apply("KEY").map(Path::of);
+        Optional<Path> certificate = variable.apply("CERT").map(Path::of);
+        if (key.isPresent() && certificate.isEmpty()) {
+            throw new InvalidException("CORACLE_KEY is set, so set CORACLE_CERT too");
+        }
+        certificate.ifPresent(file -> config.clientCertificate(file, key.orElse(file)));
+        return config;
+    }
+
+    /** Sets the base URLs of the nodes, separated by commas. The default is {@code http://127.0.0.1:7070}. */
+    public Config url(String urls) {
+        if (Text.checked("the URL", urls).contains("@")) {
+            throw new InvalidException("a URL must not contain credentials; configure a token or a login instead");
+        }
+        var parsed = Arrays.stream(urls.split(","))
+                .map(String::strip)
+                .filter(url -> !url.isEmpty())
+                .map(Config::endpoint)
+                .toList();
+        if (parsed.isEmpty()) {
+            throw new InvalidException("the list of URLs is empty; pass one such as http://127.0.0.1:7070");
+        }
+        endpoints = parsed;
+        return this;
+    }
+
+    private static String endpoint(String url) {
+        if (url.contains("?") || url.contains("#")) {
+            throw new InvalidException("a node's URL must not have a query or a fragment");
+        }
+        String advice = "\"" + url + "\" is not the URL of a node; write it like http://127.0.0.1:7070";
+        try {
+            var uri = new URI(url.contains("://") ? url : "http://" + url);
+            String scheme = String.valueOf(uri.getScheme()).toLowerCase(Locale.ROOT);
+            if (!List.of("http", "https").contains(scheme) || uri.getHost() == null || uri.getPort() > 0xffff) {
+                throw new InvalidException(advice);
+            }
+            return scheme + "://" + uri.getRawAuthority() + uri.getRawPath().replaceAll("/+$", "");
+        } catch (URISyntaxException error) {
+            throw new InvalidException(advice, error);
+        }
+    }
+
+    /** Sets the time for one call with all its retries, 30 s by default. A wait comes on top. */
+    public Config timeout(Duration duration) {
+        timeout = Durations.positive("the timeout", duration);
+        return this;
+    }
+
+    /** Authenticates with an access token. */
+    public Config token(String token) {
+        String secret = Text.header(
+                "the access token", Text.checked("the access token", token).strip());
+        credentials = new Credentials.Token(() -> secret);
+        return this;
+    }
+
+    /** Authenticates with the token in a file, which is read again whenever the cluster rejects the token. */
+    public Config tokenFile(Path file) {
+        credentials = new Credentials.TokenFile(Arguments.required("the token file", file));
+        return this;
+    }
+
+    /** Logs in as a user, and again whenever the login expires. */
+    public Config login(String user, String password) {
+        Text.checked("the password", password);
+        credentials = new Credentials.Login(Text.checked("the user", user), () -> password);
+        return this;
+    }
+
+    /** Logs in with the password in the first line of a file. */
+    public Config login(String user, Path passwordFile) {
+        Arguments.required("the password file", passwordFile);
+        credentials = new Credentials.Login(
+                Text.checked("the user", user), () -> Credentials.readSecret("password", passwordFile));
+        return this;
+    }
+
+    /** Trusts the certificates in a PEM file instead of the JVM's. */
+    public Config caFile(Path file) {
+        tls = new Tls(null, Arguments.required("the CA file", file), tls.certFile(), tls.keyFile());
+        return this;
+    }
+
+    /** Presents a client certificate. Both files are PEM and can be the same file. The key must not be encrypted. */
+    public Config clientCertificate(Path certificate, Path key) {
+        tls = new Tls(
+                null,
+                tls.caFile(),
+                Arguments.required("the certificate", certificate),
+                Arguments.required("the key", key));
+        return this;
+    }
+
+    /** Uses your own TLS context instead of PEM files. */
+    public Config sslContext(SSLContext context) {
+        tls = new Tls(Arguments.required("the SSLContext", context), null, null, null);
+        return this;
+    }
+
+    Config wallClock(InstantSource clock) {
+        wallClock = clock;
+        return this;
+    }
+
+    Context newContext() {
+        return new Context(new Engine(endpoints, credentials, tls, timeout, wallClock), timeout, null);
+    }
+
+    /** Describes the settings without any secret. */
+    @Override
+    public String toString() {
+        return "Config[endpoints=" + endpoints + ", timeout=" + timeout + ", credentials=" + credentials + ", " + tls
+                + "]";
+    }
+}

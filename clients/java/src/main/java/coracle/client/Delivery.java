@@ -1,0 +1,101 @@
+package coracle.client;
+
+import coracle.client.errors.ClaimLostException;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.Duration;
+import org.jspecify.annotations.Nullable;
+
+/** The state of one receipt: how long it is valid, and whether it has been settled or lost. */
+final class Delivery {
+    private final Scheduler scheduler;
+    private final String receipt;
+    private final Cancellation ended = new Cancellation();
+    private Moment validUntil;
+    private Runnable cancelExpiry = () -> {};
+    private int settling;
+    private boolean isSettled;
+    private @Nullable ClaimLostException deferredLoss;
+
+    Delivery(Scheduler scheduler, String receipt, Moment validUntil) {
+        this.scheduler = scheduler;
+        this.receipt = receipt;
+        this.validUntil = validUntil;
+        extend(validUntil);
+        ended.onCancel(reason -> {
+            synchronized (this) {
+                cancelExpiry.run();
+            }
+        });
+    }
+
+    String receipt() {
+        return receipt;
+    }
+
+    /** Is cancelled when the delivery is settled or lost. */
+    Cancellation ended() {
+        return ended;
+    }
+
+    synchronized boolean isSettled() {
+        return isSettled;
+    }
+
+    synchronized Duration validFor() {
+        return ended.isCancelled() ? Duration.ZERO : validUntil.remaining();
+    }
+
+    /** Reads the clock, because the timer may not have run yet after a pause of the process. */
+    boolean isOpen() {
+        if (validFor().isZero()) {
+            expire();
+        }
+        return !ended.isCancelled();
+    }
+
+    synchronized void extend(Moment until) {
+        if (!ended.isCancelled()) {
+            cancelExpiry.run();
+            // A late response must not revive a delivery that the application may have seen expire.
+            validUntil = validUntil.hasPassed() ? validUntil : until;
+            cancelExpiry = scheduler.at(validUntil, this::expire);
+        }
+    }
+
+    private void expire() {
+        lose("it could not be renewed within its visibility timeout");
+    }
+
+    void lose(String why) {
+        var loss = new ClaimLostException("the delivery is lost, so another worker may have the message: " + why, null);
+        synchronized (this) {
+            // Our own acknowledgement also makes the receipt stale, so its response decides.
+            if (settling > 0) {
+                deferredLoss = loss;
+                return;
+            }
+        }
+        ended.cancel(loss);
+    }
+
+    /** Marks the start of a request that may settle the delivery. */
+    synchronized void beginSettling() {
+        settling++;
+    }
+
+    void endSettling(boolean hasSettled) {
+        ClaimLostException reason;
+        synchronized (this) {
+            settling--;
+            isSettled |= hasSettled;
+            reason = isSettled
+                    ? new ClaimLostException("the job has already been settled", null)
+                    : settling == 0 ? deferredLoss : null;
+        }
+        if (reason != null) {
+            ended.cancel(reason);
+        }
+    }
+}

@@ -1,0 +1,145 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Backoff;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.Recurring;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Response;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Set;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import org.jspecify.annotations.Nullable;
+
+/** Renews open deliveries together, every third of their visibility timeout. It is idle while there are none. */
+final class DeliveryRenewer {
+    private static final int MAX_RECEIPTS = 1000;
+
+    private final Source<?> source;
+    private final Context context;
+    private final Set<Delivery> open = ConcurrentHashMap.newKeySet();
+    private final Backoff backoff = new Backoff();
+    private volatile Duration visibility = Duration.ZERO;
+    private @Nullable Recurring rounds;
+    private Cancellation idle = new Cancellation();
+
+    DeliveryRenewer(Source<?> source) {
+        this.source = source;
+        context = source.context();
+    }
+
+    /** Renews a delivery until it ends. Its first renewal is due when two thirds of {@code timeout} are left. */
+    void add(Delivery delivery, Duration timeout) {
+        synchronized (this) {
+            visibility = timeout;
+            open.add(delivery);
+            if (rounds == null) {
+                var period = new Cancellation();
+                idle = period;
+                rounds = new Recurring(context.scheduler(), period, () -> renewAll(period));
+            }
+            Duration due = delivery.validFor().minus(timeout.multipliedBy(2).dividedBy(3));
+            rounds.runBy(context.scheduler().now().plus(Durations.max(due, Duration.ZERO)));
+        }
+        delivery.ended().onCancel(reason -> remove(delivery));
+    }
+
+    private void remove(Delivery delivery) {
+        Cancellation period;
+        synchronized (this) {
+            open.remove(delivery);
+            if (!open.isEmpty()) {
+                return;
+            }
+            rounds = null;
+            period = idle;
+        }
+        period.cancel(new CancellationException("no delivery is open"));
+    }
+
+    private CompletableFuture<Moment> renewAll(Cancellation period) {
+        Duration timeout = visibility;
+        Moment started = context.scheduler().now();
+        List<Delivery> all = List.copyOf(open);
+        var requests = new ArrayList<CompletableFuture<Void>>();
+        for (int start = 0; start < all.size(); start += MAX_RECEIPTS) {
+            List<Delivery> part = all.subList(start, Math.min(all.size(), start + MAX_RECEIPTS));
+            requests.add(period.orElse(context.engine().background(), stop -> renew(part, timeout, stop)));
+        }
+        return Futures.all(requests).handle((value, failure) -> {
+            if (failure == null) {
+                backoff.reset();
+                return started.plus(timeout.dividedBy(3));
+            }
+            RuntimeException error = Futures.cause(failure);
+            Duration pause = Failures.isDenied(error)
+                    ? timeout.dividedBy(3)
+                    : Durations.min(backoff.next(), timeout.dividedBy(12));
+            return context.scheduler().now().plus(Failures.pauseAfter(error, pause));
+        });
+    }
+
+    private CompletableFuture<Void> renew(List<Delivery> deliveries, Duration timeout, Cancellation stop) {
+        Call call = source.settle(
+                        "renew", deliveries.stream().map(Delivery::receipt).toList())
+                .query("visibility", timeout);
+        return Futures.then(
+                context.transport().renew(call, timeout, stop, response -> validity(response, timeout)),
+                valid -> {
+                    for (Delivery delivery : deliveries) {
+                        Moment until = valid.get(delivery.receipt());
+                        if (until == null) {
+                            delivery.lose("its receipt is stale");
+                        } else {
+                            delivery.extend(until);
+                        }
+                    }
+                    return completedFuture(null);
+                },
+                error -> {
+                    if (!isStale(error)) {
+                        return failedFuture(error);
+                    }
+                    deliveries.forEach(
+                            delivery -> delivery.lose(Failures.visible(error).getMessage()));
+                    return completedFuture(null);
+                });
+    }
+
+    /** Reads a renewal's response: until when each receipt that is not stale remains valid. */
+    static Map<String, Moment> validity(Response response, Duration timeout) {
+        var valid = new HashMap<String, Moment>();
+        for (Model.Settled item : response.decode(Model.SettledMany::fromJson).items()) {
+            if (item.ok()) {
+                valid.put(item.receipt(), response.sent().plus(Objects.requireNonNullElse(item.validFor(), timeout)));
+            }
+        }
+        return valid;
+    }
+
+    /** Whether the error means that all receipts of the request have ended. */
+    static boolean isStale(RuntimeException error) {
+        return Failures.hasCode(
+                error,
+                ErrorCode.RECEIPT_STALE,
+                ErrorCode.QUEUE_NOT_FOUND,
+                ErrorCode.SUBSCRIPTION_NOT_FOUND,
+                ErrorCode.EPOCH_CHANGED);
+    }
+}

@@ -1,0 +1,138 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Interruption;
+import java.time.Duration;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletionStage;
+import java.util.function.Function;
+
+/**
+ * Something to receive messages from: a queue or a subscription. Delivery is at least once.
+ *
+ * @param <M> the full message
+ * @param <S> the concrete handle
+ */
+public abstract sealed class Inbox<M, S> permits Queue, Subscription {
+    /** Processes one job. */
+    @FunctionalInterface
+    public interface Handler<M> {
+        void handle(Job<M> job) throws Exception;
+    }
+
+    final Source<M> source;
+    final Context context;
+    final String path;
+
+    Inbox(Source<M> source) {
+        this.source = source;
+        context = source.context();
+        path = source.path();
+    }
+
+    abstract S with(Source<M> changed);
+
+    /** Sets how long a crashed receiver's messages stay hidden. The default is the queue's or subscription's setting. */
+    public S visibility(Duration timeout) {
+        return with(source.withVisibility(timeout));
+    }
+
+    /** Receives as this session, which a {@code single_active} queue and an exclusive subscription require. */
+    public S session(Session session) {
+        return with(source.withSession(session));
+    }
+
+    /**
+     * Starts a worker that runs up to {@code concurrency} handlers, each on its own thread.
+     *
+     * <p>A return acknowledges the job. An exception requeues it with the reason and a growing delay. If the delivery is
+     * lost or the worker is closed, the handler's thread is interrupted.
+     */
+    public Worker work(int concurrency, Handler<M> handler) {
+        Arguments.required("the handler", handler);
+        return WorkLoop.start(
+                source,
+                concurrency,
+                (job, stop) -> CompletableFuture.runAsync(
+                        () -> {
+                            stop.check();
+                            var interruption = new Interruption();
+                            Runnable detach = stop.onCancel(reason -> interruption.interrupt());
+                            try {
+                                handler.handle(job);
+                                // A handler that returns with our interrupt still set has not finished its work.
+                                if (interruption.leave()) {
+                                    stop.check();
+                                }
+                            } catch (Exception error) {
+                                throw new CompletionException(error);
+                            } finally {
+                                detach.run();
+                                interruption.leave();
+                            }
+                        },
+                        context.scheduler()));
+    }
+
+    /** Waits for 1 to {@code max} messages, at most 100. The list is empty if {@code wait} ends first. Settle or close each job. */
+    public List<Job<M>> receive(int max, Duration wait) {
+        return await(() -> async().receive(max, wait));
+    }
+
+    public abstract Async<M> async();
+
+    /** The same calls, returning futures. */
+    public abstract static sealed class Async<M> permits Queue.Async, Subscription.Async {
+        private final Source<M> source;
+
+        Async(Source<M> source) {
+            this.source = source;
+        }
+
+        /** Like {@link Inbox#work}, for handlers that return a stage. Instead of an interrupt, the stage is cancelled. */
+        public Worker work(int concurrency, Function<Job<M>, ? extends CompletionStage<?>> handler) {
+            Arguments.required("the handler", handler);
+            return WorkLoop.start(
+                    source,
+                    concurrency,
+                    (job, stop) ->
+                            Futures.<Object>cancellable(source.context().scheduler(), stop, () -> handler.apply(job)));
+        }
+
+        /** Cancelling the future requeues the messages that arrived for it, without counting a failure. */
+        public CompletableFuture<List<Job<M>>> receive(int max, Duration wait) {
+            Arguments.positive("the number of messages", max);
+            Context context = source.context();
+            Context.Deadline deadline = context.deadline(wait);
+            var receiver = new Receiver<>(source);
+            return context.start(
+                    cancellation -> {
+                        CompletableFuture<Duration> visibility = source.visibility() != null
+                                ? completedFuture(source.visibility())
+                                : source.settings(cancellation).thenApply(Source.Settings::visibility);
+                        return visibility.thenCompose(timeout -> Futures.repeat(
+                                () -> receiver.receive(max, deadline.step(Receiver.WAIT_STEP), timeout, cancellation)
+                                        .thenApply(jobs -> {
+                                            jobs.forEach(this::requeueOnClose);
+                                            return jobs.isEmpty() && !deadline.hasPassed()
+                                                    ? Optional.empty()
+                                                    : Optional.of(jobs);
+                                        })));
+                    },
+                    jobs -> jobs.forEach(Job::requeue));
+        }
+
+        private void requeueOnClose(Job<M> job) {
+            Runnable detach = source.context().engine().calls().onCancel(reason -> job.requeue());
+            job.delivery().ended().onCancel(reason -> detach.run());
+        }
+    }
+}

@@ -1,0 +1,177 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import coracle.client.errors.ClaimLostException;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.concurrent.Blocking;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Fields;
+import coracle.client.internal.transport.Call;
+import java.time.Duration;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Function;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A received message. Its visibility timeout is renewed in the background until it is settled.
+ *
+ * @param <M> the full message: {@link Model.QueueMessage} or {@link Model.TopicDelivery}
+ */
+public final class Job<M> implements AutoCloseable {
+    private static final int MAX_REASON_CHARACTERS = 200;
+
+    /** The decoded message, with the fields that queues and subscriptions have in common. */
+    record Content<M>(M message, String receipt, Value value, Map<String, String> headers, long deliveries) {
+        static <M> Content<M> of(Map<?, ?> json, Function<Map<?, ?>, M> decoder) {
+            var fields = new Fields(json);
+            return new Content<>(
+                    decoder.apply(json),
+                    fields.required("receipt", Fields.STRING),
+                    Objects.requireNonNullElse(fields.value(), Value.of(new byte[0])),
+                    fields.map("headers", Fields.STRING),
+                    Objects.requireNonNullElse(fields.optional("deliveries", Fields.LONG), 1L));
+        }
+    }
+
+    private final Source<M> source;
+    private final Delivery delivery;
+    private final Content<M> content;
+
+    Job(Source<M> source, Delivery delivery, Content<M> content) {
+        this.source = source;
+        this.delivery = delivery;
+        this.content = content;
+    }
+
+    /** Returns the whole message, including its ID and the {@code items} of a barrier queue's batch. */
+    public M message() {
+        return content.message();
+    }
+
+    public Value value() {
+        return content.value();
+    }
+
+    /** Returns the value as UTF-8 text. */
+    public String text() {
+        return value().text();
+    }
+
+    public Map<String, String> headers() {
+        return content.headers();
+    }
+
+    /** Returns how often the message has been delivered, including this time. */
+    public long deliveries() {
+        return content.deliveries();
+    }
+
+    /** Returns how long the delivery is certain to last without another renewal, or zero if it has ended. */
+    public Duration validFor() {
+        return delivery.validFor();
+    }
+
+    /**
+     * Checks the delivery without a request.
+     *
+     * @throws ClaimLostException if it was lost or settled
+     */
+    public void check() {
+        if (!delivery.isOpen()) {
+            throw new ClaimLostException(
+                    Objects.requireNonNull(delivery.ended().reason()).getMessage(), null);
+        }
+    }
+
+    /** Removes the message. Fails with {@code receipt_stale} if the delivery was lost. An interrupt does not cancel this. */
+    public void ack() {
+        Blocking.join(settle(ackCall()));
+    }
+
+    public CompletableFuture<Void> ackAsync() {
+        return source.context().observe(settle(ackCall()));
+    }
+
+    /** Counts a failure, and redelivers the message after {@code delay}, or according to the queue's {@code retry} if it is null. */
+    public void nack(String reason, @Nullable Duration delay) {
+        Blocking.join(settle(nackCall(reason, delay)));
+    }
+
+    public CompletableFuture<Void> nackAsync(String reason, @Nullable Duration delay) {
+        return source.context().observe(settle(nackCall(reason, delay)));
+    }
+
+    /** Makes the message a dead letter now, without further deliveries. */
+    public void reject(String reason) {
+        Blocking.join(settle(nackCall(reason, null).flag("fatal", true)));
+    }
+
+    public CompletableFuture<Void> rejectAsync(String reason) {
+        return source.context().observe(settle(nackCall(reason, null).flag("fatal", true)));
+    }
+
+    /** Requeues the message without counting a failure, unless it was already settled or lost. */
+    @Override
+    public void close() {
+        Blocking.join(requeue());
+    }
+
+    public CompletableFuture<Void> closeAsync() {
+        return source.context().observe(requeue());
+    }
+
+    Delivery delivery() {
+        return delivery;
+    }
+
+    Requests.Operation ackOperation() {
+        return source.ack().get().op("ack").receipt(delivery.receipt());
+    }
+
+    Call ackCall() {
+        return source.settle("ack", List.of(delivery.receipt()));
+    }
+
+    Call nackCall(String reason, @Nullable Duration delay) {
+        // A reason is often an exception's message, which can have any length and any characters.
+        int[] shown = Arguments.required("the reason", reason)
+                .codePoints()
+                .limit(MAX_REASON_CHARACTERS)
+                .map(point ->
+                        Character.isISOControl(point) || Character.getType(point) == Character.SURROGATE ? ' ' : point)
+                .toArray();
+        return source.settle("nack", List.of(delivery.receipt()))
+                .query("reason", new String(shown, 0, shown.length))
+                .query("delay", delay);
+    }
+
+    CompletableFuture<Void> requeue() {
+        if (!delivery.isOpen()) {
+            return completedFuture(null);
+        }
+        return Futures.recover(
+                settle(source.requeue(List.of(delivery.receipt()))),
+                error -> DeliveryRenewer.isStale(error) ? completedFuture(null) : failedFuture(error));
+    }
+
+    /** Sends a call that ends the delivery. Renewals stop even if it fails, so the message then times out. */
+    CompletableFuture<Void> settle(Call call) {
+        delivery.beginSettling();
+        return source.context()
+                .cleanUp(call)
+                .thenAccept(response -> response.decode(Model.SettledMany::fromJson))
+                .whenComplete((value, error) -> delivery.endSettling(true));
+    }
+
+    @Override
+    public String toString() {
+        return "Job[" + source.path() + ", " + value() + "]";
+    }
+}

@@ -1,0 +1,196 @@
+package coracle.client;
+
+import coracle.client.errors.SessionLostException;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Backoff;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.Recurring;
+import coracle.client.internal.concurrent.Scheduler;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import java.time.Duration;
+import java.util.Set;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.atomic.AtomicReference;
+import java.util.function.Consumer;
+import org.jspecify.annotations.Nullable;
+
+/** Renews a session, ends it locally when its validity runs out, and reports what each renewal found. */
+final class KeepAlive {
+    private final Context context;
+    private final Scheduler scheduler;
+    private final String id;
+    private final String path;
+    private final Duration ttl;
+    private final Moment opened;
+    private final Cancellation ended = new Cancellation();
+    private final Backoff backoff = new Backoff();
+    private final Recurring renewals;
+    private final LossPoll poll;
+    private final Set<Consumer<Report>> listeners = ConcurrentHashMap.newKeySet();
+    private final AtomicReference<Requests.@Nullable Progress> progress = new AtomicReference<>();
+    private Moment validUntil;
+    private Runnable cancelExpiry = () -> {};
+    private volatile long revision;
+    private volatile @Nullable RuntimeException lastFailure;
+
+    /** A successful renewal. {@code readAt} is the revision at which the node read the session's holds. */
+    record Report(Model.SessionRenewed renewed, long readAt, Moment sent) {}
+
+    KeepAlive(Context context, Model.SessionCreated created, Moment sent) {
+        this.context = context;
+        scheduler = context.scheduler();
+        id = created.id();
+        path = "/v1/sessions/" + Text.segment(id);
+        ttl = created.ttl();
+        opened = sent;
+        revision = created.revision();
+        validUntil = sent.plus(created.validFor());
+        renewals = new Recurring(scheduler, ended, this::renew);
+        poll = new LossPoll(context, path, ended, () -> revision, this::renewNow);
+    }
+
+    /** Starts renewing. A session from a replayed response has already used up part of its TTL. */
+    void start(boolean isReplayed) {
+        synchronized (this) {
+            cancelExpiry = scheduler.at(validUntil, this::expire);
+        }
+        ended.onCancel(reason -> {
+            synchronized (this) {
+                cancelExpiry.run();
+            }
+        });
+        renewals.runBy(isReplayed ? opened : opened.plus(ttl.dividedBy(3)));
+    }
+
+    /** Is cancelled when the session is lost or closed. */
+    Cancellation ended() {
+        return ended;
+    }
+
+    synchronized Duration validFor() {
+        return ended.isCancelled() ? Duration.ZERO : validUntil.remaining();
+    }
+
+    Session.State state() {
+        if (hasEnded()) {
+            return Session.State.LOST;
+        }
+        return lastFailure == null ? Session.State.ACTIVE : Session.State.SUSPENDED;
+    }
+
+    /** Reads the clock, because the timer may not have run yet after a pause of the process. */
+    boolean hasEnded() {
+        if (validFor().isZero()) {
+            expire();
+        }
+        return ended.isCancelled();
+    }
+
+    void check() {
+        hasEnded();
+        ended.check();
+    }
+
+    void report(Requests.Progress latest) {
+        progress.set(latest);
+    }
+
+    /** Passes on each renewal, until the returned action runs. */
+    Runnable listen(Consumer<Report> listener) {
+        listeners.add(listener);
+        return () -> listeners.remove(listener);
+    }
+
+    /** Polls for losses until the returned action runs. */
+    Runnable pollForLosses() {
+        return poll.subscribe();
+    }
+
+    /** Returns a future for the application that completes with {@code signal}, and polls for losses until then. */
+    CompletableFuture<Void> whenCancelled(Cancellation signal) {
+        var future = new CompletableFuture<Void>();
+        Runnable stopPolling = pollForLosses();
+        Runnable detach = signal.onCancel(reason -> scheduler.execute(() -> future.complete(null)));
+        future.whenComplete((value, error) -> {
+            stopPolling.run();
+            detach.run();
+        });
+        return future;
+    }
+
+    private void renewNow() {
+        renewals.runBy(scheduler.now());
+    }
+
+    private void expire() {
+        if (!ended.isCancelled()) {
+            ended.cancel(new SessionLostException(
+                    "session " + id + " is lost: no renewal succeeded within its TTL of " + Durations.format(ttl)
+                            + ", because the cluster did not accept one, the process was paused or the clock jumped",
+                    lastFailure));
+        }
+    }
+
+    private CompletableFuture<Moment> renew() {
+        check();
+        Call call = Call.post(path + "/renew").query("after", revision);
+        Requests.Progress reported = progress.get();
+        if (reported != null) {
+            call.json(new Requests.SessionRenew().progress(reported));
+        }
+        return context.transport()
+                .renew(
+                        call,
+                        ttl,
+                        ended,
+                        response -> new Report(
+                                response.decode(Model.SessionRenewed::fromJson),
+                                response.revision().orElse(0L),
+                                response.sent()))
+                .handle((report, error) -> {
+                    if (error != null) {
+                        return afterFailure(Futures.cause(error));
+                    }
+                    progress.compareAndSet(reported, null);
+                    return afterSuccess(report);
+                });
+    }
+
+    private Moment afterSuccess(Report report) {
+        synchronized (this) {
+            // The application may already have seen the loss, so a late response must not undo it.
+            if (!validFor().isZero()) {
+                validUntil =
+                        validUntil.orLater(report.sent().plus(report.renewed().validFor()));
+                cancelExpiry.run();
+                cancelExpiry = scheduler.at(validUntil, this::expire);
+                lastFailure = null;
+            }
+        }
+        backoff.reset();
+        revision = Math.max(revision, report.renewed().revision());
+        listeners.forEach(listener -> listener.accept(report));
+        return report.sent().plus(ttl.dividedBy(3));
+    }
+
+    private Moment afterFailure(RuntimeException error) {
+        lastFailure = Failures.visible(error);
+        if (Failures.isSessionGone(error)) {
+            ended.cancel(new SessionLostException(
+                    "session " + id + " has expired or was ended by another client", lastFailure));
+        }
+        Duration pause =
+                Failures.isDenied(error) ? ttl.dividedBy(12) : Durations.min(backoff.next(), ttl.dividedBy(12));
+        return scheduler
+                .now()
+                .plus(context.transport().isDeniedForGood(error) ? Moment.FOREVER : Failures.pauseAfter(error, pause));
+    }
+}

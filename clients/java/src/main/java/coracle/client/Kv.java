@@ -1,0 +1,140 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.internal.Context;
+import coracle.client.internal.json.Fields;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** The key-value store. */
+public final class Kv {
+    private final Context context;
+
+    Kv(Context context) {
+        this.context = context;
+    }
+
+    /** Reads a key's value and revisions, or nothing if the key does not exist. */
+    public Optional<Model.Entry> get(String key) {
+        return await(() -> async().get(key));
+    }
+
+    /** Reads a key's value as text, or nothing if the key does not exist. */
+    public Optional<String> getText(String key) {
+        return await(() -> async().getText(key));
+    }
+
+    public Model.Put put(String key, Value value, WriteOption... options) {
+        return await(() -> async().put(key, value, options));
+    }
+
+    public Model.Put put(String key, String text, WriteOption... options) {
+        return put(key, Value.of(text), options);
+    }
+
+    /** Writes to a generated key under {@code folder}, which ends with a slash. Generated keys sort in write order. */
+    public Model.Put append(String folder, Value value, WriteOption... options) {
+        return await(() -> async().append(folder, value, options));
+    }
+
+    /** Deletes a key. Deleting one that does not exist is not an error. */
+    public Model.Deleted delete(String key, WriteOption... options) {
+        return await(() -> async().delete(key, options));
+    }
+
+    /** Deletes all keys under a prefix. Unlike {@link Txn#deletePrefix}, this is not atomic for thousands of keys. */
+    public Model.Deleted deletePrefix(String prefix, WriteOption... options) {
+        return await(() -> async().deletePrefix(prefix, options));
+    }
+
+    /** Reads all keys under a prefix, as of one revision. For ranges, single pages and history, use {@link Coracle#api}. */
+    public List<Model.Entry> list(String prefix) {
+        return await(() -> async().list(prefix));
+    }
+
+    /** Watches all keys under a prefix, starting with a snapshot. */
+    public Watch<Update<Model.Entry>> watchPrefix(String prefix, WatchOption... options) {
+        return ChangeFrames.watch(context, () -> under(prefix), Model.Entry::fromJson, options);
+    }
+
+    /** Watches one key, starting with a snapshot. */
+    public Watch<Update<Model.Entry>> watch(String key, WatchOption... options) {
+        return ChangeFrames.watch(context, () -> Call.forKey("GET", key), Model.Entry::fromJson, options);
+    }
+
+    /** Loads the keys under a prefix into a local copy that stays current. */
+    public Mirror mirror(String prefix) {
+        return await(() -> async().mirror(prefix));
+    }
+
+    public Async async() {
+        return new Async();
+    }
+
+    private static Call under(String prefix) {
+        return Call.get("/v1/kv")
+                .query("prefix", Text.checked("the prefix", prefix).isEmpty() ? null : prefix);
+    }
+
+    /** The same calls, returning futures. */
+    public final class Async {
+        private Async() {}
+
+        public CompletableFuture<Optional<Model.Entry>> get(String key) {
+            return context.find(
+                    Call.forKey("GET", key).query("format", "json"), Model.Entry::fromJson, ErrorCode.KEY_NOT_FOUND);
+        }
+
+        public CompletableFuture<Optional<String>> getText(String key) {
+            return context.find(
+                    Call.forKey("GET", key).query("format", "json"),
+                    json -> new Fields(json).requiredValue().text(),
+                    ErrorCode.KEY_NOT_FOUND);
+        }
+
+        public CompletableFuture<Model.Put> put(String key, Value value, WriteOption... options) {
+            return context.call(WriteOption.apply(Call.forKey("PUT", key).value(value), options), Model.Put::fromJson);
+        }
+
+        public CompletableFuture<Model.Put> put(String key, String text, WriteOption... options) {
+            return put(key, Value.of(text), options);
+        }
+
+        public CompletableFuture<Model.Put> append(String folder, Value value, WriteOption... options) {
+            return context.call(
+                    WriteOption.apply(Call.forKey("POST", folder).value(value), options), Model.Put::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> delete(String key, WriteOption... options) {
+            return context.call(WriteOption.apply(Call.forKey("DELETE", key), options), Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> deletePrefix(String prefix, WriteOption... options) {
+            return context.call(
+                    WriteOption.apply(Call.delete("/v1/kv").required("prefix", prefix), options),
+                    Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<List<Model.Entry>> list(String prefix) {
+            return context.list(under(prefix), Model.Entry::fromJson);
+        }
+
+        public Watch<Update<Model.Entry>> watchPrefix(String prefix, WatchOption... options) {
+            return Kv.this.watchPrefix(prefix, options);
+        }
+
+        public Watch<Update<Model.Entry>> watch(String key, WatchOption... options) {
+            return Kv.this.watch(key, options);
+        }
+
+        public CompletableFuture<Mirror> mirror(String prefix) {
+            return context.start(cancellation -> new Mirror(watchPrefix(prefix)).start(cancellation), Mirror::close);
+        }
+    }
+}

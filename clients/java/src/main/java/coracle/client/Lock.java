@@ -1,0 +1,98 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Context;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+
+/** A lock, which is granted in order of arrival and has a fencing token. */
+public final class Lock extends Claimable<Lock> {
+    private final String name;
+    private final String path;
+    private final boolean isShared;
+    private final @Nullable String note;
+
+    Lock(Context context, String name) {
+        this(context, ClaimSettings.DEFAULT, name, false, null);
+    }
+
+    private Lock(Context context, ClaimSettings settings, String name, boolean isShared, @Nullable String note) {
+        super(context, settings);
+        this.name = name;
+        this.path = "/v1/locks/" + Text.segment(name);
+        this.isShared = isShared;
+        this.note = note;
+    }
+
+    /** Claims the lock as one of many readers. */
+    public Lock shared() {
+        return new Lock(context, settings, name, true, note);
+    }
+
+    /** Describes the claim to clients that inspect the lock. */
+    public Lock note(String text) {
+        return new Lock(context, settings, name, isShared, Text.checked("the note", text));
+    }
+
+    /** Returns the holders and waiters, or nothing if the lock is free and has no settings. */
+    public Optional<Model.Lock> show() {
+        return await(() -> async().show());
+    }
+
+    /** Replaces the lock's settings. */
+    public Model.Lock configure(Requests.LockConfig config) {
+        return await(() -> async().configure(config));
+    }
+
+    /** Ends every hold, including those of other clients. */
+    public Model.Broken breakHolds(String reason) {
+        return await(() -> async().breakHolds(reason));
+    }
+
+    public Watch<Update<Model.Lock>> watch(WatchOption... options) {
+        return ChangeFrames.watch(context, () -> Call.get(path), Model.Lock::fromJson, options);
+    }
+
+    @Override
+    public Async async() {
+        return new Async();
+    }
+
+    @Override
+    Lock with(ClaimSettings changed) {
+        return new Lock(context, changed, name, isShared, note);
+    }
+
+    @Override
+    Acquisition.Target target() {
+        return Acquisition.Target.of("locks", name, "release", () -> Call.post(path + "/acquire")
+                .query("mode", isShared ? "shared" : null)
+                .query("note", note));
+    }
+
+    /** The same calls, returning futures. */
+    public final class Async extends Claimable.Async {
+        private Async() {
+            super(Lock.this);
+        }
+
+        public CompletableFuture<Optional<Model.Lock>> show() {
+            return context.find(Call.get(path), Model.Lock::fromJson, ErrorCode.LOCK_NOT_FOUND);
+        }
+
+        public CompletableFuture<Model.Lock> configure(Requests.LockConfig config) {
+            return context.call(Call.put(path).json(config), Model.Lock::fromJson);
+        }
+
+        public CompletableFuture<Model.Broken> breakHolds(String reason) {
+            return context.call(Call.delete(path).query("reason", reason), Model.Broken::fromJson);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.generated.Model;
+import coracle.client.internal.Engine;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Text;
+import java.lang.System.Logger.Level;
+import java.util.Collections;
+import java.util.Optional;
+import java.util.SortedMap;
+import java.util.TreeMap;
+import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A local copy of the keys under a prefix, which a watch keeps current. It always shows the state of one revision, and
+ * keeps that state while the cluster is unreachable.
+ */
+public final class Mirror implements AutoCloseable {
+    private final Watch<Update<Model.Entry>> watch;
+    private final CompletableFuture<Mirror> loaded = new CompletableFuture<>();
+    private final TreeMap<String, Value> values = new TreeMap<>();
+    private @Nullable SortedMap<String, Value> copy;
+    private long revision;
+    private boolean isConnected;
+    private @Nullable RuntimeException failure;
+    private CompletableFuture<Void> changed = new CompletableFuture<>();
+
+    Mirror(Watch<Update<Model.Entry>> watch) {
+        this.watch = watch;
+    }
+
+    CompletableFuture<Mirror> start(Cancellation cancellation) {
+        Futures.<Void>repeat(() -> Futures.again(watch.take().thenAccept(this::apply)))
+                .whenComplete((value, error) -> fail(Futures.cause(error)));
+        return cancellation.bind(loaded).whenComplete((mirror, error) -> {
+            if (error != null) {
+                close();
+            }
+        });
+    }
+
+    /**
+     * Returns the value of a full key, including the prefix. Like all reads, it throws the error that has ended the
+     * watch, such as a revoked permission, instead of returning a value that will never change again.
+     */
+    public synchronized Optional<Value> get(String key) {
+        check();
+        return Optional.ofNullable(values.get(Text.checked("a key", key)));
+    }
+
+    /** Returns an immutable copy of all keys and values. */
+    public synchronized SortedMap<String, Value> snapshot() {
+        check();
+        if (copy == null) {
+            copy = Collections.unmodifiableSortedMap(new TreeMap<>(values));
+        }
+        return copy;
+    }
+
+    /** Returns the revision of the last change or snapshot. */
+    public synchronized long revision() {
+        return revision;
+    }
+
+    /** Returns false while the watch reconnects, when the copy may be out of date. */
+    public synchronized boolean isConnected() {
+        return isConnected;
+    }
+
+    /** Waits until {@link #revision} is no longer {@code seen}, and returns the new revision. */
+    public long awaitChange(long seen) {
+        return await(() -> awaitChangeAsync(seen));
+    }
+
+    public CompletableFuture<Long> awaitChangeAsync(long seen) {
+        return watch.context()
+                .start(cancellation -> Futures.repeat(() -> {
+                    synchronized (this) {
+                        check();
+                        return revision == seen
+                                ? Futures.again(cancellation.waitFor(changed))
+                                : completedFuture(Optional.of(revision));
+                    }
+                }));
+    }
+
+    @Override
+    public void close() {
+        watch.close();
+    }
+
+    private void check() {
+        if (failure != null) {
+            throw failure;
+        }
+    }
+
+    private void apply(Update<Model.Entry> update) {
+        synchronized (this) {
+            isConnected = !(update instanceof Update.Reconnecting || update instanceof Update.Gap);
+            if (update instanceof Update.Snapshot<Model.Entry> snapshot) {
+                values.clear();
+                snapshot.items().forEach(entry -> store(entry.key(), entry.value()));
+                revision = snapshot.revision();
+            } else if (update instanceof Update.Change<Model.Entry> change) {
+                change.events().stream()
+                        .filter(event -> event.value() != null || event.op().equals("delete"))
+                        .forEach(event -> store(event.key(), event.op().equals("delete") ? null : event.value()));
+                revision = change.revision();
+            } else {
+                return;
+            }
+            copy = null;
+        }
+        loaded.complete(this);
+        announce();
+    }
+
+    private void store(@Nullable String key, @Nullable Value value) {
+        if (key == null) {
+            Engine.LOG.log(Level.WARNING, "a mirror leaves out a key that is not valid UTF-8; read it with a watch");
+        } else if (value == null) {
+            values.remove(key);
+        } else {
+            values.put(key, value);
+        }
+    }
+
+    private void fail(RuntimeException error) {
+        synchronized (this) {
+            failure = error;
+            isConnected = false;
+        }
+        loaded.completeExceptionally(error);
+        announce();
+    }
+
+    private void announce() {
+        CompletableFuture<Void> awaited;
+        synchronized (this) {
+            awaited = changed;
+            changed = new CompletableFuture<>();
+        }
+        awaited.complete(null);
+    }
+}

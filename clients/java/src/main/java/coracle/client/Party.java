@@ -1,0 +1,140 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.errors.NotAcquiredException;
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Blocking;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.json.Fields;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.jspecify.annotations.Nullable;
+
+/** A participant inside a double barrier. Its session is renewed until it leaves or is closed. */
+public final class Party implements AutoCloseable {
+    private final Context context;
+    private final String path;
+    private final String id;
+    private final Release release;
+    private final AtomicBoolean hasEnded = new AtomicBoolean();
+    private volatile @Nullable Long generation;
+    private volatile Barrier.@Nullable Arrival entered;
+
+    Party(Context context, String path, String id, Release release) {
+        this.context = context;
+        this.path = path;
+        this.id = id;
+        this.release = release;
+    }
+
+    /** Returns the generation, and this party's index in the order of arrival. */
+    public Barrier.Arrival entered() {
+        return Objects.requireNonNull(entered);
+    }
+
+    public Session session() {
+        return release.session();
+    }
+
+    /** Leaves, and waits until all parties have left. Returns false if some are still inside after {@code wait}. */
+    public boolean leave(Duration wait) {
+        return await(() -> leaveAsync(wait));
+    }
+
+    public CompletableFuture<Boolean> leaveAsync(Duration wait) {
+        Context.Deadline deadline = context.deadline(wait);
+        return context.start(cancellation -> Futures.repeat(() -> {
+                    session().check();
+                    Call call = release.identify(leaveCall()).waiting(deadline.step(Context.WAIT_STEP));
+                    return context.send(call, cancellation).thenApply(response -> {
+                        boolean haveAllLeft =
+                                response.decode(Model.Leaving::fromJson).inside() == 0 || !response.isPending();
+                        return haveAllLeft || deadline.hasPassed() ? Optional.of(haveAllLeft) : Optional.empty();
+                    });
+                })
+                .thenApply(haveAllLeft -> {
+                    pass();
+                    return haveAllLeft;
+                }));
+    }
+
+    /** Leaves without waiting for the others, unless this party has already left. */
+    @Override
+    public void close() {
+        Blocking.join(withdraw());
+    }
+
+    public CompletableFuture<Void> closeAsync() {
+        return context.observe(withdraw());
+    }
+
+    CompletableFuture<Party> enter(Duration wait, Cancellation cancellation) {
+        Context.Deadline deadline = context.deadline(wait);
+        var admitted =
+                cancellation.orElse(session().keepAlive().ended(), stop -> Futures.repeat(() -> step(deadline, stop)));
+        return Futures.recover(
+                admitted,
+                error -> release.withdraw(
+                        List.of(leaveCall()),
+                        Failures.hasCode(error, ErrorCode.BARRIER_WAITING)
+                                ? new NotAcquiredException(error.getMessage(), error)
+                                : error));
+    }
+
+    private CompletableFuture<Optional<Party>> step(Context.Deadline deadline, Cancellation stop) {
+        Duration step = deadline.step(Context.WAIT_STEP);
+        Call call = Call.post(path + "/enter")
+                .query("id", id)
+                .query("generation", generation)
+                .waiting(step)
+                .flag("keep", !step.isZero());
+        return release.request(call, stop).thenApply(response -> {
+            if (!response.isPending()) {
+                entered = response.decode(json -> {
+                    var fields = new Fields(json);
+                    return new Barrier.Arrival(
+                            fields.required("generation", Fields.LONG), fields.optional("index", Fields.LONG));
+                });
+                generation = entered().generation();
+                return Optional.of(this);
+            }
+            var entering = response.decode(Model.EnteredOrEntering::fromJson);
+            generation = entering.generation();
+            if (deadline.hasPassed()) {
+                throw new NotAcquiredException(
+                        "only " + entering.waiting() + " of " + entering.parties() + " parties arrived at " + path
+                                + " within the wait",
+                        null);
+            }
+            return Optional.empty();
+        });
+    }
+
+    /** Ends a party that has nothing left to give back but its session. */
+    Barrier.Arrival pass() {
+        hasEnded.set(true);
+        release.closeOwnSession();
+        return entered();
+    }
+
+    CompletableFuture<Void> withdraw() {
+        return hasEnded.getAndSet(true)
+                ? completedFuture(null)
+                : release.send(List.of(leaveCall())).thenAccept(wasInside -> {});
+    }
+
+    private Call leaveCall() {
+        return Call.post(path + "/leave").query("id", id).query("generation", generation);
+    }
+}

@@ -1,0 +1,185 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.errors.InvalidException;
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import java.util.List;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** A durable work queue, or a barrier queue that holds its items until a condition is met. */
+public final class Queue extends Inbox<Model.QueueMessage, Queue> {
+    Queue(Context context, String name) {
+        this(Source.of(
+                context,
+                "/v1/queues/" + Text.segment(name),
+                Model.QueueMessage::fromJson,
+                () -> new Requests.Operation().queue(name)));
+    }
+
+    private Queue(Source<Model.QueueMessage> source) {
+        super(source);
+    }
+
+    /** Stores a message exactly once, however often the call is retried. The queue is created if necessary. */
+    public Model.QueueSentItem send(Message message, WriteOption... options) {
+        return await(() -> async().send(message, options));
+    }
+
+    public Model.QueueSentItem send(String text, WriteOption... options) {
+        return send(Message.of(text), options);
+    }
+
+    /** Sends several messages atomically. */
+    public List<Model.QueueSentItem> sendAll(List<Message> messages, WriteOption... options) {
+        return await(() -> async().sendAll(messages, options));
+    }
+
+    /** Replaces all settings. Those that are not set return to their defaults. */
+    public Model.Queue configure(Requests.QueueConfig config) {
+        return await(() -> async().configure(config));
+    }
+
+    /** Returns the settings and the message counts, or nothing if the queue does not exist. */
+    public Optional<Model.Queue> show() {
+        return await(() -> async().show());
+    }
+
+    /** Returns all items of a barrier queue's batch. The message itself has only the first thousand. */
+    public List<Model.QueueMessage> items(Job<Model.QueueMessage> batch) {
+        return await(() -> async().items(batch));
+    }
+
+    /** Sends one of the signals that a barrier queue waits for. */
+    public Model.QueueControlled signal(String signal) {
+        return await(() -> async().signal(signal));
+    }
+
+    /** Releases a barrier queue's items now, whatever its conditions are. */
+    public Model.QueueControlled releaseNow() {
+        return await(() -> async().releaseNow());
+    }
+
+    /** Ends a barrier queue's filling generation without releasing it. */
+    public Model.QueueControlled breakGeneration(String reason) {
+        return await(() -> async().breakGeneration(reason));
+    }
+
+    public List<Model.QueueMessage> deadLetters() {
+        return await(() -> async().deadLetters());
+    }
+
+    /** Moves the dead letters back to the queue, and returns their number. */
+    public long redrive() {
+        return await(() -> async().redrive());
+    }
+
+    /** Deletes the waiting messages, and returns their number. */
+    public long purge() {
+        return await(() -> async().purge());
+    }
+
+    public void delete() {
+        await(() -> async().delete());
+    }
+
+    public Watch<Update<Model.Queue>> watch(WatchOption... options) {
+        return ChangeFrames.watch(context, () -> Call.get(path), Model.Queue::fromJson, options);
+    }
+
+    @Override
+    public Async async() {
+        return new Async();
+    }
+
+    @Override
+    Queue with(Source<Model.QueueMessage> changed) {
+        return new Queue(changed);
+    }
+
+    /** The same calls, returning futures. */
+    public final class Async extends Inbox.Async<Model.QueueMessage> {
+        private Async() {
+            super(Queue.this.source);
+        }
+
+        public CompletableFuture<Model.QueueSentItem> send(Message message, WriteOption... options) {
+            Call call =
+                    WriteOption.apply(Arguments.required("the message", message).toCall(path + "/messages"), options);
+            return context.call(
+                    call,
+                    json -> message.needsBatch()
+                            ? Model.QueueSentMany.fromJson(json).items().get(0)
+                            : Model.QueueSentItem.fromJson(json));
+        }
+
+        public CompletableFuture<Model.QueueSentItem> send(String text, WriteOption... options) {
+            return send(Message.of(text), options);
+        }
+
+        public CompletableFuture<List<Model.QueueSentItem>> sendAll(List<Message> messages, WriteOption... options) {
+            return context.call(
+                    WriteOption.apply(Message.batch(path + "/messages", messages), options),
+                    json -> Model.QueueSentMany.fromJson(json).items());
+        }
+
+        public CompletableFuture<Model.Queue> configure(Requests.QueueConfig config) {
+            return context.call(Call.put(path).json(config), Model.Queue::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.Queue>> show() {
+            return context.find(Call.get(path), Model.Queue::fromJson, ErrorCode.QUEUE_NOT_FOUND);
+        }
+
+        public CompletableFuture<List<Model.QueueMessage>> items(Job<Model.QueueMessage> batch) {
+            Model.QueueMessage message = Arguments.required("the batch", batch).message();
+            if (!"batch".equals(message.role())) {
+                throw new InvalidException("message " + message.id()
+                        + " is not a batch; configure the barrier with the delivery \"batch\"");
+            }
+            return Long.valueOf(message.items().size()).equals(message.size())
+                    ? completedFuture(message.items())
+                    : context.list(
+                            Call.get(path + "/messages").query("generation", message.generation()),
+                            Model.QueueMessage::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueControlled> signal(String signal) {
+            return context.call(Call.post(path + "/open").required("signal", signal), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueControlled> releaseNow() {
+            return context.call(Call.post(path + "/open").flag("now", true), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueControlled> breakGeneration(String reason) {
+            return context.call(Call.post(path + "/break").query("reason", reason), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<List<Model.QueueMessage>> deadLetters() {
+            return context.list(Call.get(path + "/messages").query("state", "dead"), Model.QueueMessage::fromJson);
+        }
+
+        public CompletableFuture<Long> redrive() {
+            return context.call(Call.post(path + "/redrive"), json -> Model.QueueCount.fromJson(json)
+                    .count());
+        }
+
+        public CompletableFuture<Long> purge() {
+            return context.call(Call.post(path + "/purge"), json -> Model.QueueCount.fromJson(json)
+                    .count());
+        }
+
+        public CompletableFuture<Void> delete() {
+            return context.run(Call.delete(path));
+        }
+    }
+}

@@ -1,0 +1,161 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import coracle.client.errors.InvalidException;
+import coracle.client.generated.Model;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.json.Fields;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Response;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+
+/** Turns receive requests into jobs that are being renewed. What it cannot hand out, it requeues. */
+final class Receiver<M> {
+    static final Duration WAIT_STEP = Duration.ofSeconds(20);
+    static final int MAX_MESSAGES = 100;
+
+    private final Source<M> source;
+    private final Context context;
+    private final DeliveryRenewer renewer;
+    private volatile CompletableFuture<Void> unseenRequeued = completedFuture(null);
+
+    Receiver(Source<M> source) {
+        this.source = source;
+        context = source.context();
+        renewer = new DeliveryRenewer(source);
+    }
+
+    /** Sends one receive request. */
+    CompletableFuture<List<Job<M>>> receive(int max, Duration wait, Duration visibility, Cancellation cancellation) {
+        cancellation.check();
+        Session session = source.session();
+        Call call = Call.post(source.path() + "/receive")
+                .query("max", max)
+                .query("visibility", visibility)
+                .query("session", session == null ? null : session.id())
+                .waiting(wait);
+        // Closing the client waits for this, so that the deliveries are either jobs or on their way back.
+        return context.engine()
+                .track(Futures.then(
+                        context.send(call, cancellation),
+                        response -> accept(response, visibility, cancellation),
+                        error -> {
+                            if (cancellation.isCancelled()) {
+                                requeueUnseen(call);
+                            }
+                            return failedFuture(error);
+                        }));
+    }
+
+    /**
+     * A response may have been in transit when the receive was cancelled. Repeating the request with its idempotency key
+     * and without the wait returns those deliveries.
+     */
+    private void requeueUnseen(Call cancelled) {
+        unseenRequeued = context.engine()
+                .track(context.cleanUp(cancelled.waiting(Duration.ZERO))
+                        .thenCompose(response -> requeue(receipts(items(response)))));
+    }
+
+    /** Returns a future that ends when the deliveries of a cancelled receive are back. */
+    CompletableFuture<Void> unseenRequeued() {
+        return unseenRequeued;
+    }
+
+    private CompletableFuture<Void> requeue(List<String> receipts) {
+        return receipts.isEmpty() ? completedFuture(null) : Futures.ended(context.cleanUp(source.requeue(receipts)));
+    }
+
+    private CompletableFuture<List<Job<M>>> accept(Response response, Duration visibility, Cancellation cancellation) {
+        List<Map<?, ?>> items = items(response);
+        List<String> receipts = receipts(items);
+        if (receipts.size() < items.size()) {
+            throw new InvalidException(
+                    source.path() + " broadcasts its messages without receipts; read them with api().queuesReceive");
+        }
+        var jobs = Futures.attempt(() -> {
+            reportGap(response);
+            return validity(response, items, visibility, cancellation)
+                    .thenApply(valid -> toJobs(items, valid, visibility));
+        });
+        return jobs.whenComplete((value, error) -> {
+            if (error != null) {
+                requeue(receipts);
+            }
+        });
+    }
+
+    private void reportGap(Response response) {
+        if (source.path().startsWith("/v1/topics/")) {
+            response.decodeIfPresent(json ->
+                            Optional.ofNullable(new Fields(json).optional("gap", Fields.struct(Model.Gap::fromJson))))
+                    .flatMap(gap -> gap)
+                    .ifPresent(gap ->
+                            context.scheduler().execute(() -> source.onGap().accept(gap)));
+        }
+    }
+
+    /** Returns until when each receipt is valid. Deliveries of unknown age, or that are nearly over, are renewed first. */
+    private CompletableFuture<Map<String, Moment>> validity(
+            Response response, List<Map<?, ?>> items, Duration visibility, Cancellation cancellation) {
+        var valid = new HashMap<String, Moment>();
+        for (Map<?, ?> item : items) {
+            Duration validFor = new Fields(item).optional("valid_for", Fields.DURATION);
+            Moment until = response.built().plus(validFor == null ? visibility : validFor);
+            if ((validFor == null && response.isReplayed())
+                    || until.remaining().compareTo(visibility.dividedBy(3)) < 0) {
+                Call renew = source.settle("renew", receipts(items))
+                        .query("visibility", visibility)
+                        .unkeyed();
+                return Futures.recover(
+                        context.send(renew, cancellation)
+                                .thenApply(renewed -> DeliveryRenewer.validity(renewed, visibility)),
+                        error -> DeliveryRenewer.isStale(error) ? completedFuture(Map.of()) : failedFuture(error));
+            }
+            valid.put((String) item.get("receipt"), until);
+        }
+        return completedFuture(valid);
+    }
+
+    private List<Job<M>> toJobs(List<Map<?, ?>> items, Map<String, Moment> valid, Duration visibility) {
+        // Decode everything first, so that a malformed message leaves no delivery in renewal.
+        var contents = items.stream()
+                .map(item -> Job.Content.of(item, source.decoder()))
+                .toList();
+        var jobs = new ArrayList<Job<M>>();
+        for (Job.Content<M> content : contents) {
+            Moment until = valid.get(content.receipt());
+            if (until != null) {
+                var delivery = new Delivery(context.scheduler(), content.receipt(), until);
+                renewer.add(delivery, visibility);
+                jobs.add(new Job<>(source, delivery, content));
+            }
+        }
+        return List.copyOf(jobs);
+    }
+
+    private static List<Map<?, ?>> items(Response response) {
+        return response.<List<Map<?, ?>>>decodeIfPresent(
+                        json -> new Fields(json).list("items", Fields.struct(item -> item)))
+                .orElse(List.of());
+    }
+
+    private static List<String> receipts(List<Map<?, ?>> items) {
+        return items.stream()
+                .map(item -> new Fields(item).optional("receipt", Fields.STRING))
+                .filter(Objects::nonNull)
+                .toList();
+    }
+}

@@ -1,0 +1,139 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.List;
+import java.util.UUID;
+import java.util.concurrent.CompletableFuture;
+
+/** A service in the registry: its instances register themselves, and its callers pick one. */
+public final class Service {
+    private final Context context;
+    private final String path;
+    private final Duration ttl;
+    private final Duration linger;
+    private final List<String> tags;
+
+    Service(Context context, String name) {
+        this(context, "/v1/services/" + Text.segment(name), Session.DEFAULT_TTL, Duration.ofSeconds(1), List.of());
+    }
+
+    private Service(Context context, String path, Duration ttl, Duration linger, List<String> tags) {
+        this.context = context;
+        this.path = path;
+        this.ttl = ttl;
+        this.linger = linger;
+        this.tags = tags;
+    }
+
+    /** Sets how long a crashed instance can still be picked, 15 s by default. */
+    public Service ttl(Duration duration) {
+        return new Service(context, path, Durations.positive("the TTL", duration), linger, tags);
+    }
+
+    /** Sets how long closing a registration waits for callers to notice, 1 s by default. */
+    public Service linger(Duration duration) {
+        return new Service(context, path, ttl, Durations.checked("the linger time", duration), tags);
+    }
+
+    /** Restricts {@link #resolver}, {@link #instances} and {@link #watch} to instances that have all these tags. */
+    public Service tagged(String... required) {
+        var checked = Arrays.stream(Arguments.required("the tags", required)).map(tag -> Text.checked("a tag", tag));
+        return new Service(context, path, ttl, linger, checked.toList());
+    }
+
+    /** Registers an instance with a random ID. Call this once the port accepts connections. */
+    public Registration register(String address, int port) {
+        return await(() -> async().register(address, port));
+    }
+
+    /** Registers an instance. It replaces any instance with the same ID. */
+    public Registration register(String id, Requests.Registration instance) {
+        return await(() -> async().register(id, instance));
+    }
+
+    /** Loads the healthy instances into a local copy that stays current. */
+    public Resolver resolver() {
+        return await(() -> async().resolver());
+    }
+
+    /** Reads all instances, healthy or not. */
+    public List<Model.Instance> instances() {
+        return await(() -> async().instances());
+    }
+
+    /** Reports the outcome of a call to an instance. Repeated errors eject it for all callers. */
+    public void report(Model.Instance instance, boolean succeeded) {
+        await(() -> async().report(instance, succeeded));
+    }
+
+    /** Replaces the service's settings. */
+    public Model.Service configure(Requests.ServiceConfig config) {
+        return await(() -> async().configure(config));
+    }
+
+    public Watch<Update<Model.Instance>> watch(WatchOption... options) {
+        return ChangeFrames.watch(context, this::read, Model.Instance::fromJson, options);
+    }
+
+    public Async async() {
+        return new Async();
+    }
+
+    private Call read() {
+        return Call.get(path).query("tag", tags);
+    }
+
+    /** The same calls, returning futures. */
+    public final class Async {
+        private Async() {}
+
+        public CompletableFuture<Registration> register(String address, int port) {
+            return register(
+                    UUID.randomUUID().toString(),
+                    new Requests.Registration()
+                            .address(Text.checked("the address", address))
+                            .port(port));
+        }
+
+        public CompletableFuture<Registration> register(String id, Requests.Registration instance) {
+            var registration =
+                    new Registration(context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger);
+            return context.start(registration::start, Registration::deregister);
+        }
+
+        public CompletableFuture<Resolver> resolver() {
+            return context.start(
+                    cancellation -> new Resolver(context, Service.this::read).start(cancellation), Resolver::close);
+        }
+
+        public CompletableFuture<List<Model.Instance>> instances() {
+            return context.start(cancellation -> context.sendUnless(read(), cancellation, ErrorCode.SERVICE_NOT_FOUND)
+                    .thenApply(response -> response.map(found -> found.decode(Model.ServiceInstances::fromJson)
+                                    .items())
+                            .orElse(List.of())));
+        }
+
+        public CompletableFuture<Void> report(Model.Instance instance, boolean succeeded) {
+            return context.run(Call.post(path + "/instances/"
+                            + Text.segment(
+                                    Arguments.required("the instance", instance).id()) + "/report")
+                    .query("generation", instance.generation())
+                    .query("result", succeeded ? "ok" : "error"));
+        }
+
+        public CompletableFuture<Model.Service> configure(Requests.ServiceConfig config) {
+            return context.call(Call.put(path).json(config), Model.Service::fromJson);
+        }
+    }
+}

@@ -1,0 +1,142 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import coracle.client.errors.ClosedException;
+import coracle.client.errors.Effect;
+import coracle.client.errors.SessionLostException;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Blocking;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
+import org.jspecify.annotations.Nullable;
+
+/**
+ * A session that is renewed in the background every third of its TTL. Keys and claims that are attached to it end with
+ * it. A lost session is never reopened.
+ */
+public final class Session implements AutoCloseable {
+    static final Duration DEFAULT_TTL = Duration.ofSeconds(15);
+
+    /** The state of a session according to the local clock. */
+    public enum State {
+        /** Renewals are succeeding. */
+        ACTIVE,
+        /** The last renewal failed. The session remains valid for {@link Session#validFor}. */
+        SUSPENDED,
+        /** The session has ended or was closed. This is permanent. */
+        LOST
+    }
+
+    private final Context context;
+    private final String id;
+    private final KeepAlive keepAlive;
+    private final AtomicReference<@Nullable CompletableFuture<Void>> closing = new AtomicReference<>();
+
+    private Session(Context context, Model.SessionCreated created, Moment sent) {
+        this.context = context;
+        id = created.id();
+        keepAlive = new KeepAlive(context, created, sent);
+    }
+
+    static CompletableFuture<Session> open(
+            Context context, Requests.SessionCreate settings, Cancellation cancellation) {
+        return context.send(Call.post("/v1/sessions").json(settings), cancellation)
+                .thenApply(response -> {
+                    var session =
+                            new Session(context, response.decode(Model.SessionCreated::fromJson), response.sent());
+                    session.keepAlive.start(response.isReplayed());
+                    Runnable detach = context.engine().calls().onCancel(reason -> session.end(reason));
+                    session.keepAlive.ended().onCancel(reason -> detach.run());
+                    return session;
+                });
+    }
+
+    public String id() {
+        return id;
+    }
+
+    public State state() {
+        return keepAlive.state();
+    }
+
+    /** Returns how long the session is certain to last without another renewal. */
+    public Duration validFor() {
+        return keepAlive.validFor();
+    }
+
+    /**
+     * Checks the session without a request.
+     *
+     * @throws SessionLostException if it is lost
+     * @throws ClosedException if it or the client was closed
+     */
+    public void check() {
+        keepAlive.check();
+    }
+
+    /** Returns a future that completes when the session is lost or closed. While it is pending, a poll detects that early. */
+    public CompletableFuture<Void> lost() {
+        return keepAlive.whenCancelled(keepAlive.ended());
+    }
+
+    /** Sends the work's progress with the next renewal, for a session that was opened with {@code stallAfter}. */
+    public void reportProgress(Requests.Progress progress) {
+        keepAlive.report(Arguments.required("the progress", progress));
+    }
+
+    /** Ends the session, which releases its claims and deletes its keys. An interrupt does not cancel this. */
+    @Override
+    public void close() {
+        Blocking.join(end());
+    }
+
+    public CompletableFuture<Void> closeAsync() {
+        return context.observe(end());
+    }
+
+    KeepAlive keepAlive() {
+        return keepAlive;
+    }
+
+    CompletableFuture<Void> end() {
+        return end(new ClosedException("session " + id + " is closed", Effect.NONE));
+    }
+
+    private CompletableFuture<Void> end(RuntimeException reason) {
+        var done = new CompletableFuture<Void>();
+        var earlier = closing.compareAndExchange(null, done);
+        if (earlier != null) {
+            return earlier;
+        }
+        boolean wasLost = state() == State.LOST;
+        keepAlive.ended().cancel(reason);
+        // After a loss on our clock, the cluster may still have the session. Waiting for that is pointless.
+        var deleted = context.cleanUp(Call.delete("/v1/sessions/" + Text.segment(id)));
+        Futures.forward(
+                wasLost
+                        ? completedFuture(null)
+                        : Futures.then(
+                                deleted,
+                                response -> completedFuture(null),
+                                error -> Failures.isSessionGone(error) ? completedFuture(null) : failedFuture(error)),
+                done);
+        return done;
+    }
+
+    @Override
+    public String toString() {
+        return "Session[" + id + ", " + state() + "]";
+    }
+}

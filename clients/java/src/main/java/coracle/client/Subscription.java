@@ -1,0 +1,85 @@
+package coracle.client;
+
+import static coracle.client.internal.concurrent.Blocking.await;
+
+import coracle.client.generated.ErrorCode;
+import coracle.client.generated.Model;
+import coracle.client.generated.Requests;
+import coracle.client.internal.Context;
+import coracle.client.internal.json.Text;
+import coracle.client.internal.transport.Call;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.function.Consumer;
+
+/** A durable position in a topic or pattern. Each message goes to one of its consumers, as in a queue. */
+public final class Subscription extends Inbox<Model.TopicDelivery, Subscription> {
+    Subscription(Context context, String topic, String name) {
+        this(Source.of(
+                context,
+                "/v1/topics/" + Text.segment(topic) + "/subscriptions/" + Text.segment(name),
+                Model.TopicDelivery::fromJson,
+                () -> new Requests.Operation().topic(topic).subscription(name)));
+    }
+
+    private Subscription(Source<Model.TopicDelivery> source) {
+        super(source);
+    }
+
+    /** Reports messages that retention removed before they were delivered. By default, a warning is logged. */
+    public Subscription onGap(Consumer<Model.Gap> listener) {
+        return with(source.withOnGap(listener));
+    }
+
+    /** Creates the subscription, or replaces its settings. */
+    public Model.Subscription configure(Requests.SubscriptionConfig config) {
+        return await(() -> async().configure(config));
+    }
+
+    /** Returns the position and the lag, or nothing if the subscription does not exist. */
+    public Optional<Model.Subscription> show() {
+        return await(() -> async().show());
+    }
+
+    /** Moves to {@code new}, {@code first}, {@code last}, a time or a sequence number. */
+    public Model.Subscription seek(String position) {
+        return await(() -> async().seek(position));
+    }
+
+    public void delete() {
+        await(() -> async().delete());
+    }
+
+    @Override
+    public Async async() {
+        return new Async();
+    }
+
+    @Override
+    Subscription with(Source<Model.TopicDelivery> changed) {
+        return new Subscription(changed);
+    }
+
+    /** The same calls, returning futures. */
+    public final class Async extends Inbox.Async<Model.TopicDelivery> {
+        private Async() {
+            super(Subscription.this.source);
+        }
+
+        public CompletableFuture<Model.Subscription> configure(Requests.SubscriptionConfig config) {
+            return context.call(Call.put(path).json(config), Model.Subscription::fromJson);
+        }
+
+        public CompletableFuture<Optional<Model.Subscription>> show() {
+            return context.find(Call.get(path), Model.Subscription::fromJson, ErrorCode.SUBSCRIPTION_NOT_FOUND);
+        }
+
+        public CompletableFuture<Model.Subscription> seek(String position) {
+            return context.call(Call.post(path + "/seek").required("to", position), Model.Subscription::fromJson);
+        }
+
+        public CompletableFuture<Void> delete() {
+            return context.run(Call.delete(path));
+        }
+    }
+}

@@ -1,0 +1,217 @@
+package coracle.client;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
+
+import coracle.client.errors.ClosedException;
+import coracle.client.errors.Effect;
+import coracle.client.errors.ProblemException;
+import coracle.client.errors.ProtocolException;
+import coracle.client.generated.ErrorCode;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
+import coracle.client.internal.concurrent.Backoff;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.transport.Failures;
+import java.lang.System.Logger.Level;
+import java.time.Duration;
+import java.util.Map;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.ConcurrentHashMap;
+import java.util.function.BiFunction;
+import java.util.stream.Stream;
+import org.jspecify.annotations.Nullable;
+
+/** Receives as many jobs as there are free handlers, runs them, and settles each according to its outcome. */
+final class WorkLoop<M> {
+    private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(3);
+    private static final Duration SETTINGS_LIFETIME = Duration.ofMinutes(1);
+    private static final Duration MAX_RETRY_DELAY = Duration.ofMinutes(1);
+
+    private final Source<M> source;
+    private final Context context;
+    private final int concurrency;
+    private final BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler;
+    private final Receiver<M> receiver;
+    private final Backoff backoff = new Backoff();
+    private final Cancellation stopReceiving = new Cancellation();
+    private final Cancellation stopHandlers = new Cancellation();
+    private final ClosedException stopped = new ClosedException("the worker was stopped", Effect.NONE);
+    /** The running jobs, each with a future that completes when it has been settled. */
+    private final Map<Job<M>, CompletableFuture<Void>> running = new ConcurrentHashMap<>();
+
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+    private volatile CompletableFuture<Void> slotFreed = new CompletableFuture<>();
+    private volatile Source.@Nullable Settings settings;
+    private Moment settingsExpire;
+
+    private WorkLoop(
+            Source<M> source, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
+        this.source = source;
+        this.concurrency = concurrency;
+        this.handler = handler;
+        context = source.context();
+        receiver = new Receiver<>(source);
+        settingsExpire = context.scheduler().now();
+    }
+
+    static <M> Worker start(
+            Source<M> source, int concurrency, BiFunction<Job<M>, Cancellation, CompletableFuture<?>> handler) {
+        Arguments.positive("the concurrency", concurrency);
+        var loop = new WorkLoop<>(source, concurrency, handler);
+        loop.run();
+        return new Worker(source.context(), loop);
+    }
+
+    CompletableFuture<Void> ended() {
+        return ended;
+    }
+
+    /** Returns a future that succeeds when the worker has ended in any way. */
+    CompletableFuture<Void> stop(Duration grace) {
+        stopReceiving.cancel(stopped);
+        Runnable cancelTimer = context.scheduler().after(grace, () -> stopHandlers.cancel(stopped));
+        return Futures.ended(ended).whenComplete((value, error) -> cancelTimer.run());
+    }
+
+    private void run() {
+        Runnable detach = context.engine().calls().onCancel(reason -> {
+            context.engine().track(ended);
+            stopReceiving.cancel(reason);
+            stopHandlers.cancel(reason);
+        });
+        ended.whenComplete((value, error) -> detach.run());
+        Futures.<Void>repeat(() -> Futures.recover(Futures.again(Futures.attempt(this::step)), this::afterFailure))
+                .whenComplete((value, error) -> finish(Futures.cause(error)));
+    }
+
+    private CompletableFuture<?> step() {
+        stopReceiving.check();
+        // Replace the signal before counting, so that a job that ends in between is not missed.
+        var freed = new CompletableFuture<Void>();
+        slotFreed = freed;
+        int free = concurrency - running.size();
+        if (free <= 0) {
+            return stopReceiving.bind(freed);
+        }
+        var known = settings;
+        if (known == null || settingsExpire.hasPassed()) {
+            return source.settings(stopReceiving).thenAccept(loaded -> {
+                settings = loaded;
+                settingsExpire = context.scheduler().now().plus(SETTINGS_LIFETIME);
+            });
+        }
+        return receiver.receive(
+                        Math.min(free, Receiver.MAX_MESSAGES), Receiver.WAIT_STEP, known.visibility(), stopReceiving)
+                .thenAccept(jobs -> {
+                    backoff.reset();
+                    jobs.forEach(this::handle);
+                });
+    }
+
+    private CompletableFuture<Optional<Void>> afterFailure(RuntimeException error) {
+        stopReceiving.check();
+        boolean mayPass = Failures.isOutage(error)
+                || error instanceof ProtocolException
+                || (error instanceof ProblemException problem && problem.status() >= 500)
+                || Failures.hasCode(
+                        error,
+                        ErrorCode.REPLY_FORGOTTEN,
+                        ErrorCode.IDEMPOTENCY_KEY_EXPIRED,
+                        ErrorCode.EPOCH_CHANGED,
+                        ErrorCode.NOT_CONSUMER,
+                        ErrorCode.SUBSCRIPTION_BUSY,
+                        ErrorCode.TOO_MANY_IN_FLIGHT,
+                        ErrorCode.TOO_MANY_WAITERS);
+        if (!mayPass) {
+            Engine.LOG.log(Level.ERROR, "the worker for " + source.path() + " has stopped", error);
+            return failedFuture(error);
+        }
+        Engine.LOG.log(
+                Level.WARNING,
+                "the worker cannot receive from " + source.path() + " and keeps trying: " + error.getMessage());
+        return Futures.again(context.scheduler().sleep(backoff.next(), stopReceiving));
+    }
+
+    private void handle(Job<M> job) {
+        var settled = new CompletableFuture<Void>();
+        running.put(job, settled);
+        var stop = new Cancellation();
+        Runnable detach = stopHandlers.onCancel(stop::cancel);
+        job.delivery().ended().onCancel(reason -> {
+            if (!job.delivery().isSettled()) {
+                stop.cancel(reason);
+            }
+        });
+        var work = stopReceiving.isCancelled()
+                ? CompletableFuture.failedFuture(stopped)
+                : Futures.attempt(() -> handler.apply(job, stop).thenApply(result -> null));
+        work.handle((value, error) -> settle(job, error, stop.isCancelled()))
+                .thenCompose(next -> next)
+                .whenComplete((value, error) -> {
+                    if (error != null) {
+                        Engine.LOG.log(
+                                Level.WARNING,
+                                job + " was not settled, and may be delivered again: "
+                                        + Futures.cause(error).getMessage());
+                    }
+                    detach.run();
+                    running.remove(job);
+                    settled.complete(null);
+                    slotFreed.complete(null);
+                });
+    }
+
+    private CompletableFuture<Void> settle(Job<M> job, @Nullable Throwable failure, boolean wasCancelled) {
+        if (job.delivery().isSettled()) {
+            return completedFuture(null);
+        }
+        if (failure == null) {
+            // The work is done, so try even after a loss on our clock. The receipt may still be valid.
+            return job.settle(job.ackCall());
+        }
+        Throwable error =
+                failure instanceof CompletionException && failure.getCause() != null ? failure.getCause() : failure;
+        if (wasCancelled || error == stopped || context.engine().calls().isCancelled()) {
+            return job.requeue();
+        }
+        Engine.LOG.log(Level.WARNING, "the handler failed for " + job, error);
+        // Without a delay, a failing message would use up all its deliveries within a second.
+        Duration delay = Durations.min(
+                Duration.ofSeconds(1L << Math.max(0, Math.min(job.deliveries() - 1, 10))), MAX_RETRY_DELAY);
+        return job.settle(
+                job.nackCall(error.toString(), Objects.requireNonNull(settings).hasRetry() ? null : delay));
+    }
+
+    private void finish(RuntimeException cause) {
+        var settled = Futures.all(Stream.concat(running.values().stream(), Stream.of(receiver.unseenRequeued()))
+                .toList());
+        var overdue = new CompletableFuture<Void>();
+        stopHandlers.onCancel(reason -> context.scheduler()
+                .endedWithin(CANCEL_TIMEOUT, settled)
+                .thenCompose(ignored -> context.scheduler()
+                        .endedWithin(
+                                CANCEL_TIMEOUT,
+                                Futures.all(running.keySet().stream()
+                                        .map(Job::requeue)
+                                        .toList())))
+                .thenRun(() -> overdue.complete(null)));
+        context.engine()
+                .background()
+                .waitFor(CompletableFuture.anyOf(settled, overdue))
+                .whenComplete((value, error) -> {
+                    if (stopReceiving.reason() == stopped) {
+                        ended.complete(null);
+                    } else {
+                        ended.completeExceptionally(cause);
+                    }
+                });
+    }
+}

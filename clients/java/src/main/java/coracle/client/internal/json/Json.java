@@ -1,0 +1,125 @@
+package coracle.client.internal.json;
+
+import static java.nio.charset.StandardCharsets.UTF_8;
+
+import com.fasterxml.jackson.core.JsonFactory;
+import com.fasterxml.jackson.core.JsonGenerator;
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.JsonToken;
+import com.fasterxml.jackson.core.StreamReadConstraints;
+import coracle.client.errors.InvalidException;
+import coracle.client.internal.concurrent.Durations;
+import java.io.ByteArrayOutputStream;
+import java.io.IOException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Optional;
+import org.jspecify.annotations.Nullable;
+
+/** Converts between JSON and trees of maps, lists, strings, longs, doubles, booleans and nulls. */
+public final class Json {
+    private static final int LONG_DIGITS = 18;
+    private static final JsonFactory FACTORY = JsonFactory.builder()
+            .streamReadConstraints(StreamReadConstraints.builder()
+                    .maxStringLength(Integer.MAX_VALUE)
+                    .maxNumberLength(Integer.MAX_VALUE)
+                    .maxNameLength(Integer.MAX_VALUE)
+                    .build())
+            .disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES)
+            .build();
+
+    private Json() {}
+
+    /** Parses a JSON object. Returns nothing if the bytes are anything else. */
+    public static Optional<Map<String, @Nullable Object>> parseObject(byte[] bytes) {
+        try (JsonParser parser = FACTORY.createParser(new String(bytes, UTF_8))) {
+            if (parser.nextToken() != JsonToken.START_OBJECT) {
+                return Optional.empty();
+            }
+            var object = readObject(parser);
+            return parser.nextToken() == null ? Optional.of(object) : Optional.empty();
+        } catch (IOException malformed) {
+            // The parser's message quotes the input, which may contain a secret.
+            return Optional.empty();
+        }
+    }
+
+    private static Map<String, @Nullable Object> readObject(JsonParser parser) throws IOException {
+        var object = new LinkedHashMap<String, @Nullable Object>();
+        while (parser.nextToken() == JsonToken.FIELD_NAME) {
+            object.put(parser.currentName(), read(parser, parser.nextToken()));
+        }
+        return object;
+    }
+
+    private static List<@Nullable Object> readArray(JsonParser parser) throws IOException {
+        var items = new ArrayList<@Nullable Object>();
+        for (JsonToken token = parser.nextToken(); token != JsonToken.END_ARRAY; token = parser.nextToken()) {
+            items.add(read(parser, token));
+        }
+        return items;
+    }
+
+    private static @Nullable Object read(JsonParser parser, JsonToken token) throws IOException {
+        return switch (token) {
+            case START_OBJECT -> readObject(parser);
+            case START_ARRAY -> readArray(parser);
+            case VALUE_STRING -> parser.getText();
+            case VALUE_TRUE, VALUE_FALSE -> parser.getBooleanValue();
+                // The API's integers have at most 16 digits. A field that needs a long rejects a double.
+            case VALUE_NUMBER_INT -> parser.getTextLength() <= LONG_DIGITS
+                    ? (Object) parser.getLongValue()
+                    : (Object) Double.valueOf(parser.getText());
+            case VALUE_NUMBER_FLOAT -> parser.getDoubleValue();
+            default -> null;
+        };
+    }
+
+    /** Serializes a tree, which may also contain durations, instants, byte arrays and request bodies. */
+    public static byte[] write(@Nullable Object tree) {
+        var bytes = new ByteArrayOutputStream();
+        try (JsonGenerator out = FACTORY.createGenerator(bytes)) {
+            write(out, tree);
+        } catch (IOException error) {
+            throw new InvalidException("the request cannot be written as JSON", error);
+        }
+        return bytes.toByteArray();
+    }
+
+    private static void write(JsonGenerator out, @Nullable Object tree) throws IOException {
+        if (tree instanceof Map<?, ?> object) {
+            out.writeStartObject();
+            for (var field : object.entrySet()) {
+                if (!(field.getKey() instanceof String name)) {
+                    throw new InvalidException("a JSON field's name must be a string, but is " + field.getKey());
+                }
+                out.writeFieldName(Text.checked("a JSON field's name", name));
+                write(out, field.getValue());
+            }
+            out.writeEndObject();
+        } else if (tree instanceof Collection<?> items) {
+            out.writeStartArray();
+            for (Object item : items) {
+                write(out, item);
+            }
+            out.writeEndArray();
+        } else if (tree instanceof RequestBody body) {
+            write(out, body.fields());
+        } else if (tree instanceof String text) {
+            out.writeString(Text.checked("a JSON string", text));
+        } else if (tree instanceof Duration duration) {
+            out.writeString(Durations.format(duration));
+        } else if (tree instanceof Instant instant) {
+            out.writeString(instant.toString());
+        } else if (tree == null || tree instanceof Number || tree instanceof Boolean || tree instanceof byte[]) {
+            out.writeObject(tree);
+        } else {
+            throw new InvalidException("a " + tree.getClass().getName() + " cannot be written as JSON");
+        }
+    }
+}

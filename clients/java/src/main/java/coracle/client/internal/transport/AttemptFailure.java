@@ -1,0 +1,189 @@
+package coracle.client.internal.transport;
+
+import coracle.client.errors.CoracleException;
+import coracle.client.errors.Effect;
+import coracle.client.errors.ProblemException;
+import coracle.client.errors.ProtocolException;
+import coracle.client.errors.TlsException;
+import coracle.client.errors.UnreachableException;
+import coracle.client.generated.ErrorCode;
+import coracle.client.internal.json.Json;
+import java.net.ConnectException;
+import java.net.http.HttpConnectTimeoutException;
+import java.nio.channels.UnresolvedAddressException;
+import java.time.Duration;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Set;
+import java.util.function.Function;
+import javax.net.ssl.SSLException;
+import javax.net.ssl.SSLHandshakeException;
+import org.jspecify.annotations.Nullable;
+
+/** Why one attempt failed, and whether to try again. It never reaches the application. */
+public final class AttemptFailure extends RuntimeException {
+    private static final long serialVersionUID = 1;
+    private static final Set<Integer> VERDICT_STATUSES = Set.of(404, 409, 410, 412);
+    private static final Set<String> NO_VERDICT =
+            Set.of(ErrorCode.ROUTE_NOT_FOUND, ErrorCode.IDEMPOTENCY_KEY_EXPIRED, ErrorCode.EPOCH_CHANGED);
+    private static final Set<String> FINAL_ADVICE = Set.of("never", "after_reread", "after_change");
+    /** With this property, the JDK repeats writes too, so a connect error no longer shows that nothing was sent. */
+    private static final boolean JDK_REPEATS_WRITES = System.getProperty("jdk.httpclient.enableAllMethodRetry") != null;
+
+    /** What to do after a failed attempt. */
+    public enum Next {
+        GIVE_UP,
+        SAME_NODE,
+        OTHER_NODE
+    }
+
+    private final transient Function<Effect, CoracleException> error;
+    private final Next next;
+    private final Effect effect;
+    private final int status;
+    private final Duration retryAfter;
+
+    private AttemptFailure(
+            Function<Effect, CoracleException> error, Next next, Effect effect, int status, Duration retryAfter) {
+        super(null, null, false, false);
+        this.error = error;
+        this.next = next;
+        this.effect = effect;
+        this.status = status;
+        this.retryAfter = retryAfter;
+    }
+
+    /** Classifies a response with an error status. */
+    static AttemptFailure of(Response response) {
+        int status = response.status();
+        Effect ifSent = response.call().effectIfSent();
+        var document = Json.parseObject(response.body())
+                .filter(fields -> fields.get("code") instanceof String
+                        && (fields.containsKey("retry") || fields.containsKey("title")));
+        if (document.isPresent()) {
+            return ofProblem(status, document.get(), ifSent, response.retryAfter());
+        }
+        String message = response.describeUnexpected();
+        Next next = impliedBy(status);
+        return new AttemptFailure(
+                effect -> next == Next.GIVE_UP
+                        ? new ProtocolException(message, effect)
+                        : new UnreachableException(message, effect, null),
+                next,
+                status >= 500 ? ifSent : Effect.NONE,
+                status,
+                response.retryAfter());
+    }
+
+    /** Classifies the problem in a stream's {@code error} frame. */
+    public static AttemptFailure ofFrame(Map<?, ?> problem) {
+        var document = new LinkedHashMap<String, @Nullable Object>();
+        problem.forEach((name, value) -> document.put((String) name, value));
+        return ofProblem(
+                problem.get("status") instanceof Long status ? status.intValue() : 0,
+                document,
+                Effect.NONE,
+                Duration.ZERO);
+    }
+
+    private static AttemptFailure ofProblem(
+            int status, Map<String, @Nullable Object> document, Effect ifSent, Duration retryAfter) {
+        String retry = String.valueOf(document.get("retry"));
+        Next next =
+                switch (retry) {
+                    case "other_node" -> Next.OTHER_NODE;
+                        // A node that was just partitioned does not know it yet, and times out waiting for its leader.
+                    case "same_request" -> ErrorCode.COMMIT_TIMEOUT.equals(document.get("code"))
+                            ? Next.OTHER_NODE
+                            : Next.SAME_NODE;
+                    default -> FINAL_ADVICE.contains(retry) ? Next.GIVE_UP : impliedBy(status);
+                };
+        Effect effect = "none".equals(document.get("effect")) ? Effect.NONE : ifSent;
+        return new AttemptFailure(
+                total -> new ProblemException(status, document, total), next, effect, status, retryAfter);
+    }
+
+    private static Next impliedBy(int status) {
+        return switch (status) {
+            case 429 -> Next.SAME_NODE;
+            case 502, 503, 504 -> Next.OTHER_NODE;
+            default -> Next.GIVE_UP;
+        };
+    }
+
+    /** Classifies an error of the HTTP library. */
+    static AttemptFailure ofNetwork(Call call, String endpoint, Throwable failure) {
+        boolean isUnsent = false;
+        String detail = failure.getClass().getSimpleName();
+        for (Throwable cause = failure; cause != null; cause = cause.getCause()) {
+            String text = cause.getMessage();
+            if (cause instanceof SSLException && isTlsRejection(cause)) {
+                String message = "TLS with " + endpoint + " failed: " + text
+                        + "; check the URL's scheme, CORACLE_CACERT, CORACLE_CERT and CORACLE_KEY";
+                return new AttemptFailure(
+                        effect -> effect == Effect.NONE
+                                ? new TlsException(message, failure)
+                                : new UnreachableException(message, effect, failure),
+                        Next.OTHER_NODE,
+                        Effect.NONE,
+                        0,
+                        Duration.ZERO);
+            }
+            isUnsent |= cause instanceof ConnectException || cause instanceof HttpConnectTimeoutException;
+            detail = cause instanceof UnresolvedAddressException
+                    ? "the host name does not resolve"
+                    : text == null ? detail : text;
+        }
+        return isUnsent
+                ? unreachable(
+                        "cannot connect to " + endpoint + " (" + detail + "); check that a node is running there",
+                        JDK_REPEATS_WRITES ? call.effectIfSent() : Effect.NONE,
+                        failure)
+                : unreachable(
+                        call + ": the connection to " + endpoint + " failed: " + detail, call.effectIfSent(), failure);
+    }
+
+    /** Distinguishes wrong settings from a node that went away, which the JDK reports with the same classes. */
+    private static boolean isTlsRejection(Throwable error) {
+        String text = String.valueOf(error.getMessage());
+        return text.contains("Unrecognized SSL message")
+                || (error instanceof SSLHandshakeException && !text.startsWith("Remote host"));
+    }
+
+    static AttemptFailure unreachable(String message, Effect effect, @Nullable Throwable cause) {
+        return new AttemptFailure(
+                total -> new UnreachableException(message, total, cause), Next.OTHER_NODE, effect, 0, Duration.ZERO);
+    }
+
+    public Next next() {
+        return next;
+    }
+
+    /** Returns the HTTP status, or 0 if there was no response. */
+    public int status() {
+        return status;
+    }
+
+    public Duration retryAfter() {
+        return retryAfter;
+    }
+
+    Effect effect() {
+        return effect;
+    }
+
+    /** Returns the error for this attempt alone. */
+    public CoracleException error() {
+        return error.apply(effect);
+    }
+
+    /** Returns the call's error. Only the state machine knows what became of an earlier attempt. */
+    CoracleException finalError(boolean mayHaveApplied) {
+        CoracleException own = error();
+        boolean isVerdict = own instanceof ProblemException problem
+                && next == Next.GIVE_UP
+                && !NO_VERDICT.contains(problem.code())
+                && (VERDICT_STATUSES.contains(status) || problem.code().equals(ErrorCode.QUOTA_EXCEEDED));
+        return mayHaveApplied && !isVerdict ? error.apply(Effect.UNKNOWN) : own;
+    }
+}

@@ -1,0 +1,205 @@
+package coracle.client.internal.transport;
+
+import coracle.client.Value;
+import coracle.client.errors.Effect;
+import coracle.client.internal.Arguments;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.json.Json;
+import coracle.client.internal.json.Text;
+import java.net.URI;
+import java.net.http.HttpRequest;
+import java.time.Duration;
+import java.util.Collection;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import org.jspecify.annotations.Nullable;
+
+/** One API request. It is built on one thread, and all its attempts share one idempotency key. */
+public final class Call {
+    private final String method;
+    private final String path;
+    private final Map<String, List<String>> query = new LinkedHashMap<>();
+    private final Map<String, String> headers = new LinkedHashMap<>();
+    private byte @Nullable [] body;
+    private Duration wait = Duration.ZERO;
+    private boolean isKeyed;
+    private boolean isAnonymous;
+    private volatile @Nullable String idempotencyKey;
+
+    /** Creates a call for a path that is already percent-encoded. */
+    public Call(String method, String path) {
+        this.method = method;
+        this.path = path;
+        this.isKeyed = !isRead();
+    }
+
+    public static Call get(String path) {
+        return new Call("GET", path);
+    }
+
+    public static Call post(String path) {
+        return new Call("POST", path);
+    }
+
+    public static Call put(String path) {
+        return new Call("PUT", path);
+    }
+
+    public static Call delete(String path) {
+        return new Call("DELETE", path);
+    }
+
+    /** Creates a call for a key. The key goes into the query if a URL library or proxy would change it in a path. */
+    public static Call forKey(String method, String key) {
+        var path = new StringBuilder("/v1/kv");
+        String folder = Text.checked("a key", key).endsWith("/") ? "/" : "";
+        for (String segment : key.substring(0, key.length() - folder.length()).split("/", -1)) {
+            if (segment.isEmpty() || segment.equals(".") || segment.equals("..")) {
+                return new Call(method, "/v1/kv").query("key", key);
+            }
+            path.append('/').append(Text.segment(segment));
+        }
+        return new Call(method, path + folder);
+    }
+
+    /** Sets a parameter, or removes it if the value is null. A collection repeats it, and a map sends NAME.KEY. */
+    public Call query(String name, @Nullable Object value) {
+        if (name.equals("wait")) {
+            wait = value instanceof Duration duration ? Durations.min(duration, Moment.FOREVER) : Duration.ZERO;
+        }
+        if (value == null) {
+            query.remove(name);
+        } else if (value instanceof Map<?, ?> entries) {
+            entries.forEach((key, item) -> query(name + "." + Text.escape(name, (String) key), item));
+        } else if (value instanceof Collection<?> items) {
+            query.put(name, items.stream().map(item -> encode(name, item)).toList());
+        } else {
+            query.put(name, List.of(encode(name, value)));
+        }
+        return this;
+    }
+
+    private static String encode(String name, Object value) {
+        return value instanceof Duration duration ? Durations.format(duration) : Text.escape(name, value.toString());
+    }
+
+    /** Sets a parameter that must not be null. */
+    public Call required(String name, @Nullable Object value) {
+        return query(name, Arguments.required(name, value));
+    }
+
+    public Call queries(Map<String, ?> parameters) {
+        parameters.forEach(this::query);
+        return this;
+    }
+
+    /** Sets a parameter to {@code true}, or omits it. */
+    public Call flag(String name, boolean isSet) {
+        return query(name, isSet ? "true" : null);
+    }
+
+    /** Sets {@code wait}, or omits it if it is zero. */
+    public Call waiting(Duration duration) {
+        return query("wait", duration.isZero() ? null : duration);
+    }
+
+    /** Sets a header, or removes it if the value is null. */
+    public Call header(String name, @Nullable String value) {
+        if (value == null) {
+            headers.remove(name);
+        } else {
+            headers.put(name, Text.header("the header " + name, value));
+        }
+        return this;
+    }
+
+    /** Adds an item to a header that is a comma-separated list. */
+    public Call appendHeader(String name, String item) {
+        return header(name, headers.containsKey(name) ? headers.get(name) + ", " + item : item);
+    }
+
+    public Call json(Object tree) {
+        body = Json.write(Arguments.required("the body", tree));
+        return header("Content-Type", Value.JSON);
+    }
+
+    public Call value(Value value) {
+        body = Arguments.required("the value", value).bytes();
+        return header("Content-Type", value.contentType());
+    }
+
+    /** Sends no idempotency key, because repeating the call is harmless. */
+    public Call unkeyed() {
+        isKeyed = false;
+        return this;
+    }
+
+    /** Sends no credentials. */
+    public Call anonymous() {
+        isAnonymous = true;
+        return this;
+    }
+
+    public boolean isRead() {
+        return method.equals("GET");
+    }
+
+    /** Returns the effect of an attempt that may have reached a node. */
+    Effect effectIfSent() {
+        return isRead() ? Effect.NONE : Effect.UNKNOWN;
+    }
+
+    boolean isAnonymous() {
+        return isAnonymous;
+    }
+
+    Duration waitTime() {
+        return wait;
+    }
+
+    boolean lacksIdempotencyKey() {
+        return isKeyed && idempotencyKey == null;
+    }
+
+    /** Makes the next send a new request for the cluster. */
+    public void forgetIdempotencyKey() {
+        idempotencyKey = null;
+    }
+
+    void setIdempotencyKey(String key) {
+        idempotencyKey = key;
+    }
+
+    HttpRequest toRequest(String endpoint, @Nullable String token) {
+        var url = new StringBuilder(endpoint).append(path);
+        char separator = '?';
+        for (var parameter : query.entrySet()) {
+            for (String value : parameter.getValue()) {
+                url.append(separator).append(parameter.getKey()).append('=').append(value);
+                separator = '&';
+            }
+        }
+        var request = HttpRequest.newBuilder(URI.create(url.toString()))
+                .method(
+                        method,
+                        body == null
+                                ? HttpRequest.BodyPublishers.noBody()
+                                : HttpRequest.BodyPublishers.ofByteArray(body))
+                .header("Coracle-Values", "base64");
+        headers.forEach(request::header);
+        if (idempotencyKey != null) {
+            request.header("Idempotency-Key", idempotencyKey);
+        }
+        if (token != null) {
+            request.header("Authorization", "Bearer " + token);
+        }
+        return request.build();
+    }
+
+    @Override
+    public String toString() {
+        return method + " " + path;
+    }
+}

@@ -1,0 +1,116 @@
+package coracle.client.internal.transport;
+
+import coracle.client.internal.Engine;
+import coracle.client.internal.concurrent.Scheduler;
+import java.lang.System.Logger.Level;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.concurrent.CompletableFuture;
+import java.util.regex.Pattern;
+import javax.net.ssl.SSLContext;
+
+/**
+ * One {@link HttpClient} with its connections and its selector thread, which can be retired and closed.
+ *
+ * <p>Responses are processed on the selector thread, which saves a thread switch for each. Only the client's own
+ * non-blocking code runs there.
+ */
+final class ConnectionPool {
+    private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
+    private static final Pattern IP_ADDRESS = Pattern.compile("[0-9.]+|\\[.*]");
+    private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
+
+    private final Scheduler scheduler;
+    private final HttpClient http;
+    private final Runnable shutdown;
+    private int exchanges;
+    private boolean isRetired;
+    private volatile boolean hasConnected;
+
+    ConnectionPool(Scheduler scheduler, SSLContext tls) {
+        this.scheduler = scheduler;
+        http = HttpClient.newBuilder()
+                .version(HttpClient.Version.HTTP_1_1)
+                .followRedirects(HttpClient.Redirect.NEVER)
+                .connectTimeout(CONNECT_TIMEOUT)
+                .sslContext(tls)
+                .executor(this::execute)
+                .build();
+        shutdown = findShutdown(http);
+    }
+
+    private void execute(Runnable task) {
+        if (MAY_BLOCK.get()) {
+            scheduler.execute(task);
+        } else {
+            task.run();
+        }
+    }
+
+    /**
+     * Java 21 added {@code shutdownNow}. Before that, a client closes its connections when it is garbage-collected or
+     * when its selector thread is interrupted. That thread is named after the number in the client's description.
+     */
+    private static Runnable findShutdown(HttpClient http) {
+        try {
+            var shutdownNow = HttpClient.class.getMethod("shutdownNow");
+            return () -> {
+                try {
+                    shutdownNow.invoke(http);
+                } catch (ReflectiveOperationException error) {
+                    Engine.LOG.log(Level.WARNING, "cannot close the HTTP connections", error);
+                }
+            };
+        } catch (NoSuchMethodException beforeJava21) {
+            String name = http.toString().replaceFirst(".*\\((\\d+)\\)$", "HttpClient-$1-SelectorManager");
+            var threads = new Thread[Thread.activeCount() * 2 + 64];
+            var selectors = Arrays.stream(threads, 0, Thread.enumerate(threads))
+                    .filter(thread -> thread.getName().equals(name))
+                    .toList();
+            return () -> selectors.forEach(Thread::interrupt);
+        }
+    }
+
+    /** Starts an exchange for which {@link #acquire} was called. */
+    CompletableFuture<HttpResponse<Void>> send(HttpRequest request, HttpResponse.BodyHandler<Void> handler) {
+        // The first step of an exchange resolves the host name, which can block.
+        MAY_BLOCK.set(!IP_ADDRESS.matcher(request.uri().getHost()).matches());
+        try {
+            return http.sendAsync(request, head -> {
+                hasConnected = true;
+                return handler.apply(head);
+            });
+        } finally {
+            MAY_BLOCK.set(false);
+        }
+    }
+
+    /** Whether the pool may contain idle connections. */
+    boolean hasConnected() {
+        return hasConnected;
+    }
+
+    synchronized void acquire() {
+        exchanges++;
+    }
+
+    synchronized void release() {
+        exchanges--;
+        closeIfUnused();
+    }
+
+    /** Closes the pool once its exchanges have ended. */
+    synchronized void retire() {
+        isRetired = true;
+        closeIfUnused();
+    }
+
+    private void closeIfUnused() {
+        if (isRetired && exchanges == 0) {
+            scheduler.execute(shutdown);
+        }
+    }
+}

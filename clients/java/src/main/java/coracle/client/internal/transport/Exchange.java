@@ -1,0 +1,157 @@
+package coracle.client.internal.transport;
+
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
+import coracle.client.internal.concurrent.Scheduler;
+import java.io.ByteArrayOutputStream;
+import java.net.http.HttpResponse;
+import java.nio.ByteBuffer;
+import java.time.Duration;
+import java.util.List;
+import java.util.Objects;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CompletionException;
+import java.util.concurrent.CompletionStage;
+import java.util.concurrent.Flow;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.jspecify.annotations.Nullable;
+
+/** One HTTP request and its response. Its timeout covers the body too, which the JDK's own timeout does not. */
+final class Exchange implements HttpResponse.BodySubscriber<Void> {
+    private final Call call;
+    private final Routes.Lease lease;
+    private final Moment sent;
+    private final boolean wantsStream;
+    private final CompletableFuture<Response> response = new CompletableFuture<>();
+    private final CompletableFuture<Void> bodyEnd = new CompletableFuture<>();
+    private final ByteArrayOutputStream body = new ByteArrayOutputStream();
+    private final AtomicBoolean hasEnded = new AtomicBoolean();
+    private volatile HttpResponse.@Nullable ResponseInfo head;
+    private volatile @Nullable CompletableFuture<HttpResponse<Void>> sending;
+    private volatile Flow.@Nullable Subscription subscription;
+    private volatile @Nullable LineStream lines;
+
+    Exchange(Call call, Routes.Lease lease, Moment sent, boolean wantsStream) {
+        this.call = call;
+        this.lease = lease;
+        this.sent = sent;
+        this.wantsStream = wantsStream;
+    }
+
+    /** Sends the request. The result is a response of any status, or an {@link AttemptFailure}. */
+    CompletableFuture<Response> start(
+            @Nullable String token, Scheduler scheduler, Duration timeout, Cancellation cancellation) {
+        String endpoint = lease.route().endpoint();
+        Runnable cancelTimer = scheduler.after(
+                timeout,
+                () -> response.completeExceptionally(AttemptFailure.unreachable(
+                        call + ": no response from " + endpoint + " within " + Durations.format(timeout),
+                        call.effectIfSent(),
+                        null)));
+        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token), info -> {
+            head = info;
+            return this;
+        }));
+        sending = started;
+        started.whenComplete((ignored, error) -> {
+            if (error != null) {
+                onError(error instanceof CompletionException && error.getCause() != null ? error.getCause() : error);
+            }
+        });
+        return cancellation.bind(response).whenComplete((ignored, error) -> {
+            cancelTimer.run();
+            if (error != null) {
+                abort();
+            }
+        });
+    }
+
+    /** Closes the connection, unless the response is already complete. */
+    private void abort() {
+        if (hasEnded.compareAndSet(false, true)) {
+            var started = sending;
+            if (started != null) {
+                started.cancel(true);
+            }
+            var reading = subscription;
+            if (reading != null) {
+                reading.cancel();
+            }
+            lease.pool().release();
+        }
+    }
+
+    @Override
+    public void onSubscribe(Flow.Subscription given) {
+        subscription = given;
+        if (hasEnded.get()) {
+            given.cancel();
+        } else if (wantsStream && Objects.requireNonNull(head).statusCode() == 200) {
+            lines = new LineStream(given, this::abort);
+            finish();
+        } else {
+            given.request(Long.MAX_VALUE);
+        }
+    }
+
+    @Override
+    public void onNext(List<ByteBuffer> buffers) {
+        for (ByteBuffer buffer : buffers) {
+            byte[] bytes = new byte[buffer.remaining()];
+            buffer.get(bytes);
+            body.writeBytes(bytes);
+        }
+        var stream = lines;
+        if (stream != null) {
+            byte[] chunk = body.toByteArray();
+            body.reset();
+            stream.accept(chunk);
+        }
+    }
+
+    @Override
+    public void onComplete() {
+        // The JDK would complete its future on the common pool, which the application can occupy, and which starts a
+        // thread per task on a machine with two cores. It skips that step for a future that is already complete.
+        var started = sending;
+        if (started != null) {
+            started.complete(null);
+        }
+        bodyEnd.complete(null);
+        end("the node closed the stream");
+        finish();
+    }
+
+    @Override
+    public void onError(Throwable error) {
+        bodyEnd.completeExceptionally(error);
+        end("the stream's connection failed: " + error);
+        if (!response.isDone()) {
+            response.completeExceptionally(
+                    AttemptFailure.ofNetwork(call, lease.route().endpoint(), error));
+        }
+    }
+
+    private void end(String why) {
+        if (hasEnded.compareAndSet(false, true)) {
+            lease.pool().release();
+        }
+        var stream = lines;
+        if (stream != null) {
+            stream.end(why);
+        }
+    }
+
+    private void finish() {
+        var info = Objects.requireNonNull(head);
+        response.complete(
+                new Response(call, lease.route(), sent, info.statusCode(), info.headers(), body.toByteArray(), lines));
+    }
+
+    @Override
+    public CompletionStage<Void> getBody() {
+        return bodyEnd;
+    }
+}

@@ -1,0 +1,95 @@
+package coracle.client.internal.transport;
+
+import coracle.client.errors.ProtocolException;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.Duration;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Function;
+
+/**
+ * One round of a renewal: while an attempt has no response, another starts on the next node.
+ *
+ * <p>A silent node cannot be told from a slow one. Waiting for it would use up the TTL, and aborting attempts early
+ * would never succeed on a cluster that is slow everywhere. So earlier attempts continue, and the first response wins.
+ */
+final class HedgedRenewal<T> {
+    private static final int MAX_ATTEMPTS = 4;
+    private static final Duration MIN_DELAY = Duration.ofMillis(250);
+
+    private final Transport transport;
+    private final Scheduler scheduler;
+    private final Call call;
+    private final Function<Response, T> reader;
+    private final Duration delay;
+    private final Duration timeout;
+    private final CompletableFuture<T> result = new CompletableFuture<>();
+    private final Cancellation losers = new Cancellation();
+    private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
+    private final AtomicInteger running = new AtomicInteger();
+
+    HedgedRenewal(Transport transport, Scheduler scheduler, Call call, Duration ttl, Function<Response, T> reader) {
+        this.transport = transport;
+        this.scheduler = scheduler;
+        this.call = call;
+        this.reader = reader;
+        delay = Durations.max(ttl.dividedBy(12), MIN_DELAY);
+        timeout = Durations.min(Transport.ATTEMPT_TIMEOUT, ttl);
+    }
+
+    CompletableFuture<T> run(Cancellation cancellation) {
+        var ended = cancellation.bind(result).whenComplete((value, error) -> losers.cancel(RoundEnded.INSTANCE));
+        start(1);
+        return ended;
+    }
+
+    private void start(int number) {
+        Routes.Route route = transport.routes().current();
+        running.incrementAndGet();
+        if (number < MAX_ATTEMPTS) {
+            Runnable cancelTimer = scheduler.after(delay, () -> {
+                if (!result.isDone()) {
+                    transport.routes().failOver(route);
+                    start(number + 1);
+                }
+            });
+            losers.onCancel(reason -> cancelTimer.run());
+        }
+        // Once all attempts have started, a new round is more promising than a long wait for these.
+        Duration limit = number == 1 ? timeout : Durations.max(timeout.minus(delay.multipliedBy(number - 1)), delay);
+        Futures.attempt(() -> transport.attempt(call, Transport.Kind.RENEWAL, limit, losers, mayReauthenticate))
+                .thenApply(reader)
+                .whenComplete((value, failure) -> {
+                    if (failure == null) {
+                        result.complete(value);
+                    } else {
+                        onFailure(route, Futures.cause(failure));
+                    }
+                });
+    }
+
+    private void onFailure(Routes.Route route, RuntimeException error) {
+        boolean isGarbled = Failures.visible(error) instanceof ProtocolException;
+        if (isGarbled) {
+            transport.routes().failOver(route);
+        }
+        boolean isLast = running.decrementAndGet() == 0;
+        if (isLast || !(isGarbled || Failures.isOutage(error))) {
+            result.completeExceptionally(error);
+        }
+    }
+
+    /** Stops the attempts that lost. It is shared and has no stack trace, because every round ends with it. */
+    private static final class RoundEnded extends RuntimeException {
+        private static final long serialVersionUID = 1;
+        private static final RoundEnded INSTANCE = new RoundEnded();
+
+        RoundEnded() {
+            super("the renewal has ended", null, false, false);
+        }
+    }
+}

@@ -1,0 +1,120 @@
+package coracle.client.internal.transport;
+
+import static java.util.concurrent.CompletableFuture.completedFuture;
+
+import coracle.client.errors.ClosedException;
+import coracle.client.errors.CoracleException;
+import coracle.client.errors.Effect;
+import coracle.client.errors.TlsException;
+import coracle.client.errors.UnreachableException;
+import coracle.client.internal.concurrent.Backoff;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.Duration;
+import java.util.Objects;
+import java.util.Optional;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicBoolean;
+import org.jspecify.annotations.Nullable;
+
+/** The attempts of one call. It decides when to give up, and whether the call may have taken effect. */
+final class RetryLoop {
+    private final Transport transport;
+    private final Scheduler scheduler;
+    private final IdempotencyKeys keys;
+    private final Call call;
+    private final Transport.Kind kind;
+    private final Cancellation cancellation;
+    private final Backoff backoff = new Backoff();
+    private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
+    private long endNanos;
+    private boolean mayReplaceKey;
+    private boolean mayHaveApplied;
+    private int tlsRejections;
+    private @Nullable AttemptFailure previous;
+
+    RetryLoop(
+            Transport transport,
+            Scheduler scheduler,
+            IdempotencyKeys keys,
+            Call call,
+            Transport.Kind kind,
+            Cancellation cancellation) {
+        this.transport = transport;
+        this.scheduler = scheduler;
+        this.keys = keys;
+        this.call = call;
+        this.kind = kind;
+        this.cancellation = cancellation;
+    }
+
+    CompletableFuture<Response> run(Duration timeout) {
+        endNanos = System.nanoTime() + timeout.plus(call.waitTime()).toNanos();
+        if (call.lacksIdempotencyKey()) {
+            call.setIdempotencyKey(keys.next(scheduler.now()));
+            mayReplaceKey = true;
+        }
+        return Futures.repeat(() -> {
+            if (cancellation.isCancelled()) {
+                throw withEffect(Objects.requireNonNull(cancellation.reason()), mayHaveApplied);
+            }
+            // A wait is always allowed in full, because waiting is not a failure.
+            Duration limit =
+                    Durations.min(Transport.ATTEMPT_TIMEOUT, call.waitTime().isZero() ? left() : timeout);
+            var attempt = transport.attempt(call, kind, limit.plus(call.waitTime()), cancellation, mayReauthenticate);
+            return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
+        });
+    }
+
+    private CompletableFuture<Optional<Response>> afterFailure(RuntimeException error) {
+        if (!(error instanceof AttemptFailure failure)) {
+            throw withEffect(error, mayHaveApplied || (error instanceof ClosedException && !call.isRead()));
+        }
+        // No earlier attempt can have been applied, so a new key cannot cause a duplicate.
+        if (mayReplaceKey && !mayHaveApplied && keys.adaptTo(failure)) {
+            mayReplaceKey = false;
+            call.setIdempotencyKey(keys.next(scheduler.now()));
+            return completedFuture(Optional.empty());
+        }
+        mayHaveApplied |= failure.effect() == Effect.UNKNOWN;
+        tlsRejections = failure.error() instanceof TlsException ? tlsRejections + 1 : 0;
+        if (failure.next() == AttemptFailure.Next.GIVE_UP
+                || tlsRejections >= transport.routes().size()) {
+            throw failure.finalError(mayHaveApplied);
+        }
+        // A pause never uses up the remaining time, unless the server asks for it.
+        Duration left = left();
+        Duration pause = backoff.next();
+        if (pause.compareTo(left) >= 0 && left.toMillis() > 200) {
+            pause = left.dividedBy(2);
+        }
+        pause = Durations.max(pause, failure.retryAfter());
+        if (pause.compareTo(left) >= 0) {
+            // An attempt that the deadline cut short is less informative than the failure before it.
+            boolean isCutShort = left.isZero() && failure.status() == 0 && previous != null;
+            throw (isCutShort ? previous : failure).finalError(mayHaveApplied);
+        }
+        previous = failure;
+        return Futures.again(Futures.ended(scheduler.sleep(pause, cancellation)));
+    }
+
+    private Duration left() {
+        return Duration.ofNanos(Math.max(0, endNanos - System.nanoTime()));
+    }
+
+    /** Corrects the effect of an error that does not come from an attempt of this call, such as a failed login. */
+    private RuntimeException withEffect(RuntimeException error, boolean isUnknown) {
+        if (error instanceof ClosedException closed && closed.effect() == Effect.NONE) {
+            return new ClosedException(closed.getMessage(), isUnknown ? Effect.UNKNOWN : Effect.NONE);
+        }
+        if (error instanceof CoracleException other
+                && error != cancellation.reason()
+                && isUnknown != (other.effect() == Effect.UNKNOWN)) {
+            return new UnreachableException(
+                    call + ": cannot authenticate", isUnknown ? Effect.UNKNOWN : Effect.NONE, other);
+        }
+        return error;
+    }
+}

@@ -1,0 +1,5 @@
+/** A real node for tests. */
+@NullMarked
+package coracle.client.testing;
+
+import org.jspecify.annotations.NullMarked;

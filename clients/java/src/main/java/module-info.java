@@ -1,0 +1,13 @@
+/** The Java client for Coracle. Start with {@link coracle.client.Coracle}. */
+@org.jspecify.annotations.NullMarked
+module coracle.client {
+    requires com.fasterxml.jackson.core;
+    requires java.net.http;
+    requires transitive org.jspecify;
+    requires static org.junit.jupiter.api;
+
+    exports coracle.client;
+    exports coracle.client.errors;
+    exports coracle.client.generated;
+    exports coracle.client.testing;
+}
