@@ -35,6 +35,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(12);
                         Each node is a separate process with its own data directory. Its log is DIR/NAME.log, and its process ID is in\n\
                         DIR/NAME.pid. To test failover, kill a node: kill -9 $(cat coracle-dev/n1.pid)"
 )]
+#[allow(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub struct DevArgs {
     /// Number of nodes, typically 1, 3 or 5
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]

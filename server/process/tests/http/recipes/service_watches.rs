@@ -99,10 +99,10 @@ async fn watches_agree_with_lists_at_every_revision() {
         match (subject, change) {
             ("config", "reset") => drop(running.expect(200, "DELETE", "/v1/services/web", "").await),
             ("config", settings) => {
-                assert!(client.put("/v1/services/web", settings.as_bytes()).await.status < 300)
+                assert!(client.put("/v1/services/web", settings.as_bytes()).await.status < 300);
             }
             (id, "deregister") => {
-                drop(running.expect(200, "DELETE", &format!("/v1/services/web/instances/{id}"), "").await)
+                drop(running.expect(200, "DELETE", &format!("/v1/services/web/instances/{id}"), "").await);
             }
             (id, status) => register(&mut client, id, status, if id < "c" { "blue" } else { "red" }).await,
         }
