@@ -32,6 +32,12 @@ use crate::storage::state_storage::RaftSnapshotData;
 use crate::timing::Timing;
 use crate::transport::{PeerClient, PeerServer, PeerServerLimits, RaftClientFactory};
 
+fn read_or_create_key(data: &std::path::Path) -> Result<MemberKey, StartError> {
+    MemberKey::read_or_generate(data).map_err(|error| {
+        StartError::Data(format!("cannot read or create the member key in {}: {error}", data.display()))
+    })
+}
+
 impl NodeInner {
     pub async fn start(options: Options, program: fn() -> Box<dyn Program>) -> Result<Arc<Self>, StartError> {
         let timing = options.timing;
@@ -43,10 +49,7 @@ impl NodeInner {
             .map_err(|reason| StartError::Listen { address: options.peer_listen, reason })?;
         let identity = data_dir::read_or_create_identity(&options)?;
         let has_tried = MemberKey::exists_in(&options.data);
-        let key = MemberKey::read_or_generate(&options.data).map_err(|error| {
-            let directory = options.data.display();
-            StartError::Data(format!("cannot read or create the member key in {directory}: {error}"))
-        })?;
+        let key = read_or_create_key(&options.data)?;
         let (wal, disk, applied) = {
             let (data, identity, segment_bytes) =
                 (options.data.clone(), identity.clone(), options.segment_bytes);

@@ -327,7 +327,7 @@ fn assert_told(driver: &Driver, model: &Model, positions: &BTreeMap<(String, u64
             (_, ClaimState::Waiting(_)) => assert!(in_line),
             (Some(true), ClaimState::Granted(Ok(passed))) => assert_eq!(passed.generation, *generation),
             (Some(_), ClaimState::Granted(Err((_, BreakReason::Forgotten)))) => {
-                assert!(generation + 16 < model.generation)
+                assert!(generation + 16 < model.generation);
             }
             (Some(false), ClaimState::Granted(Err((broken, _)))) => assert_eq!(broken, *generation),
             (fate, turn) => panic!("{id} {generation} {fate:?} {turn:?}"),

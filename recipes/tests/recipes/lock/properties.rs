@@ -245,7 +245,7 @@ fn assert_turns(model: &Model, store: &Store) {
         for (name, line) in LOCKS.iter().zip(&model.lines) {
             match lock::poll(store.view(), name, SessionId(session)) {
                 LockClaimState::Granted(hold) => {
-                    assert!(line.hold(session).is_some() && hold.session.0 == session)
+                    assert!(line.hold(session).is_some() && hold.session.0 == session);
                 }
                 LockClaimState::Waiting(place) => {
                     let position = usize::try_from(place.position).unwrap() - 1;
