@@ -26,7 +26,7 @@ compile() {
 build_library() {
 	mkdir -p "$target"
 	if ! is_current "$target/lib.stamp" "$here/pom.xml"; then
-		rm -rf "$target/lib"
+		rm -rf "${target:?}/lib"
 		maven --file "$here/pom.xml" dependency:copy-dependencies -DoutputDirectory="$target/lib" -Dmdep.stripVersion
 		touch "$target/lib.stamp"
 	fi

@@ -13,10 +13,10 @@ final class Topics {
     public static void main(String[] arguments) {
         try (var coracle = new Coracle()) {
             var streamed = new ArrayList<String>();
+            coracle.topic("orders.paid").publish("4711");
             // docs:begin
             var invoices = coracle.topic("orders.paid").subscription("invoices");
-            invoices.configure(new Requests.SubscriptionConfig());
-            coracle.topic("orders.paid").publish("4711");
+            invoices.configure(new Requests.SubscriptionConfig().from("first"));
             // A subscription keeps its position, and gives each message to one of its consumers.
             var job = invoices.receive(1, Duration.ofMinutes(1)).get(0);
             job.ack();

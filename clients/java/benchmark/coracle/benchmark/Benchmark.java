@@ -20,9 +20,8 @@ import java.util.stream.IntStream;
 /** Measures the client's CPU time per call and per held lock, and its lock cycles per second. */
 public final class Benchmark {
     private static final int PAIRS = 5;
-    private static final int CALLS = 2000;
     private static final int LOCKS = 1000;
-    private static final Duration CYCLE_ROUND = Duration.ofMillis(700);
+    private static final Duration ROUND = Duration.ofMillis(700);
 
     /** One unit of measured work. */
     interface Work {
@@ -52,6 +51,10 @@ public final class Benchmark {
         var uri = URI.create(url + "/v1/kv/small?format=json");
         Work bare = () -> http.send(HttpRequest.newBuilder(uri).build(), HttpResponse.BodyHandlers.ofByteArray());
         Work client = () -> coracle.kv().get("small").orElseThrow();
+        for (int round = 0; round < 4; round++) {
+            runRound(client);
+            runRound(bare);
+        }
         compare(
                 "CPU per call in microseconds, client and bare HttpClient.send",
                 () -> cpuMicros(client),
@@ -125,20 +128,24 @@ public final class Benchmark {
 
     private static double cpuMicros(Work work) throws Exception {
         long start = cpuNanos();
-        for (int call = 0; call < CALLS; call++) {
-            work.run();
-        }
-        return (cpuNanos() - start) / 1e3 / CALLS;
+        int count = runRound(work);
+        return (cpuNanos() - start) / 1e3 / count;
     }
 
     private static double perSecond(Work work) throws Exception {
         long start = System.nanoTime();
+        int count = runRound(work);
+        return count * 1e9 / (System.nanoTime() - start);
+    }
+
+    private static int runRound(Work work) throws Exception {
+        long start = System.nanoTime();
         int count = 0;
-        while (System.nanoTime() - start < CYCLE_ROUND.toNanos()) {
+        while (System.nanoTime() - start < ROUND.toNanos()) {
             work.run();
             count++;
         }
-        return count * 1e9 / (System.nanoTime() - start);
+        return count;
     }
 
     private static long cpuNanos() {

@@ -1,6 +1,8 @@
 package coracle.client;
 
 import static coracle.client.internal.concurrent.Blocking.await;
+import static java.util.concurrent.CompletableFuture.completedFuture;
+import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.NotAcquiredException;
 import coracle.client.generated.ErrorCode;
@@ -13,6 +15,8 @@ import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Response;
 import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
@@ -155,7 +159,15 @@ public final class Barrier {
                         .waiting(step)
                         .flag("keep", !step.isZero())
                         .query("after", after.get());
-                return context.sendUnless(call, cancellation, ErrorCode.BARRIER_WAITING, ErrorCode.BARRIER_NOT_FOUND)
+                return Futures.<Optional<Response>>recover(
+                                context.send(call, cancellation).thenApply(Optional::of), error -> {
+                                    if (Failures.member(error, "revision") instanceof Long revision) {
+                                        after.compareAndSet(null, revision);
+                                    }
+                                    boolean isClosed = Failures.hasCode(
+                                            error, ErrorCode.BARRIER_WAITING, ErrorCode.BARRIER_NOT_FOUND);
+                                    return isClosed ? completedFuture(Optional.empty()) : failedFuture(error);
+                                })
                         .thenApply(response -> {
                             response.ifPresent(it -> after.compareAndSet(
                                     null, it.decode(Model.Gate::fromJson).revision()));

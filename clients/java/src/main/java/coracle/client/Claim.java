@@ -135,6 +135,7 @@ public final class Claim implements AutoCloseable {
 
     /** Runs a short action when the claim is lost, and polls for that, until the returned action runs. */
     Runnable onLoss(Runnable action) {
+        Runnable leaveBlock = session().enterBlock();
         Runnable stopPolling = keepAlive.pollForLosses();
         Runnable detach = ended.onCancel(reason -> {
             if (releasing.get() == null) {
@@ -144,6 +145,7 @@ public final class Claim implements AutoCloseable {
         return () -> {
             detach.run();
             stopPolling.run();
+            leaveBlock.run();
         };
     }
 

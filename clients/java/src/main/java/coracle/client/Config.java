@@ -115,6 +115,9 @@ public final class Config {
     public Config token(String token) {
         String secret = Text.header(
                 "the access token", Text.checked("the access token", token).strip());
+        if (secret.isEmpty()) {
+            throw new InvalidException("the access token is blank; pass a token, or set none");
+        }
         credentials = new Credentials.Token(() -> secret);
         return this;
     }

@@ -25,7 +25,8 @@ import org.jspecify.annotations.Nullable;
  * @param <M> the full message: {@link Model.QueueMessage} or {@link Model.TopicDelivery}
  */
 public final class Job<M> implements AutoCloseable {
-    private static final int MAX_REASON_CHARACTERS = 200;
+    /** The server accepts 512 bytes, and a character has up to four. */
+    private static final int MAX_REASON_CHARACTERS = 128;
 
     /** The decoded message, with the fields that queues and subscriptions have in common. */
     record Content<M>(M message, String receipt, Value value, Map<String, String> headers, long deliveries) {

@@ -18,7 +18,10 @@ import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import java.time.Duration;
+import java.util.List;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
@@ -28,6 +31,7 @@ import org.jspecify.annotations.Nullable;
  */
 public final class Session implements AutoCloseable {
     static final Duration DEFAULT_TTL = Duration.ofSeconds(15);
+    private static final Duration BLOCK_TIMEOUT = Duration.ofSeconds(2);
 
     /** The state of a session according to the local clock. */
     public enum State {
@@ -42,6 +46,7 @@ public final class Session implements AutoCloseable {
     private final Context context;
     private final String id;
     private final KeepAlive keepAlive;
+    private final Set<CompletableFuture<Void>> blocks = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable CompletableFuture<Void>> closing = new AtomicReference<>();
 
     private Session(Context context, Model.SessionCreated created, Moment sent) {
@@ -106,6 +111,16 @@ public final class Session implements AutoCloseable {
         return context.observe(end());
     }
 
+    /** Marks a block as running under one of this session's claims, until the returned action runs. */
+    Runnable enterBlock() {
+        var left = new CompletableFuture<Void>();
+        blocks.add(left);
+        return () -> {
+            blocks.remove(left);
+            left.complete(null);
+        };
+    }
+
     KeepAlive keepAlive() {
         return keepAlive;
     }
@@ -123,7 +138,12 @@ public final class Session implements AutoCloseable {
         boolean wasLost = state() == State.LOST;
         keepAlive.ended().cancel(reason);
         // After a loss on our clock, the cluster may still have the session. Waiting for that is pointless.
-        var deleted = context.cleanUp(Call.delete("/v1/sessions/" + Text.segment(id)));
+        Call delete = Call.delete("/v1/sessions/" + Text.segment(id));
+        // The blocks were just cancelled. Give them time to stop before their claims pass to other clients.
+        var deleted = context.engine()
+                .track(context.scheduler()
+                        .endedWithin(BLOCK_TIMEOUT, Futures.all(List.copyOf(blocks)))
+                        .thenCompose(ignored -> context.cleanUp(delete)));
         Futures.forward(
                 wasLost
                         ? completedFuture(null)

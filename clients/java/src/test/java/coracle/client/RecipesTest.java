@@ -204,7 +204,7 @@ class RecipesTest {
             if (job.text().equals("good")) {
                 coracle.txn().add("done", 1).ack(job).commit();
             } else {
-                job.reject("line\nbreak " + "é".repeat(5000));
+                job.reject("line\nbreak " + "😀".repeat(5000));
             }
             interrupted.add(Thread.currentThread().isInterrupted());
         });

@@ -147,7 +147,9 @@ public final class AttemptFailure extends RuntimeException {
     private static boolean isTlsRejection(Throwable error) {
         String text = String.valueOf(error.getMessage());
         return text.contains("Unrecognized SSL message")
-                || (error instanceof SSLHandshakeException && !text.startsWith("Remote host"));
+                || (error instanceof SSLHandshakeException
+                        && !text.contains("Remote host")
+                        && !text.contains("close_notify"));
     }
 
     static AttemptFailure unreachable(String message, Effect effect, @Nullable Throwable cause) {
@@ -166,6 +168,11 @@ public final class AttemptFailure extends RuntimeException {
 
     public Duration retryAfter() {
         return retryAfter;
+    }
+
+    /** Whether the certificates, the scheme or the port are wrong, so that this endpoint will never work. */
+    boolean isMisconfiguration() {
+        return error() instanceof TlsException || Failures.member(this, "wrong_port") != null;
     }
 
     Effect effect() {

@@ -5,7 +5,6 @@ import static java.util.concurrent.CompletableFuture.completedFuture;
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.CoracleException;
 import coracle.client.errors.Effect;
-import coracle.client.errors.TlsException;
 import coracle.client.errors.UnreachableException;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
@@ -32,7 +31,7 @@ final class RetryLoop {
     private long endNanos;
     private boolean mayReplaceKey;
     private boolean mayHaveApplied;
-    private int tlsRejections;
+    private int misconfigured;
     private @Nullable AttemptFailure previous;
 
     RetryLoop(
@@ -79,9 +78,9 @@ final class RetryLoop {
             return completedFuture(Optional.empty());
         }
         mayHaveApplied |= failure.effect() == Effect.UNKNOWN;
-        tlsRejections = failure.error() instanceof TlsException ? tlsRejections + 1 : 0;
+        misconfigured = failure.isMisconfiguration() ? misconfigured + 1 : 0;
         if (failure.next() == AttemptFailure.Next.GIVE_UP
-                || tlsRejections >= transport.routes().size()) {
+                || misconfigured >= transport.routes().size()) {
             throw failure.finalError(mayHaveApplied);
         }
         // A pause never uses up the remaining time, unless the server asks for it.
