@@ -1,5 +1,6 @@
 """The calls that neither the conformance suite nor the examples make."""
 
+import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta
@@ -8,6 +9,7 @@ import pytest
 from conftest import DEADLINE, until
 
 import coracle_client as cc
+from coracle_client.claim import Claim
 from coracle_client import kv
 from coracle_client.transport import retry
 
@@ -256,3 +258,56 @@ def test_picking_and_watching_instances(coracle):
     web.report("e", ok=True)
     east.update(load=0.25, status="warning")
     until(lambda: web.instances(tags=["a"])[0].load == 0.25)
+
+
+def test_an_explicit_nack_shortens_its_reason(coracle):
+    queue = coracle.queue("q")
+    queue.send("a")
+    queue.receive()[0].nack("first\nsecond " + "é" * 600, fatal=True)
+    assert queue.messages("dead")[0].dead.reason.startswith("first second é")
+
+
+def test_a_generator_is_not_a_handler_that_has_succeeded(coracle):
+    async def generate(job):
+        yield
+
+    async def work(handler):
+        async with cc.AsyncCoracle() as client:
+            await client.queue("q").work(handler, stop=stop, grace=DEADLINE)
+
+    def handle(job):
+        stop.set()
+        return generate(job)
+
+    queue = coracle.queue("q")
+    queue.configure(max_deliveries=1)
+    for start in (
+        lambda: queue.work(handle, stop=stop, grace=DEADLINE),
+        lambda: asyncio.run(work(handle)),
+    ):
+        stop = threading.Event()
+        queue.send("a")
+        start()
+    assert len(queue.messages("dead")) == 2
+
+
+def test_a_broken_lock_that_is_never_released_does_not_keep_its_session(coracle):
+    held = coracle.lock("a", ttl="10m").acquire()
+    coracle.lock("a").force_release()
+    assert held.lost.wait(DEADLINE)
+    until(lambda: not coracle.api.sessions_list().items)
+    with pytest.raises(cc.ClaimLostError, match="broken"):
+        held.release()
+
+
+def test_an_update_during_a_rejoin_is_published(coracle, monkeypatch):
+    group, acquire = coracle.group("g"), Claim.acquire
+
+    async def update_then_acquire(*arguments):
+        member.update("new")
+        return await acquire(*arguments)
+
+    with group.join("m", "old") as member:
+        monkeypatch.setattr(Claim, "acquire", update_then_acquire)
+        coracle.api.sessions_close(member._member.claim.session.id)
+        until(lambda: [it.value.text() for it in group.show().members] == ["new"])

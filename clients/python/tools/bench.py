@@ -19,8 +19,8 @@ from coracle_client import AsyncCoracle, Coracle
 from coracle_client.testing import Server
 
 PAIRS = 9
-CALLS = 300
-CYCLES = 30
+CALLS = 200
+CYCLES = 20
 LOCKS = 1000
 HOLD_SECONDS = 10
 TARGET = "/v1/kv/bench?format=json"

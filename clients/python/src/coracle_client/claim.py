@@ -216,6 +216,8 @@ class Claim(Lease):
 
     def _accept(self, response: Response, fields: dict[str, Any]) -> None:
         self.grant = response
+        if self._owns_session:
+            self.session.known_revision = response.revision or 0
         if self.target.item is None:
             # Locks that are acquired together share one token.
             items = fields.get("items")

@@ -46,6 +46,8 @@ class KeepAlive(Lease):
         self.observers: dict[Observer, None] = {}
         self.last_renewal: tuple[SessionRenewed, int] | None = None
         self.progress: Mapping[str, object] | None = None
+        self.known_revision = 0
+        """The changes to the session up to this revision are known not to be losses."""
         self._path = f"/v1/sessions/{segment(self.id)}"
         self._revision = created.revision
         self._due = self._aligned(self.valid_until - 2 * self.ttl / 3)
@@ -152,7 +154,7 @@ class KeepAlive(Lease):
 
     async def _poll_for_changes(self) -> None:
         """Brings the renewal forward when the session changes. Only renewals decide on a loss."""
-        engine, ended, after = self.engine, (self.ended,), 0
+        engine, ended, after = self.engine, (self.ended,), self.known_revision
         pause = _POLL_DELAY
         while True:
             await wait_async(ended, pause)

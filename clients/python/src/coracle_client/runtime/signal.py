@@ -3,12 +3,14 @@
 import asyncio
 import contextlib
 import math
+import operator
 import threading
 from collections.abc import Callable, Iterable, Sequence
 
 from ..clock import TICK, now
 
 Callback = Callable[[], object]
+_IS_SET = operator.attrgetter("is_set")
 
 
 class Signal:
@@ -58,7 +60,7 @@ class OnAny:
 
 
 def any_set(signals: Iterable[Signal]) -> bool:
-    return any(signal.is_set for signal in signals)
+    return any(map(_IS_SET, signals))
 
 
 def on_loop(loop: asyncio.AbstractEventLoop, callback: Callback) -> Callback:

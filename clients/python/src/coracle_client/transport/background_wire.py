@@ -20,9 +20,31 @@ from .wire import MAX_IDLE_CONNECTIONS, Attempt, failure, within
 _FAILURES = (OSError, EOFError, ValueError, asyncio.LimitOverrunError)
 
 
+class _Feeder(asyncio.BufferedProtocol):
+    """Feeds a reader from a shared buffer. asyncio's own protocol allocates 256 KiB per read."""
+
+    def __init__(self, reader: asyncio.StreamReader, buffer: memoryview) -> None:
+        self._reader, self._buffer = reader, buffer
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._reader.set_transport(transport)
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return self._buffer
+
+    def buffer_updated(self, nbytes: int) -> None:
+        self._reader.feed_data(bytes(self._buffer[:nbytes]))
+
+    def connection_lost(self, error: Exception | None) -> None:
+        if error:
+            self._reader.set_exception(error)
+        else:
+            self._reader.feed_eof()
+
+
 class _Connection:
-    def __init__(self, route: Route) -> None:
-        self.route = route
+    def __init__(self, route: Route, buffer: memoryview) -> None:
+        self.route, self._buffer = route, buffer
         self.may_have_sent = False
         self._pid = os.getpid()
         self._reader = asyncio.StreamReader()
@@ -80,7 +102,7 @@ class _Connection:
 
         async def connect(host: str) -> asyncio.Transport:
             transport, _ = await loop.create_connection(
-                lambda: asyncio.StreamReaderProtocol(self._reader),
+                lambda: _Feeder(self._reader, self._buffer),
                 host,
                 endpoint.port,
                 ssl=tls,
@@ -148,6 +170,7 @@ class BackgroundWire:
 
     def __init__(self) -> None:
         self._idle: list[_Connection] = []
+        self._buffer = memoryview(bytearray(1 << 16))
 
     async def exchange(self, attempt: Attempt) -> Response:
         connection = self._take(attempt.route)
@@ -182,4 +205,4 @@ class BackgroundWire:
             if connection.route is route and connection.is_reusable:
                 return connection
             connection.close()
-        return _Connection(route)
+        return _Connection(route, self._buffer)

@@ -6,8 +6,10 @@ import contextlib
 import http.client
 import io
 import os
+import select
 import socket
 import ssl
+import sys
 from collections import deque
 from collections.abc import Sequence
 from typing import Any
@@ -20,6 +22,15 @@ from .wire import MAX_IDLE_CONNECTIONS, Attempt, failure
 
 _FAILURES = (OSError, http.client.HTTPException, ValueError)
 _SEND_CHUNK = 1 << 16
+_TIMEOUT_SLACK = 0.05
+
+
+def _is_readable(sock: socket.socket) -> bool:
+    if sys.platform == "win32":
+        return bool(select.select([sock], [], [], 0)[0])
+    poll = select.poll()
+    poll.register(sock, select.POLLIN)
+    return bool(poll.poll(0))
 
 
 class _Reader(io.RawIOBase):
@@ -46,7 +57,9 @@ class _Socket:
         left = self.deadline - now()
         if left <= 0 or self.is_aborted or self.raw is None:
             raise TimeoutError
-        self.raw.settimeout(left)
+        # Setting the timeout is a system call, and most calls can keep the previous one's.
+        if not left - _TIMEOUT_SLACK < (self.raw.gettimeout() or -1.0) < left + _TIMEOUT_SLACK:
+            self.raw.settimeout(left)
         return self.raw
 
     def sendall(self, data: bytes) -> None:
@@ -111,14 +124,7 @@ class _Connection:
         """Checks an idle connection, so that a write is not sent to one that the node closed."""
         if self.route.has_failed or self.socket.is_aborted or self.socket.raw is None:
             return False
-        try:
-            self.socket.raw.setblocking(False)
-            self.socket.raw.recv(1)
-        except (BlockingIOError, ssl.SSLWantReadError):
-            return True
-        except OSError:
-            pass
-        return False
+        return not _is_readable(self.socket.raw)
 
     def request(self, attempt: Attempt) -> http.client.HTTPResponse:
         connection = self.http

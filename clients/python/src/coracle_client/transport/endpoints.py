@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ipaddress
+import math
 import re
 import socket
 import threading
@@ -94,6 +95,8 @@ class Route:
     def __init__(self, number: int, endpoint: Endpoint, tls: TlsContexts) -> None:
         self.number, self.endpoint, self.tls = number, endpoint, tls
         self.has_failed = False
+        self.last_renewal = -math.inf
+        """When a renewal last succeeded here."""
         self._lookup: Lookup | None = None
 
     def lookup(self) -> Lookup:

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from ..clock import now
 from ..errors import CoracleError
 from ..runtime.signal import Signal, any_set
+from .endpoints import Route
 from .request import Request
 from .response import Response
 from .retry import ATTEMPT_TIMEOUT, Transport, is_transient
@@ -32,28 +33,38 @@ async def send_hedged(
     route, running = routes.current, 0
     timer: asyncio.TimerHandle | None = None
 
-    async def attempt(timeout: float) -> None:
+    async def attempt(via: Route, timeout: float) -> None:
         nonlocal running
         try:
-            response = await transport.attempt(route, request, timeout, aborts)
+            response = await transport.attempt(via, request, timeout, aborts)
         except Exception as error:
             running -= 1
             may_pass = running and isinstance(error, CoracleError) and is_transient(error)
             if not (may_pass or first.done()):
                 first.set_exception(error)
         else:
+            via.last_renewal = now()
             if not first.done():
                 first.set_result(response)
 
     def start() -> None:
         nonlocal route, running, timer
-        if attempts:
-            if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
-                return
-            routes.fail_over(route)
         route, running = routes.current, running + 1
-        attempts.append(loop.create_task(attempt(end - now())))
-        timer = loop.call_later(delay, start)
+        attempts.append(loop.create_task(attempt(route, end - now())))
+        timer = loop.call_later(delay, hedge)
+
+    def hedge(*, may_postpone: bool = True) -> None:
+        nonlocal timer
+        if len(attempts) == _MAX_ATTEMPTS or now() >= end or first.done() or any_set(aborts):
+            return
+        if now() - route.last_renewal >= delay:
+            routes.fail_over(route)
+        elif may_postpone:
+            # The node is responding to other renewals, so it or this process is only busy.
+            # More requests and new connections would make that worse.
+            timer = loop.call_later(delay, lambda: hedge(may_postpone=False))
+            return
+        start()
 
     start()
     try:

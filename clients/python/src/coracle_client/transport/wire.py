@@ -15,7 +15,7 @@ from .tls import tls_rejection
 
 T = TypeVar("T")
 
-MAX_IDLE_CONNECTIONS = 64
+MAX_IDLE_CONNECTIONS = 128
 """How many unused connections a pool keeps. The number in use has no limit."""
 
 
