@@ -71,7 +71,14 @@ func (b *Barrier) Run(
 	}()
 	inside, cancel := either(ctx, party.session.alive)
 	defer cancel()
-	if err := work(inside, *arrival); err != nil {
+	err = func() error {
+		defer party.session.blocks.enter()()
+		return work(inside, *arrival)
+	}()
+	if err != nil {
+		if ended := party.session.Check(); ended != nil && !errors.Is(err, ended) {
+			return errors.Join(err, ended)
+		}
 		return err
 	}
 	for !hasLeft {
@@ -101,7 +108,7 @@ func (b *Barrier) Wait(ctx context.Context, options ...Option) error {
 	})
 }
 
-// awaitOpen waits for a gate or latch. It calls resume, if that is set, after the first 202.
+// awaitOpen waits for a gate or latch. It calls resume, if that is set, after the first request that times out.
 func awaitOpen(
 	ctx context.Context, o object, options []Option, busy, missing Code, resume func(*wire.Request, int64),
 ) error {
@@ -112,7 +119,7 @@ func awaitOpen(
 		response, err := o.client.send(ctx, request.Clone().Param("keep", true).Param("wait", max(wait, 1)))
 		state, err := decoded[api.Gate](response, err)
 		switch {
-		case err != nil && !errors.Is(err, missing):
+		case err != nil && !isAny(err, missing):
 			return err
 		case err == nil && response.status != http.StatusAccepted:
 			return nil
@@ -120,6 +127,9 @@ func awaitOpen(
 			return notAcquired(o.label(), busy, *s.wait, 0, err)
 		case err == nil && resume != nil:
 			resume(request, state.Revision)
+			resume = nil
+		case resume != nil:
+			resume(request, member[int64](err.(*ProblemError), "revision"))
 			resume = nil
 		}
 	}

@@ -2,7 +2,11 @@ package coracle_test
 
 import (
 	"context"
+	"errors"
 	"iter"
+	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -85,4 +89,20 @@ func TestAMemberRejoinsAfterALossButNotAfterARemoval(t *testing.T) {
 	eventually(t, "the membership ends", func() bool { return member.Err() != nil })
 	_, err, _ := next()
 	expect(t, err, coracle.ErrClaimLost)
+}
+
+func TestAGateThatOpensBrieflyBeforeItWasSeenIsNotMissed(t *testing.T) {
+	gate := node.Client.Barrier("blink")
+	var requests atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if requests.Add(1) == 2 {
+			must(0, errors.Join(gate.Open(r.Context()), gate.Close(r.Context())))
+		}
+		r.URL.RawQuery = strings.Replace(r.URL.RawQuery, "wait=10000ms", "wait=1ms", 1)
+		forward.ServeHTTP(w, r)
+	})}})
+	result := background(func() error { return client.Barrier("blink").Wait(ctx) })
+	eventually(t, "the wait ends", func() bool { return len(result) == 1 || requests.Load() > 10 })
+	equal(t, len(result), 1)
+	expect(t, <-result)
 }

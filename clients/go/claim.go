@@ -3,6 +3,7 @@ package coracle
 import (
 	"context"
 	"errors"
+	"math"
 	"sync"
 )
 
@@ -38,8 +39,16 @@ func (c *Claim) Check() error {
 // Context returns a context that is canceled when the claim is lost or released. [context.Cause] has the reason. Once
 // it has been called, a claim that an operator breaks is noticed within about a second, not at the next renewal.
 func (c *Claim) Context() context.Context {
-	c.listenOnce.Do(func() { c.bid.session.listenForLoss(c.held) })
+	c.listenOnce.Do(func() { c.bid.session.listenForLoss(c.held, c.unchangedUntil()) })
 	return c.held
+}
+
+// unchangedUntil returns a revision before which no claim of the session can have been lost, or 0.
+func (c *Claim) unchangedUntil() int64 {
+	if !c.bid.ownsSession || c.grantedAt == math.MaxInt64 {
+		return 0
+	}
+	return c.grantedAt
 }
 
 // Run calls work with a context that is also canceled when the claim is lost, and then releases the claim, even if ctx
@@ -57,6 +66,8 @@ func (c *Claim) Run(ctx context.Context, work func(ctx context.Context, fence Fe
 	if work == nil {
 		return invalid("the function to run is nil")
 	}
+	// The block is counted before the check, so that closing the session cannot miss it.
+	defer c.bid.session.blocks.enter()()
 	if err := c.Check(); err != nil {
 		return err
 	}
@@ -84,7 +95,8 @@ func (c *Claim) startRelease() *outcome {
 	c.bid.client.tasks.start(func() {
 		<-released.done
 		err := released.err
-		if isAlreadyEnded(err) {
+		// A renewal may be the first to find that the session has ended, which interrupts the release.
+		if isAlreadyEnded(err) || isAny(err, ErrSessionLost) && isSessionGone(errors.Unwrap(err)) {
 			err = claimLost(c.bid.label, err)
 		}
 		result.set(err)

@@ -39,12 +39,17 @@ const Version = "0.1.2"
 // closeTimeout limits how long shutting down waits for the cluster.
 const closeTimeout = 5 * time.Second
 
+// blockGrace is the part of closeTimeout for which closing waits for a canceled block before it releases the claim.
+const blockGrace = 2 * time.Second
+
 // Client is a connection to a Coracle cluster. It is safe for concurrent use.
 type Client struct {
 	transport *transport
 	log       *slog.Logger
 	releases  pendingReleases
 	tasks     taskGroup
+	// resolvers has a *loadingResolver for each service that a RoundTripper has called.
+	resolvers sync.Map
 
 	// open is done when Close starts. Calls and renewals end with it.
 	open     context.Context
@@ -61,7 +66,8 @@ func New(config Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &Client{transport: newTransport(&config, endpoints), log: cmp.Or(config.Logger, slog.Default())}
+	config.Logger = cmp.Or(config.Logger, slog.Default())
+	c := &Client{transport: newTransport(&config, endpoints), log: config.Logger}
 	c.open, c.stopOpen = context.WithCancelCause(context.Background())
 	c.cleanup, c.stopCleanup = context.WithCancelCause(context.Background())
 	c.closeOnce = sync.OnceValue(c.shutDown)
@@ -81,7 +87,8 @@ func FromEnv() (*Client, error) {
 func (c *Client) API() *api.Client { return api.NewClient(c.call) }
 
 // Close cancels running calls, blocks and handlers, releases every claim, deregisters every instance, and closes all
-// connections. It returns an error if that takes over five seconds. What remains then expires with its TTL.
+// connections. A block has two seconds to return before its claim is released. Close returns an error if all this takes
+// over five seconds. What remains then expires with its TTL.
 func (c *Client) Close() error { return c.closeOnce() }
 
 func (c *Client) shutDown() (err error) {

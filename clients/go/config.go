@@ -77,7 +77,10 @@ func ConfigFromEnv() (Config, error) {
 			config.URLs = append(config.URLs, item)
 		}
 	}
-	if text := os.Getenv("CORACLE_TIMEOUT"); text != "" {
+	if text := os.Getenv("CORACLE_URL"); text != "" && len(config.URLs) == 0 {
+		return Config{}, invalid("CORACLE_URL is %q, which has no URL: use one such as %s", text, defaultURL)
+	}
+	if text := strings.TrimSpace(os.Getenv("CORACLE_TIMEOUT")); text != "" {
 		duration := text
 		if _, err := strconv.ParseFloat(text, 64); err == nil {
 			duration += "s"
@@ -98,6 +101,8 @@ func (c *Config) validate() ([]*url.URL, error) {
 		return nil, invalid("the timeout is %s: use a positive duration", c.Timeout)
 	case c.Token != "" && c.TokenFile != "", c.User != "" && (c.Token != "" || c.TokenFile != ""):
 		return nil, invalid("several credentials are set: use only one of a token, a token file and a user")
+	case c.Token != "" && strings.TrimSpace(string(c.Token)) == "":
+		return nil, invalid("the token consists only of white space")
 	case !wire.IsPrintable(strings.TrimSpace(string(c.Token))):
 		return nil, invalid("the token contains a line break or another character that is not printable ASCII")
 	case c.User != "" && (c.Password == "") == (c.PasswordFile == ""):
@@ -127,16 +132,25 @@ func parseEndpoint(text string) (*url.URL, error) {
 	if strings.ContainsAny(text, "@?#") {
 		return nil, invalid("a URL has a user, password, query or fragment: remove it, and set credentials separately")
 	}
-	full := text
-	if !strings.Contains(text, "://") {
-		full = "http://" + text
+	full := strings.TrimSpace(text)
+	if strings.ContainsAny(full, ", ") {
+		return nil, invalid("%q is not one URL: list each separately in Config.URLs, or with commas in CORACLE_URL", text)
+	}
+	if !strings.Contains(full, "://") {
+		full = "http://" + full
 	}
 	endpoint, err := url.Parse(strings.TrimRight(full, "/"))
-	if err != nil || endpoint.Hostname() == "" || strings.Contains(endpoint.Host, ",") ||
-		(endpoint.Scheme != "http" && endpoint.Scheme != "https") {
+	if err != nil || !hasValidHost(endpoint) || (endpoint.Scheme != "http" && endpoint.Scheme != "https") {
 		return nil, invalid("%q is not a node's URL: use one such as %s", text, defaultURL)
 	}
 	return endpoint, nil
+}
+
+// hasValidHost catches what url.Parse accepts: a port out of range, and an IPv6 address without brackets.
+func hasValidHost(endpoint *url.URL) bool {
+	port, err := strconv.ParseUint(cmp.Or(endpoint.Port(), "80"), 10, 16)
+	host := endpoint.Hostname()
+	return err == nil && port != 0 && host != "" && strings.Contains(host, ":") == strings.HasPrefix(endpoint.Host, "[")
 }
 
 type traceparentKey struct{}

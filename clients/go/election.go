@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"context"
-	"errors"
 	"iter"
 
 	"coracle.invalid/client/api"
@@ -60,7 +59,7 @@ func (t *Term) Proclaim(ctx context.Context, value Value) error {
 // Leader returns the current leader, or nil if there is none.
 func (e *Election) Leader(ctx context.Context) (*api.Leader, error) {
 	election, err := e.Get(ctx)
-	if errors.Is(err, ErrElectionVacant) {
+	if isAny(err, ErrElectionVacant) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

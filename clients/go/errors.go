@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 )
 
@@ -149,8 +150,27 @@ type ProtocolError struct{ errorBase }
 type ClosedError struct{ errorBase }
 
 // CanceledError means that the call's context was canceled or reached its deadline. [errors.Is] matches it with both
-// the context's error and its cause.
+// the context's error and its cause, but never with a [Code]. The cause is often the failure of another call, as in an
+// errgroup, and must not pass for the response to this one.
 type CanceledError struct{ errorBase }
+
+// Unwrap returns the context's error.
+func (e *CanceledError) Unwrap() error { return e.matches }
+
+// Is supports [errors.Is].
+func (e *CanceledError) Is(target error) bool {
+	_, isCode := target.(Code)
+	return !isCode && errors.Is(e.cause, target)
+}
+
+// As supports [errors.As].
+func (e *CanceledError) As(target any) bool {
+	switch target.(type) {
+	case **ProblemError, *Code:
+		return false
+	}
+	return errors.As(e.cause, target)
+}
 
 // callError is an error whose effect the retry loop can still change.
 type callError interface {
@@ -187,14 +207,14 @@ func interrupted(ctx context.Context, what any) callError {
 	return &CanceledError{newBase(ctx.Err(), cause, "%v was interrupted", what)}
 }
 
-// isAny reports whether err matches one of the targets.
+// isAny reports whether err itself matches one of the targets. It ignores the errors that err wraps, because they
+// describe other requests. For example, a call that ends because a session was lost in an outage is not worth a retry.
 func isAny(err error, targets ...error) bool {
-	for _, target := range targets {
-		if errors.Is(err, target) {
-			return true
-		}
+	own, ok := err.(interface{ Is(error) bool })
+	if _, isCanceled := err.(*CanceledError); !ok || isCanceled {
+		return false
 	}
-	return false
+	return slices.ContainsFunc(targets, own.Is)
 }
 
 func as[T error](err error) (target T, ok bool) {
@@ -207,7 +227,7 @@ func isRejection(err error) bool { return isAny(err, ErrUnauthenticated, ErrPerm
 
 // isOutage reports whether a failed call can succeed later without anyone changing the request or the cluster's data.
 func isOutage(err error) bool {
-	if problem, ok := as[*ProblemError](err); ok {
+	if problem, ok := err.(*ProblemError); ok {
 		return problem.Retry == "same_request" || problem.Retry == "other_node" || problem.Code == ErrLimitReached
 	}
 	return isAny(err, ErrUnreachable, ErrProtocol, ErrTLS)

@@ -87,7 +87,7 @@ func (m *Membership) join(ctx context.Context) error {
 		session.closeOnce()
 		return err
 	}
-	session.listenForLoss(session.alive)
+	session.listenForLoss(session.alive, 0)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.session, m.claim = session, claim

@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"context"
-	"errors"
 	"net/http"
 	"sync"
 
@@ -70,6 +69,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 	var (
 		delays    backoff
 		after     int64
+		source    cluster
 		hasLoaded bool
 		mustRead  = true
 	)
@@ -81,18 +81,20 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		response, err := c.send(ctx, step)
 		var state *T
 		if err == nil && response.status == http.StatusNotModified {
+			// A revision means nothing to another cluster.
+			mustRead = source.conflictsWith(clusterOf(response.header))
 			after, delays = max(after, response.revision()), backoff{}
 			continue
 		} else if err == nil {
 			state, err = decoded[T](response, nil)
 		}
-		problem, _ := as[*ProblemError](err)
+		problem, _ := err.(*ProblemError)
 		switch {
 		case err == nil:
 			after, delays = response.revision(), backoff{}
 		case problem != nil && problem.Code == missing:
 			after = member[int64](problem, "revision")
-		case hasLoaded && (isOutage(err) || errors.Is(err, ErrCompacted) || errors.Is(err, ErrEpochChanged)):
+		case hasLoaded && (isOutage(err) || isAny(err, ErrCompacted, ErrEpochChanged)):
 			mustRead = true
 			sleep(ctx, delays.after(err))
 			continue
@@ -100,6 +102,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 			return err
 		}
 		hasLoaded, mustRead = true, false
+		source, _ = c.transport.routes.affinity.current()
 		if !handle(state) {
 			return nil
 		}

@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"context"
-	"errors"
 
 	"coracle.invalid/client/api"
 )
@@ -19,7 +18,7 @@ func (c *Client) Service(name string) *Service { return &Service{object{c, "serv
 // [Stale]. To choose an instance to call, use [Service.Resolver].
 func (s *Service) Instances(ctx context.Context, options ...Option) ([]api.Instance, error) {
 	service, err := fetch[api.ServiceInstances](ctx, s.client, withOptions(s.read(""), options, instanceFilters+" Stale"))
-	if errors.Is(err, ErrServiceNotFound) {
+	if isAny(err, ErrServiceNotFound) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err

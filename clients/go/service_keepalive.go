@@ -2,7 +2,6 @@ package coracle
 
 import (
 	"context"
-	"errors"
 	"maps"
 
 	"coracle.invalid/client/api"
@@ -86,9 +85,9 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 
 // hasEnded reports whether a renewal failed because another client removed or replaced the instance on purpose.
 func (r *Registration) hasEnded(err error) bool {
-	problem, ok := as[*ProblemError](err)
-	if !ok || problem.Code != ErrInstanceNotFound {
-		return errors.Is(err, ErrInstanceReplaced)
+	problem, ok := err.(*ProblemError)
+	if !ok || !isAny(err, ErrInstanceNotFound, ErrSessionExpired, ErrEpochChanged) {
+		return isAny(err, ErrInstanceReplaced)
 	}
 	ended := member[string](problem, "ended")
 	if ended == "drained" {
@@ -96,6 +95,7 @@ func (r *Registration) hasEnded(err error) bool {
 	}
 	select {
 	case <-r.draining:
+		// Registering again would cancel the drain.
 		return true
 	default:
 		return ended == "deregistered"

@@ -55,7 +55,7 @@ func (r *Resolver) Instances() []api.Instance {
 }
 
 // Pick returns the instances in turn, in proportion to their weights, except for those with the excluded IDs. It
-// reports false if there is none. It sends no request.
+// reports false if there is none. It sends no request, and ignores the service setting slow_start.
 func (r *Resolver) Pick(exclude ...string) (api.Instance, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -5,7 +5,6 @@ import (
 	"net"
 	"net/http"
 	"strings"
-	"sync"
 
 	"coracle.invalid/client/api"
 )
@@ -24,9 +23,8 @@ func (c *Client) RoundTripper(next http.RoundTripper) http.RoundTripper {
 }
 
 type serviceTransport struct {
-	client    *Client
-	next      http.RoundTripper
-	resolvers sync.Map // of *loadingResolver, by service
+	client *Client
+	next   http.RoundTripper
 }
 
 // loadingResolver lets concurrent first requests share one resolver.
@@ -95,9 +93,9 @@ func (t *serviceTransport) CloseIdleConnections() {
 }
 
 func (t *serviceTransport) resolver(ctx context.Context, name string) (*Resolver, error) {
-	stored, exists := t.resolvers.Load(name)
+	stored, exists := t.client.resolvers.Load(name)
 	if !exists {
-		stored, exists = t.resolvers.LoadOrStore(name, &loadingResolver{outcome: newOutcome()})
+		stored, exists = t.client.resolvers.LoadOrStore(name, &loadingResolver{outcome: newOutcome()})
 	}
 	entry := stored.(*loadingResolver)
 	if !exists {
@@ -109,7 +107,7 @@ func (t *serviceTransport) resolver(ctx context.Context, name string) (*Resolver
 				<-entry.resolver.Done()
 			}
 			// The next request starts over, instead of using instances that are no longer updated.
-			t.resolvers.Delete(name)
+			t.client.resolvers.Delete(name)
 			if err != nil {
 				entry.set(err)
 			}

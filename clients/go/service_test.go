@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -87,4 +88,44 @@ func TestACanceledRegistrationIsUndone(t *testing.T) {
 	expect(t, err, context.Canceled)
 	expect(t, client.Close())
 	equal(t, len(must(node.Client.Service("undone").Instances(ctx))), 0)
+}
+
+func TestRoundTrippersShareTheirResolvers(t *testing.T) {
+	var loads atomic.Int64
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if !r.URL.Query().Has("wait") {
+			loads.Add(1)
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	for range 10 {
+		request := must(http.NewRequestWithContext(ctx, "GET", "http://shared/", nil))
+		expect(t, errorOf(client.RoundTripper(nil).RoundTrip(request)), coracle.ErrNoHealthyInstance)
+	}
+	if loads.Load() >= 10 {
+		t.Fatalf("the service was loaded %d times", loads.Load())
+	}
+}
+
+func TestADrainedInstanceDoesNotRegisterAgain(t *testing.T) {
+	var isExpired atomic.Bool
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+		if isExpired.Load() && r.Method == "PUT" {
+			t.Error("the instance registered again, which cancels its drain")
+		}
+		if isExpired.Load() && strings.HasSuffix(r.URL.Path, "/renew") {
+			w.WriteHeader(http.StatusGone)
+			io.WriteString(w, `{"code":"session_expired","retry":"never","effect":"none"}`)
+			return
+		}
+		forward.ServeHTTP(w, r)
+	})}})
+	registration := must(client.Service("drained").Register(ctx, coracle.Instance{ID: "a", Address: "h"}, coracle.TTL(time.Hour)))
+	must(client.API().ServicesInstancesDrain(ctx, "drained", "a", nil))
+	registration.SetWeight(1)
+	<-registration.Draining()
+	isExpired.Store(true)
+	registration.SetWeight(2)
+	eventually(t, "the registration ends", func() bool { return registration.Err() != nil || t.Failed() })
+	expect(t, registration.Err(), coracle.ErrClaimLost)
 }

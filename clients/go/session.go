@@ -37,6 +37,8 @@ type Session struct {
 	// onLoss, if set, is called for each item that the live session loses.
 	onLoss    func(api.Lost)
 	closeOnce func() *outcome
+	// blocks are the functions that are running under the session's claims.
+	blocks taskGroup
 
 	mu         sync.Mutex
 	validUntil clock.Instant
@@ -137,8 +139,9 @@ func (s *Session) ValidFor() time.Duration {
 	return max(s.validUntil.Remaining(), 0)
 }
 
-// Close ends the session, which releases its claims and deletes its keys. If ctx is done first, that continues in the
-// background. Closing a session that has already ended is not an error.
+// Close ends the session, which releases its claims and deletes its keys. Running blocks are canceled, and have two
+// seconds to return first. If ctx is done, closing continues in the background. Closing a session that has already ended
+// is not an error.
 func (s *Session) Close(ctx context.Context) error {
 	return s.closeOnce().wait(ctx, "closing session "+s.id)
 }
@@ -148,6 +151,7 @@ func (s *Session) startClosing() *outcome {
 	// The task is counted before the keep-alive ends, so that closing the client cannot miss it.
 	s.client.tasks.start(func() {
 		<-s.alive.Done()
+		s.blocks.wait(blockGrace)
 		_, err := decoded[struct{}](s.client.transport.send(s.client.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", s.id)))
 		if isSessionGone(err) {
 			err = nil

@@ -124,13 +124,14 @@ func (s *Session) seenRevision() int64 {
 }
 
 // listenForLoss makes losses known within about a second instead of at the next renewal, until ctx is done.
-func (s *Session) listenForLoss(ctx context.Context) {
+// Changes up to the revision after are of no interest.
+func (s *Session) listenForLoss(ctx context.Context, after int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.listeners++; s.listeners == 1 {
 		polling, cancel := context.WithCancel(s.alive)
 		s.stopPolling = cancel
-		s.client.tasks.start(func() { s.pollForChanges(polling) })
+		s.client.tasks.start(func() { s.pollForChanges(polling, after) })
 	}
 	context.AfterFunc(ctx, func() {
 		s.mu.Lock()
@@ -142,11 +143,8 @@ func (s *Session) listenForLoss(ctx context.Context) {
 }
 
 // pollForChanges brings the renewal forward when the session changes. Only the renewal decides what was lost.
-func (s *Session) pollForChanges(ctx context.Context) {
-	var (
-		delays backoff
-		seen   int64
-	)
+func (s *Session) pollForChanges(ctx context.Context, seen int64) {
+	var delays backoff
 	for delay := lossPollDelay; sleep(ctx, delay); {
 		request := wire.New("GET", "/v1/sessions/{id}", s.id).
 			Param("after", max(seen, s.seenRevision())).Param("wait", maxWaitStep)
@@ -155,6 +153,10 @@ func (s *Session) pollForChanges(ctx context.Context) {
 		case failed == nil && response.isEmpty():
 			seen, delay, delays = response.revision(), 0, backoff{}
 		case failed == nil || isSessionGone(failed.err):
+			if failed == nil {
+				// While the renewal is slow, the same change would otherwise end every poll at once.
+				seen = response.revision()
+			}
 			signal(s.renewNow)
 			delay, delays = lossPollDelay, backoff{}
 		case isRejection(failed.err):

@@ -37,6 +37,8 @@ type frameHandler interface {
 	reconnecting(cause error) bool
 	// recoverFromRestore returns whether resume can continue after epoch_changed.
 	recoverFromRestore() bool
+	// startOver forgets the position and reports a gap. It returns whether the consumer wants more.
+	startOver() bool
 }
 
 var errStopped = errors.New("the consumer left the loop")
@@ -50,6 +52,8 @@ type stream struct {
 	silence      time.Duration
 	delays       backoff
 	hasConnected bool
+	// source is the cluster of the last connection, to which the position refers.
+	source cluster
 }
 
 // stream feeds handler until the consumer stops, which returns nil, or until an error that reconnecting cannot fix.
@@ -110,6 +114,15 @@ func (s *stream) connect(ctx context.Context, route *route) (*failure, error) {
 		return failed, nil
 	}
 	defer head.Body.Close()
+	previous := s.source
+	// A restored cluster recognizes an old position itself. Any other would take it for one of its own.
+	if s.source = clusterOf(head.Header); s.source.conflictsWith(previous) && s.source.epoch <= previous.epoch {
+		if !s.handler.startOver() {
+			return nil, errStopped
+		}
+		err := &UnreachableError{newBase(ErrUnreachable, nil, "the cluster at %s has been replaced", route.base)}
+		return &failure{err: err, isRetryable: true}, nil
+	}
 
 	// A bufio.Reader has no limit on the length of a line, unlike a bufio.Scanner.
 	lines := bufio.NewReader(&watchedReader{head.Body, watchdog, s.silence})

@@ -15,15 +15,21 @@ type taskGroup struct {
 }
 
 func (g *taskGroup) start(task func()) {
+	finish := g.enter()
+	go func() {
+		defer finish()
+		task()
+	}()
+}
+
+// enter counts the calling goroutine until it calls finish.
+func (g *taskGroup) enter() (finish func()) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if g.running++; g.running == 1 {
 		g.idle = make(chan struct{})
 	}
-	go func() {
-		defer g.finish()
-		task()
-	}()
+	return g.finish
 }
 
 func (g *taskGroup) finish() {

@@ -85,6 +85,12 @@ func (r *topicReader) resume(request *wire.Request) {
 
 func (r *topicReader) recoverFromRestore() bool { return false }
 
+func (r *topicReader) startOver() bool {
+	last := r.after
+	r.after = nil
+	return last == nil || r.yield(TopicUpdate{Type: UpdateGap, Gap: api.Gap{From: *last}}, nil)
+}
+
 func (r *topicReader) reconnecting(cause error) bool {
 	return r.yield(TopicUpdate{Type: UpdateReconnecting, Cause: cause}, nil)
 }

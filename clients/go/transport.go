@@ -25,11 +25,14 @@ type transport struct {
 	// keysExpiredUntil is the Unix time in milliseconds up to which the cluster rejects idempotency keys. It matters if
 	// this machine's clock is behind.
 	keysExpiredUntil atomic.Int64
+	// hedges has one element per renewal that is trying further nodes.
+	hedges chan struct{}
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
 	return &transport{
-		routes:        newRoutes(endpoints, newTLSSettings(config)),
+		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
+		hedges:        make(chan struct{}, maxHedges),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
 		injectHeaders: config.InjectHeaders,
@@ -45,7 +48,7 @@ func (t *transport) send(ctx context.Context, request *wire.Request) (*response,
 	if request.IsKeyed {
 		key = t.newKey()
 	}
-	deadline := time.Now().Add(t.timeout + request.Wait)
+	deadline := time.Now().Add(t.timeout).Add(request.Wait)
 	var (
 		delays        backoff
 		previous      *failure
@@ -128,65 +131,4 @@ func (t *transport) newKey() string {
 	id[6], id[8] = id[6]&0x0f|0x70, id[8]&0x3f|0x80
 	text := hex.EncodeToString(id[:])
 	return text[:8] + "-" + text[8:12] + "-" + text[12:16] + "-" + text[16:20] + "-" + text[20:]
-}
-
-// renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
-// asks the following ones, and stays with the one that responds.
-func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
-	type result struct {
-		route    *route
-		response *response
-		failed   *failure
-	}
-	// A single URL may be a load balancer, where a new connection can reach another node.
-	limit := max(len(t.routes.endpoints), 2)
-	results := make(chan result, limit)
-	attempts, cancel := context.WithCancel(ctx)
-	first := t.routes.current()
-	var tried []*route
-	running := 0
-	start := func(route *route) {
-		tried = append(tried, route)
-		running++
-		go func() {
-			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)))
-			results <- result{route, response, failed}
-		}()
-	}
-	defer func() {
-		cancel()
-		for ; running > 0; running-- {
-			<-results
-		}
-		for _, route := range tried[1:] {
-			t.routes.discard(route)
-		}
-	}()
-
-	start(first)
-	hedge := time.NewTicker(max(ttl/12, 250*time.Millisecond))
-	defer hedge.Stop()
-	for {
-		select {
-		case <-hedge.C:
-		case r := <-results:
-			running--
-			if r.failed == nil || !r.failed.leavesNode {
-				if ctx.Err() == nil {
-					t.routes.replace(first, r.route)
-				}
-				if r.failed != nil {
-					return nil, r.failed.err
-				}
-				return r.response, nil
-			}
-			if running == 0 && len(tried) == limit {
-				t.routes.failOver(first)
-				return nil, r.failed.err
-			}
-		}
-		if len(tried) < limit {
-			start(t.routes.following(tried[len(tried)-1]))
-		}
-	}
 }

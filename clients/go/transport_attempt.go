@@ -139,9 +139,17 @@ func (t *transport) roundTrip(
 		return nil, &failure{err: invalid("%v cannot be sent: %v", request, err)}
 	}
 	t.setHeaders(outgoing, request, key, token)
+	expected, _ := t.routes.affinity.current()
+	if expected.header != "" {
+		outgoing.Header[clusterHeader] = []string{expected.header}
+	}
 	head, err := pool.RoundTrip(outgoing)
 	if err != nil {
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())
+	}
+	if failed := t.routes.affinity.check(route, request, expected, head); failed != nil {
+		head.Body.Close()
+		return nil, failed
 	}
 	if head.StatusCode/100 == 2 || head.StatusCode == http.StatusNotModified {
 		return head, nil

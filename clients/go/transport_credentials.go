@@ -57,7 +57,7 @@ func (t *transport) token(ctx context.Context, route *route, rejected string) (s
 		return t.logIn(ctx, route)
 	}
 	token, failed := readSecret("token", c.tokenFile)
-	if token = strings.TrimSpace(token); failed == nil && !wire.IsPrintable(token) {
+	if token = strings.TrimSpace(token); failed == nil && (token == "" || !wire.IsPrintable(token)) {
 		failed = &failure{err: invalid("the token file %q must have one token and nothing else", c.tokenFile)}
 	}
 	if failed != nil && rejected != "" {

@@ -57,7 +57,12 @@ func connectionFailure(ctx context.Context, route *route, request *wire.Request,
 		failed.isMisconfigured = true
 		return failed
 	}
-	failed.err = &UnreachableError{newBase(ErrUnreachable, err, "%v failed at %s", request, route.base)}
+	where := route.base
+	// The call's last attempt may be here, although the reason that it fails is at another endpoint.
+	if _, conflict := route.routes.affinity.current(); conflict != "" {
+		where += " (" + conflict + ")"
+	}
+	failed.err = &UnreachableError{newBase(ErrUnreachable, err, "%v failed at %s", request, where)}
 	failed.err.setUnknown(connected && !request.IsRead())
 	return failed
 }

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/url"
@@ -13,8 +14,9 @@ import (
 // route is one period of using an endpoint. It has its own connections, so the next period resolves the name again and
 // cannot inherit a dead connection.
 type route struct {
-	index int
-	base  string
+	// number counts the failovers before this route, and index is its endpoint.
+	number, index int
+	base          string
 	// connections is nil until the first request, and while the TLS files cannot be loaded.
 	connections atomic.Pointer[http.Transport]
 	routes      *routes
@@ -24,6 +26,7 @@ type route struct {
 type routes struct {
 	endpoints []*url.URL
 	tls       *tlsSettings
+	affinity  affinity
 	active    atomic.Pointer[route]
 
 	mu sync.Mutex
@@ -31,8 +34,9 @@ type routes struct {
 	sockets map[*socket]struct{}
 }
 
-func newRoutes(endpoints []*url.URL, tls *tlsSettings) *routes {
+func newRoutes(endpoints []*url.URL, tls *tlsSettings, log *slog.Logger) *routes {
 	r := &routes{endpoints: endpoints, tls: tls, sockets: map[*socket]struct{}{}}
+	r.affinity.log, r.affinity.sightings = log, make([]sighting, len(endpoints))
 	r.active.Store(&route{base: endpoints[0].String(), routes: r})
 	return r
 }
@@ -42,7 +46,7 @@ func (r *routes) current() *route { return r.active.Load() }
 // following returns a new route to the endpoint after that of previous.
 func (r *routes) following(previous *route) *route {
 	index := (previous.index + 1) % len(r.endpoints)
-	return &route{index: index, base: r.endpoints[index].String(), routes: r}
+	return &route{number: previous.number + 1, index: index, base: r.endpoints[index].String(), routes: r}
 }
 
 // failOver leaves a route. Several calls that fail on the same route move the client only once.

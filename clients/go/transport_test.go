@@ -108,7 +108,7 @@ func TestEverythingFailsOnAClosedClient(t *testing.T) {
 }
 
 func TestSecretsAreNotPrinted(t *testing.T) {
-	config := coracle.Config{User: "ann", Password: "hunter2"}
+	config := coracle.Config{URLs: []string{node.URL}, User: "ann", Password: "hunter2"}
 	ctx, client := connectTo(t, config)
 	_, err := client.API().AuthLogin(ctx, api.Login{User: "ann", Password: "hunter2\xff"})
 	expect(t, err, coracle.ErrInvalid)

@@ -83,6 +83,12 @@ func (w *watcher[T]) recoverFromRestore() bool {
 	return isNew
 }
 
+func (w *watcher[T]) startOver() bool {
+	last := w.after
+	w.after = nil
+	return last == nil || w.yield(Update[T]{Type: UpdateGap, Gap: api.Gap{From: *last}}, nil)
+}
+
 func (w *watcher[T]) reconnecting(cause error) bool {
 	return w.yield(Update[T]{Type: UpdateReconnecting, Cause: cause}, nil)
 }

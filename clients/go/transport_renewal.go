@@ -1,0 +1,92 @@
+package coracle
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"coracle.invalid/client/internal/wire"
+)
+
+// maxHedges limits how many slow renewals try other nodes at once, each on a new connection. A few are enough to find a
+// node that responds. Without a limit, a client with many sessions would double the load on a node that is already slow.
+const maxHedges = 16
+
+// renew sends a renewal of something with the given TTL, without retries. If the current node is slow or fails, it also
+// asks the following ones, and stays with the one that responds.
+func (t *transport) renew(ctx context.Context, request *wire.Request, ttl time.Duration) (*response, error) {
+	type result struct {
+		route    *route
+		response *response
+		failed   *failure
+	}
+	// A single URL may be a load balancer, where a new connection can reach another node.
+	limit := max(len(t.routes.endpoints), 2)
+	results := make(chan result, 2*limit)
+	attempts, cancel := context.WithCancel(ctx)
+	first := t.routes.current()
+	var tried []*route
+	running, isHedging := 0, false
+	start := func(route *route) {
+		tried = append(tried, route)
+		running++
+		go func() {
+			response, failed := t.exchange(attempts, route, request, "", min(attemptTimeout, max(ttl/3, time.Second)))
+			results <- result{route, response, failed}
+		}()
+	}
+	defer func() {
+		cancel()
+		for ; running > 0; running-- {
+			<-results
+		}
+		for _, route := range tried {
+			t.routes.discard(route)
+		}
+		if isHedging {
+			<-t.hedges
+		}
+	}()
+
+	start(first)
+	hedge := time.NewTicker(max(ttl/12, 250*time.Millisecond))
+	defer hedge.Stop()
+	for {
+		select {
+		case <-hedge.C:
+		case r := <-results:
+			running--
+			if r.failed == nil || !r.failed.leavesNode {
+				if ctx.Err() == nil {
+					t.routes.replace(first, r.route)
+				}
+				if r.failed != nil {
+					return nil, r.failed.err
+				}
+				return r.response, nil
+			}
+			if running == 0 && len(tried) == limit {
+				t.routes.failOver(first)
+				return nil, r.failed.err
+			}
+		}
+		if len(tried) == limit {
+			continue
+		}
+		if current := t.routes.current(); !slices.Contains(tried, current) {
+			// Another call has failed over. Its connections are shared, and the other endpoints follow in turn.
+			first, limit = current, max(limit, min(len(tried)+len(t.routes.endpoints), cap(results)))
+			start(current)
+			continue
+		}
+		if running > 0 && !isHedging {
+			select {
+			case t.hedges <- struct{}{}:
+				isHedging = true
+			default:
+				continue
+			}
+		}
+		start(t.routes.following(tried[len(tried)-1]))
+	}
+}
