@@ -2,6 +2,7 @@
 
 import contextlib
 import os
+import signal
 import subprocess
 import sys
 import time
@@ -87,6 +88,8 @@ def demonstrate(client: Coracle, run: str, supervisor: Supervisor) -> None:
 
 def main() -> None:
     sys.stdout.reconfigure(line_buffering=True)  # type: ignore[union-attr]
+    # The workers outlast any outage, so they must be stopped on every way out.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit("terminated"))
     run = f"billing-{os.urandom(4).hex()}"
     with contextlib.ExitStack() as stack:
         if not os.environ.get("CORACLE_URL"):

@@ -309,5 +309,5 @@ def test_an_update_during_a_rejoin_is_published(coracle, monkeypatch):
 
     with group.join("m", "old") as member:
         monkeypatch.setattr(Claim, "acquire", update_then_acquire)
-        coracle.api.sessions_close(member._member.claim.session.id)
+        coracle.api.sessions_delete(member._member.claim.session.id)
         until(lambda: [it.value.text() for it in group.show().members] == ["new"])

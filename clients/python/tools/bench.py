@@ -18,9 +18,10 @@ import etcd3
 from coracle_client import AsyncCoracle, Coracle
 from coracle_client.testing import Server
 
-PAIRS = 9
-CALLS = 200
-CYCLES = 20
+PAIRS = 50
+CALLS = 40
+CYCLE_PAIRS = 10
+CYCLES = 30
 LOCKS = 1000
 HOLD_SECONDS = 10
 TARGET = "/v1/kv/bench?format=json"
@@ -134,7 +135,8 @@ def lock_cycles(client: Coracle) -> None:
         # Both clients create a session, or lease, for each acquisition.
         sides = (lambda: cycle(client.lock("cycle")), lambda: cycle(etcd.lock("cycle", ttl=15)))
         pairs = [
-            [1 / measure(time.monotonic, CYCLES, it) for it in sides] for _ in range(PAIRS + 1)
+            [1 / measure(time.monotonic, CYCLES, it) for it in sides]
+            for _ in range(CYCLE_PAIRS + 1)
         ]
     ours, theirs = (median(side) for side in zip(*pairs[1:], strict=True))
     ratio = median(a / b for a, b in pairs[1:])

@@ -72,6 +72,7 @@ class AsyncParty(BaseParty):
         await self._leave(wait_seconds(wait))
 
     async def __aenter__(self) -> Self:
+        self._claim.enter_block()
         self._guard = CancelOnLoss(self._claim)
         return self
 
@@ -89,6 +90,7 @@ class Party(BaseParty):
     leave = blocking(AsyncParty.leave)
 
     def __enter__(self) -> Self:
+        self._claim.enter_block()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:

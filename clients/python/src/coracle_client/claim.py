@@ -81,6 +81,7 @@ class Claim(Lease):
         self._needs_release = True
         self._objects = _objects(target)
         self._release: Task[bool] | None = None
+        self._block_left = Signal()
 
     @classmethod
     async def acquire(
@@ -91,8 +92,12 @@ class Claim(Lease):
         wait: float,
         session: KeepAlive | str | None,
         aborts: Sequence[Signal] = (),
+        abandoned: Signal | None = None,
     ) -> Claim:
-        """Waits for the grant. `session` is a session to share, or the TTL of one to open."""
+        """Waits for the grant. `session` is a session to share, or the TTL of one to open.
+
+        The caller sets `abandoned` if it is interrupted before it has passed the claim on.
+        """
         engine.check_open()
         await _wait_for_releases(engine, transport, target)
         if isinstance(session, KeepAlive):
@@ -101,9 +106,13 @@ class Claim(Lease):
             opened = await KeepAlive.open(engine, transport, {"ttl": session}, aborts)
             claim = cls(engine, target, opened, owns_session=True)
         try:
+            if abandoned:
+                abandoned.subscribe(claim.abandon)
             await claim._wait_for_grant(transport, wait, aborts)
             return claim
         except BaseException as error:
+            if engine.is_orphaned:
+                raise
             released = claim.start_release().done
             if not isinstance(error, GeneratorExit):
                 is_answered = isinstance(error, NotAcquiredError | ProblemError)
@@ -122,22 +131,33 @@ class Claim(Lease):
             del request.headers["Coracle-Claim"]
         return request
 
+    def enter_block(self) -> None:
+        """Makes closing the client wait briefly until the release starts."""
+        if self._release is None:
+            self.session.open_blocks.add(self._block_left)
+
+    def abandon(self) -> None:
+        """Starts the release for a caller that cannot wait for it."""
+        if not self.engine.is_orphaned:
+            self.start_release()
+
     def start_release(self, *, is_needed: bool = True) -> Task[bool]:
         """Ends the claim in the background. The result is whether it was still held."""
         if self._release is None:
             self._needs_release &= is_needed
             self.end(self.loss() or "released")
-            pending, done = self.engine.pending_releases, Signal()
+            self.session.open_blocks.discard(self._block_left)
+            self._block_left.set()
             self._release = self.engine.background.spawn(self._send_releases)
+            pending, done = self.engine.pending_releases, self._release.done
             pending[done] = self._objects
             done.subscribe(lambda: pending.pop(done, None))
-            self._release.done.subscribe(done.set)
         return self._release
 
     async def release(self, timeout: float | None = None) -> None:
         """Waits for the release, and raises `ClaimLostError` if the claim had been lost."""
         reason = self.loss()
-        if reason == "forked" or (reason == "released" and self._is_release_done):
+        if self.engine.is_orphaned or (reason == "released" and self._is_release_done):
             return
         task = self.start_release()
         if reason and reason != "released":
@@ -232,7 +252,8 @@ class Claim(Lease):
         if renewal := self.session.last_renewal:
             self._on_renewal(*renewal)
         self.engine.check_open()
-        self.session.check()
+        if self.loss() != "revoked":
+            self.session.check()
         self.check()
 
     def _on_renewal(self, renewed: SessionRenewed, revision: int) -> None:
@@ -253,6 +274,9 @@ class Claim(Lease):
             }
             if not self._objects <= held:
                 self.end("revoked")
+        # The session has nothing left to hold, and the application may never release a lost claim.
+        if self._owns_session and len(self._objects) == 1 and self.loss() == "revoked":
+            self.session.close()
 
     def _on_session_end(self) -> None:
         self.loss()

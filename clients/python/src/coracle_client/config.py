@@ -116,4 +116,9 @@ def load_config(url: str | Sequence[str] | None, options: Options) -> Config:
 
 
 def _environment(name: str) -> str:
-    return os.environ.get(f"CORACLE_{name.upper()}", "").strip()
+    variable = f"CORACLE_{name.upper()}"
+    text = os.environ.get(variable, "")
+    if text.isspace():
+        # Ignoring it would connect anonymously, or to another cluster.
+        raise InvalidError(f"{variable} contains only whitespace; set it to a value, or unset it")
+    return text.strip()

@@ -18,6 +18,7 @@ LossReason = Literal[
     "unauthenticated",
     "forbidden",
     "forked",
+    "exiting",
 ]
 
 _LOSS_REASONS: Mapping[LossReason, str] = {
@@ -29,6 +30,7 @@ _LOSS_REASONS: Mapping[LossReason, str] = {
     "unauthenticated": "the credentials are no longer accepted",
     "forbidden": "the caller's roles no longer allow it",
     "forked": "it belongs to the parent process",
+    "exiting": "the interpreter is exiting",
 }
 _STANDARD_MEMBERS = frozenset({"type", "title", "status", "code", "retry", "effect", "detail"})
 

@@ -6,7 +6,7 @@ import contextlib
 from dataclasses import replace
 from typing import Literal, Self
 
-from .claim import Claim, ClaimTarget
+from .claim import BRIEF_WAIT, Claim, ClaimTarget
 from .duration import Duration, wait_seconds
 from .errors import (
     ClaimLostError,
@@ -65,10 +65,11 @@ class _Member(Lease):
         engine, backoff = self.engine, Backoff()
         while not self.loss():
             try:
-                aborts = (self.ended, engine.closed)
+                aborts, target = (self.ended, engine.closed), self.target
                 self.claim = await Claim.acquire(
-                    engine, engine.keepalive, self.target, 0, self._ttl, aborts
+                    engine, engine.keepalive, target, 0, self._ttl, aborts
                 )
+                await self._publish_updates(target)
                 return
             except ClosedError:
                 return
@@ -78,6 +79,20 @@ class _Member(Lease):
                 if rejection and not engine.keepalive.credentials.is_replaceable:
                     self.end(rejection)
                 await wait_async((self.ended, engine.closed), backoff.next(error))
+
+    async def _publish_updates(self, published: ClaimTarget) -> None:
+        """Sends the updates that the application made while the rejoin was in progress."""
+        claim = self.claim
+        while self.target is not published:
+            published = self.target
+            request = claim.request(*published.acquire, published.query)
+            request.with_value(published.body or "")
+            try:
+                await self.engine.keepalive.persist(request, (claim.ended, self.ended))
+            except ClosedError:
+                return
+            except CoracleError as error:
+                log.warning("the update of the member of %s was rejected: %s", published, error)
 
 
 class BaseMembership:
@@ -92,11 +107,15 @@ class BaseMembership:
             return "ended"
         return "rejoining" if self._member.claim.loss() else "joined"
 
-    async def _leave(self) -> None:
+    async def _leave(self, error: BaseException | None = None) -> None:
         member = self._member
         if member.loss() is None:
             member.end("released")
-            await member.engine.wait(member.task.done, timeout=member.engine.config.timeout)
+            if isinstance(error, GeneratorExit):
+                return
+            is_interrupted = not isinstance(error, Exception | None)
+            limit = BRIEF_WAIT if is_interrupted else member.engine.config.timeout
+            await member.engine.wait(member.task.done, timeout=limit)
             if member.task.done.is_set:
                 member.task.result()
 
@@ -115,8 +134,10 @@ class AsyncMembership(BaseMembership):
         """Publishes a new value and progress. A rejoining member does so once it is back."""
         member = self._member
         member.check()
-        claim = member.claim
         target = replace(member.target, body=as_value(value), query={"progress": progress})
+        if member.claim.loss():
+            member.target = target  # A rejoin that ends before the next line sends it too.
+        claim = member.claim
         if claim.loss() is None:
             request = claim.request(*target.acquire, target.query).with_value(value)
             try:
@@ -136,7 +157,7 @@ class AsyncMembership(BaseMembership):
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
         with contextlib.suppress(CoracleError) if error else contextlib.nullcontext():
-            await self._leave()
+            await self._leave(error)
 
 
 class Membership(BaseMembership):

@@ -15,6 +15,7 @@ from .keepalive import DEFAULT_TTL
 from .lease import AsyncLossEvent, CancelOnLoss, LossEvent
 from .runtime.blocking import blocking, run
 from .runtime.engine import Core
+from .runtime.signal import Signal
 from .session import BaseSession, keepalive_of
 from .transport.request import segment, write
 
@@ -31,18 +32,19 @@ class ClaimOptions:
         self.ttl = milliseconds(DEFAULT_TTL if ttl is None else ttl, "ttl")
         self._session = session
 
-    async def acquire(self, core: Core, target: ClaimTarget) -> Claim:
+    async def acquire(
+        self, core: Core, target: ClaimTarget, abandoned: Signal | None = None
+    ) -> Claim:
         engine = core.engine
         engine.check_open()
         session = self.ttl if self._session is None else keepalive_of(self._session)
-        return await Claim.acquire(engine, engine.caller, target, self.wait, session)
+        return await Claim.acquire(engine, engine.caller, target, self.wait, session, (), abandoned)
 
 
 async def leave_block(claim: Claim, error: BaseException | None) -> None:
     """Releases the claim. An exception from the block takes precedence over a failure here."""
     if isinstance(error, GeneratorExit):  # A coroutine that is being destroyed cannot wait.
-        if claim.loss() != "forked":
-            claim.start_release()
+        claim.abandon()
         return
     try:
         await claim.release(None if isinstance(error, Exception | None) else BRIEF_WAIT)
@@ -101,6 +103,7 @@ class AsyncHeld(BaseHeld):
         await self._claim.transfer(request)
 
     async def __aenter__(self) -> Self:
+        self._claim.enter_block()
         self._guard = CancelOnLoss(self._claim)
         return self
 
@@ -123,10 +126,15 @@ class Held(BaseHeld):
     transfer = blocking(AsyncHeld.transfer)
 
     def __enter__(self) -> Self:
+        self._claim.enter_block()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:
-        run(leave_block(self._claim, error))
+        try:
+            run(leave_block(self._claim, error))
+        except BaseException:
+            self._claim.abandon()  # An interrupt may have come before the release started.
+            raise
 
 
 H = TypeVar("H", bound=Held)
@@ -145,9 +153,12 @@ class _Claimable(Generic[T]):
         if owner not in self._entered and len(self._entered) == 1:
             (owner,) = self._entered
         blocks = self._entered[owner]
+        # No call follows a change, because Python raises `KeyboardInterrupt` at calls.
         if len(blocks) == 1:
             del self._entered[owner]
-        return blocks.pop()
+        else:
+            self._entered[owner] = blocks[:-1]
+        return blocks[-1]
 
 
 class AsyncClaimable(_Claimable[A]):
@@ -175,12 +186,29 @@ class Claimable(_Claimable[H]):
 
     def acquire(self) -> H:
         """Waits for the grant. Raises `NotAcquiredError` at the end of the wait."""
-        return self._held(run(self._options.acquire(self._core, self._target)))
+        return self._acquire(None)
 
     def __enter__(self) -> H:
-        held = self.acquire()
-        self._entered.setdefault(threading.current_thread(), []).append(held)
-        return held
+        return self._acquire(threading.current_thread())
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        self._pop(threading.current_thread()).__exit__(kind, error, trace)
+        held = None
+        try:
+            held = self._pop(threading.current_thread())
+            held.__exit__(kind, error, trace)
+        except BaseException:
+            (held or self._pop(threading.current_thread()))._claim.abandon()
+            raise
+
+    def _acquire(self, block_owner: threading.Thread | None) -> H:
+        # A grant that an interrupt keeps from reaching the caller would be renewed forever.
+        abandoned = Signal()
+        try:
+            held = self._held(run(self._options.acquire(self._core, self._target, abandoned)))
+            if block_owner:
+                held.__enter__()
+                self._entered[block_owner] = [*self._entered.get(block_owner, ()), held]
+            return held
+        except BaseException:
+            abandoned.set()
+            raise

@@ -20,6 +20,8 @@ from .transport.retry import WAIT_STEP, Backoff, Transport
 DEFAULT_TTL = 15.0
 SESSION_GONE = (codes.SESSION_EXPIRED, codes.SESSION_NOT_FOUND, codes.EPOCH_CHANGED)
 
+BLOCK_GRACE = 2.0
+"""How many seconds closing the client waits for the blocks that hold claims to end."""
 MAX_LOSS_POLLS = 256
 """Each poll takes a file descriptor. Further sessions learn of a loss at their next renewal."""
 _ALIGNMENT = 0.2
@@ -44,6 +46,8 @@ class KeepAlive(Lease):
         self.ttl = created.ttl.total_seconds()
         self.valid_until = sent + created.valid_for.total_seconds()
         self.observers: dict[Observer, None] = {}
+        self.open_blocks: set[Signal] = set()
+        """Each is set when the application leaves a block that holds a claim of this session."""
         self.last_renewal: tuple[SessionRenewed, int] | None = None
         self.progress: Mapping[str, object] | None = None
         self.known_revision = 0
@@ -55,8 +59,8 @@ class KeepAlive(Lease):
         self._rejection: LossReason | None = None
         self._renew_now = Signal()
         self._poll: Task[None] | None = None
-        self.task = engine.background.spawn(self._run)
         engine.closed.subscribe(self.close)
+        self.task = engine.background.spawn(self._run)
 
     @classmethod
     async def open(
@@ -101,12 +105,20 @@ class KeepAlive(Lease):
             self.engine.closed.unsubscribe(self.close)
         # A lost session is left to expire. Closing it would skip its `lock_delay`.
         if self.loss() == "closed":
+            if self.engine.closed.is_set:
+                await self._wait_for_blocks()
             timeout = min(max(self.valid_until - now(), 1.0), self.engine.config.timeout)
             try:
                 await self.engine.keepalive.send(write("DELETE", self._path), timeout=timeout)
             except ProblemError as error:
                 if error.code not in SESSION_GONE:
                     raise
+
+    async def _wait_for_blocks(self) -> None:
+        """Keeps the next holder out while the notified blocks are still running."""
+        end = min(now() + BLOCK_GRACE, self.valid_until)
+        for left in self.open_blocks.copy():
+            await wait_async((left,), end - now())
 
     async def _keep_renewing(self) -> None:
         backoff, retry_at = Backoff(), None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import sys
 from abc import ABC, abstractmethod
 
 from .duration import Duration, wait_seconds
@@ -25,8 +26,8 @@ class Lease(ABC):
 
     def loss(self) -> LossReason | None:
         """Returns why the lease has ended, or `None` while it is valid."""
-        if self.engine.is_inherited:
-            return "forked"
+        if self.engine.is_orphaned:
+            return "exiting" if sys.is_finalizing() else "forked"
         # The clock is read here too, because the keep-alive thread may not have run since a pause.
         if not self._reasons and (reason := self._expiry()):
             self.end(reason)

@@ -55,7 +55,7 @@ class LocalCopy(ABC, Generic[T]):
 
     def close(self) -> None:
         self._is_closed = True
-        if self._following and not self._following[0].is_inherited:
+        if self._following and not self._following[0].is_orphaned:
             self._following[1].set()
 
     def _start(self) -> tuple[Engine, Signal, Task[None]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Literal, Self
 
+from .claim import BRIEF_WAIT
 from .clock import now
 from .errors import CoracleError, InvalidError
 from .keepalive import KeepAlive
@@ -52,14 +53,22 @@ class BaseSession:
             await keepalive.engine.join(keepalive.task)
 
     async def _leave(self, error: BaseException | None) -> None:
-        reason = self._keepalive.loss()
+        keepalive = self._keepalive
+        if keepalive.engine.is_orphaned:
+            return
+        if not isinstance(error, Exception | None):
+            keepalive.close()
+            if not isinstance(error, GeneratorExit):
+                await keepalive.engine.wait(keepalive.task.done, timeout=BRIEF_WAIT)
+            return
+        reason = keepalive.loss()
         try:
             await self._close()
         except CoracleError:
             if error is None:
                 raise
-        if error is None and reason and reason not in ("closed", "forked"):
-            raise self._keepalive.error(reason)
+        if error is None and reason and reason != "closed":
+            raise keepalive.error(reason)
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.id} {self.state}>"

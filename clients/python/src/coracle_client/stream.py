@@ -86,7 +86,7 @@ class Reader(Generic[U]):
 
     def disconnect(self) -> None:
         """Closes an idle connection. A later read resumes from the same position."""
-        if self._connection and not self._is_reading and not self._engine.is_inherited:
+        if self._connection and not self._is_reading and not self._engine.is_orphaned:
             (_, body), self._connection = self._connection, None
             self._engine.closed.unsubscribe(self.disconnect)
             body.close()

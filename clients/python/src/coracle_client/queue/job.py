@@ -9,7 +9,7 @@ from typing import Any, Self
 
 from ..claim import BRIEF_WAIT
 from ..duration import Duration, milliseconds
-from ..errors import CoracleError, UnreachableError
+from ..errors import CoracleError, InvalidError, UnreachableError
 from ..generated.models import QueueMessage
 from ..lease import AsyncLossEvent, CancelOnLoss, LossEvent
 from ..runtime.blocking import blocking, run
@@ -38,15 +38,18 @@ async def conclude(delivery: Delivery, error: BaseException | None) -> None:
             # Without a delay, a failing message would use up its deliveries at once.
             attempt = min(delivery.message.deliveries or 1, 10)
             delay = None if inbox.source.has_retry else min(2 ** (attempt - 1), _MAX_RETRY_DELAY)
-            query = {"reason": _describe(error), "delay": milliseconds(delay)}
+            text = traceback.format_exception_only(error)[0]
+            query = {"reason": _as_reason(text), "delay": milliseconds(delay)}
             await inbox.settle(delivery, "nack", query)
     finally:
         delivery.finish("released")
 
 
-def _describe(error: Exception) -> str:
-    text = traceback.format_exception_only(error)[0].strip()[:_MAX_REASON_BYTES]
-    line = "".join(it if it.isprintable() else " " for it in text)
+def _as_reason(text: str) -> str:
+    """Shortens a reason to one line that the server accepts, so that the `nack` is not rejected."""
+    if not isinstance(text, str):
+        raise InvalidError(f"reason must be a str, not {type(text).__name__}")
+    line = "".join(it if it.isprintable() else " " for it in text.strip()[:_MAX_REASON_BYTES])
     return line.encode()[:_MAX_REASON_BYTES].decode(errors="ignore")
 
 
@@ -103,7 +106,7 @@ class BaseJob:
 
     async def _leave_block(self, error: BaseException | None) -> None:
         delivery, engine = self._delivery, self._delivery.engine
-        if engine.is_inherited:
+        if engine.is_orphaned:
             return
         task = engine.background.spawn(lambda: conclude(delivery, error))
         if error is None:
@@ -140,6 +143,7 @@ class AsyncJob(BaseJob):
         count: bool = True,
     ) -> None:
         """Requeues the message. `fatal` makes it a dead letter, and `count=False` is no failure."""
+        reason = None if reason is None else _as_reason(reason)
         flags = {"fatal": fatal or None, "count": None if count else False}
         await self._settle(
             "nack", {"reason": reason, "delay": milliseconds(delay, "delay"), **flags}

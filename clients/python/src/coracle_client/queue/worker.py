@@ -23,7 +23,7 @@ from ..lease import CancelOnLoss
 from ..runtime.background import log
 from ..runtime.blocking import run
 from ..runtime.engine import Engine
-from ..runtime.signal import Signal, on_loop, wait_async
+from ..runtime.signal import OnAny, Signal, on_loop, wait_async
 from ..session import BaseSession, session_id
 from ..transport.retry import Backoff, is_transient
 from ..value import InexactValueError
@@ -33,6 +33,8 @@ from .job import AsyncJob, Job, conclude
 from .source import Source
 
 _STOP_POLL = 0.1
+_SETTLE_TIMEOUT = 5.0
+"""How many seconds a stopped worker retries an `ack` or `nack`. The message then times out."""
 _RETRY_WITH_NEW_KEY = (codes.IDEMPOTENCY_KEY_EXPIRED, codes.REPLY_FORGOTTEN, codes.EPOCH_CHANGED)
 
 
@@ -63,12 +65,14 @@ class Worker:
         self._active: set[Delivery] = set()
         self._gaps: SimpleQueue[Gap] = SimpleQueue()
         self._slot_freed, self._stop = Signal(), Signal()
-        self._is_interrupted = False
+        self._interrupted = Signal()
 
     async def supervise(
         self, dispatch: Callable[[Delivery], object], stop: StopFlag | None, grace: float
     ) -> None:
         """Runs in the caller's thread or task until the worker has stopped and settled its jobs."""
+        if stop is not None and not callable(getattr(stop, "is_set", None)):
+            raise InvalidError(f"stop must be a threading.Event or an asyncio.Event, not {stop!r}")
         engine = self._engine
         task = engine.background.spawn(lambda: self._run(dispatch))
         try:
@@ -79,7 +83,7 @@ class Worker:
             await engine.wait(task.done, timeout=grace)
         finally:
             self._stop.set()
-            self._is_interrupted = True
+            self._interrupted.set()
             for delivery in self._active.copy():
                 delivery.end("closed")
             await engine.wait(task.done)
@@ -106,8 +110,11 @@ class Worker:
                 log.warning("retention removed messages before the %s read them", self._source)
 
     async def _conclude(self, delivery: Delivery, error: BaseException | None) -> None:
+        loop = asyncio.get_running_loop()
+        give_up = on_loop(loop, lambda: loop.call_later(_SETTLE_TIMEOUT, delivery.finish, "closed"))
         try:
-            await conclude(delivery, error)
+            with OnAny((self._interrupted,), give_up):
+                await conclude(delivery, error)
         except CoracleError as failure:
             log.warning("a message may be delivered again: %s", failure)
         finally:
@@ -156,7 +163,7 @@ class Worker:
                 self._gaps.put(gap)
             for delivery in deliveries:
                 self._active.add(delivery)
-                if self._is_interrupted:
+                if self._interrupted.is_set:
                     delivery.end("closed")
                 dispatch(delivery)
 
@@ -166,6 +173,12 @@ def _may_pass(error: CoracleError, has_received: bool) -> bool:
         # Before the first success, these point to a wrong URL instead of an outage.
         return has_received and not isinstance(error, InexactValueError)
     return is_transient(error) or has_code(error, *_RETRY_WITH_NEW_KEY)
+
+
+def _check_result(result: object) -> None:
+    """Keeps a message from being acknowledged by a handler whose code has not run."""
+    if inspect.isawaitable(result) or inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise InvalidError(f"the handler returned {result!r} instead of doing its work")
 
 
 def work_in_threads(
@@ -179,9 +192,7 @@ def work_in_threads(
         while delivery := pending.get():
             try:
                 delivery.check()
-                result = handler(Job(delivery))
-                if inspect.isawaitable(result) or inspect.isgenerator(result):
-                    raise InvalidError(f"the handler returned {result!r} instead of doing its work")
+                _check_result(handler(Job(delivery)))
             except BaseException as error:
                 worker.finish(delivery, error)
             else:
@@ -218,7 +229,10 @@ async def work_in_tasks(
         guard = CancelOnLoss(delivery)
         try:
             if inspect.isawaitable(result := handler(AsyncJob(delivery))):
-                await result
+                result = await result
+            # A task or future that the handler has started and returned is already running.
+            if not asyncio.isfuture(result):
+                _check_result(result)
         finally:
             guard.finish(None)
 

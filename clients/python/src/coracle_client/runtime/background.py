@@ -6,6 +6,7 @@ import asyncio
 import contextvars
 import logging
 import math
+import sys
 import threading
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, Generic, TypeVar
@@ -68,6 +69,8 @@ class Background:
 
     def spawn(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Task[T]:
         """Starts `work`. Any thread may call this."""
+        if sys.is_finalizing():  # Starting a thread now would block forever.
+            raise ClosedError("the interpreter is exiting")
         task = Task[T]()
         with self._mutex:
             if self._loop is None:
@@ -102,6 +105,10 @@ class Background:
         self._loop, self._thread, self._stopped = loop, thread, stopped
 
     def _run(self, loop: _Loop, previous_stopped: Signal, stopped: Signal) -> None:
+        with self._mutex:
+            if self._loop is not loop:  # An interrupt ended `_start_thread` halfway.
+                loop.close()
+                return
         # The previous thread may still be closing the connections that both would use.
         ready = threading.Event()
         previous_stopped.subscribe(ready.set)
@@ -123,6 +130,7 @@ class Background:
             self._idle_since = now()
             self._stop_if_idle()
 
+        self._unfinished.add(task)  # An interrupt may have kept `spawn` from doing so.
         future = asyncio.create_task(work())
         self._running.add(future)
         future.add_done_callback(finished)

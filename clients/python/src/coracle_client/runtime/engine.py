@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import sys
 from collections.abc import Callable
 from typing import TypeVar
 
@@ -40,6 +41,8 @@ class Engine:
         self.pending_releases: dict[Signal, frozenset[tuple[str, str]]] = {}
         """The objects that each unfinished release refers to."""
         self.loss_polls = 0
+        self.successors: dict[int, Engine] = {}
+        """Lets the threads of a forked child agree on the engine that replaces this one."""
         background_wire = BackgroundWire()
         self.background = Background(background_wire.close)
         routes, keys = Routes(config), IdempotencyKeys()
@@ -51,13 +54,16 @@ class Engine:
         """The transport for the background thread, which keeps working during `close()`."""
 
     @property
-    def is_inherited(self) -> bool:
-        return self.pid != os.getpid()
+    def is_orphaned(self) -> bool:
+        """Whether the keep-alive thread is gone: in a forked child, or at interpreter exit."""
+        return self.pid != os.getpid() or sys.is_finalizing()
 
     def check_open(self) -> None:
         if self.closed.is_set:
             raise ClosedError
-        if self.is_inherited:
+        if sys.is_finalizing():
+            raise ClosedError("the interpreter is exiting")
+        if self.is_orphaned:
             raise ClosedError("this object belongs to the parent process; create it after the fork")
 
     async def wait(self, *signals: Signal, timeout: float = math.inf) -> None:
@@ -70,8 +76,11 @@ class Engine:
         return task.result()
 
     async def close(self) -> None:
-        self.closed.set()
+        if self.is_orphaned:
+            await self.caller.wire.close()
+            return
         try:
+            self.closed.set()
             await self.wait(self.background.stop(CLOSE_TIMEOUT), timeout=2 * CLOSE_TIMEOUT)
             self.background.join()
         finally:
@@ -85,7 +94,6 @@ class Core:
         self.config = config
         self._new_wire = new_wire
         self._latest = Engine(config, new_wire())
-        self._engines = {self._latest.pid: self._latest}
 
     @property
     def engine(self) -> Engine:
@@ -96,7 +104,7 @@ class Core:
             fresh = Engine(self.config, self._new_wire())
             if engine.closed.is_set:
                 fresh.closed.set()
-            engine = self._latest = self._engines.setdefault(pid, fresh)
+            engine = self._latest = engine.successors.setdefault(pid, fresh)
         return engine
 
     async def send(self, request: Request) -> Response:

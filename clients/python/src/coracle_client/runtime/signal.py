@@ -75,10 +75,17 @@ def on_loop(loop: asyncio.AbstractEventLoop, callback: Callback) -> Callback:
 
 def wait_blocking(signals: Sequence[Signal], timeout: float = math.inf) -> None:
     """Blocks the thread until a signal is set or `timeout` seconds have passed."""
-    woken = threading.Event()
+    # An `Event` would deadlock if a signal handler set it while this thread holds its inner lock.
+    asleep = threading.Lock()
+    asleep.acquire()
+
+    def wake() -> None:
+        with contextlib.suppress(RuntimeError):
+            asleep.release()
+
     end = now() + timeout
-    with OnAny(signals, woken.set):
-        while (left := end - now()) > 0 and not woken.wait(min(left, 5 * TICK)):
+    with OnAny(signals, wake):
+        while (left := end - now()) > 0 and not asleep.acquire(timeout=min(left, 5 * TICK)):
             pass
 
 

@@ -1,4 +1,4 @@
-"""Runs a real Coracle node for tests. With pytest, use the fixtures in `plugin`."""
+"""Runs a real Coracle node for tests. The pytest fixtures are in `pytest_coracle_client`."""
 
 from .server import Server, find_binary
 

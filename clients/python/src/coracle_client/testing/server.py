@@ -43,7 +43,12 @@ class Server:
         with tempfile.TemporaryFile() as log:
             # The node stops when its stdin closes, which also happens if this process is killed.
             self._process = subprocess.Popen(
-                command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, env=environment
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=log,
+                env=environment,
+                start_new_session=True,  # After Ctrl-C, the clients still need it to clean up.
             )
             self.pid = self._process.pid
             self._owner = os.getpid()

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import math
 import re
 import socket
+import sys
 import threading
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
@@ -69,9 +71,12 @@ class Lookup:
         try:
             ipaddress.ip_address(endpoint.host)
         except ValueError:
-            threading.Thread(target=self._resolve, name="coracle-dns", daemon=True).start()
-        else:
-            self._resolve()
+            # No thread can start while the interpreter exits, or from Python 3.12 in `atexit`.
+            if not sys.is_finalizing():
+                with contextlib.suppress(RuntimeError):
+                    threading.Thread(target=self._resolve, name="coracle-dns", daemon=True).start()
+                    return
+        self._resolve()
 
     def _resolve(self) -> None:
         host, port = self._endpoint.host, self._endpoint.port

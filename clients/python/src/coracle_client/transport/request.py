@@ -72,6 +72,8 @@ def utf8(text: str | bytes, what: str) -> bytes:
 
 def segment(name: str, what: str = "the name") -> str:
     """Escapes a name as one path segment."""
+    if not isinstance(name, str):
+        raise InvalidError(f"{what} must be a str, not {type(name).__name__}")
     raw = utf8(name, what)
     if raw.strip() in (b"", b".", b".."):
         raise InvalidError(f"{what} cannot be {name!r}; choose another")

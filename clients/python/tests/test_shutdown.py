@@ -1,0 +1,172 @@
+"""Interrupts, closing and interpreter exit, at inconvenient moments."""
+
+import asyncio
+import os
+import signal
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from conftest import DEADLINE, SOURCE, python, until
+
+import coracle_client as cc
+from coracle_client import keepalive
+from coracle_client.queue import worker
+from coracle_client.runtime import engine
+
+SUSPENDED_GENERATOR = """
+import coracle_client as cc
+
+def rows():
+    with cc.Coracle() as c, c.session("10m"), c.lock("a"), c.group("g").join("m"):
+        with c.service("web").register(address="10.0.0.7"), c.kv.mirror("k/"):
+            c.queue("q").send("a")
+            with c.queue("q").receive()[0]:
+                yield
+
+suspended = rows()
+next(suspended)
+"""
+
+FINALIZER = """
+import coracle_client as cc
+
+class Owner:
+    def __init__(self):
+        self.client = cc.Coracle()
+        self.session = self.client.session("10m")
+        self.held = self.client.lock("a").acquire()
+
+    def __del__(self):
+        self.held.release()
+        self.session.close()
+        self.client.close()
+
+owner = Owner()
+"""
+
+
+@pytest.mark.parametrize("program", [SUSPENDED_GENERATOR, FINALIZER], ids=["generator", "del"])
+def test_cleanup_during_interpreter_exit_does_not_hang(coracle_server, program, capfd):
+    with python("-c", program) as process:
+        try:
+            assert process.wait(DEADLINE) == 0
+        finally:
+            process.kill()
+    assert capfd.readouterr().err == ""
+
+
+def interrupt_once(seen):
+    """Returns a profiler that raises at the first new point where CPython checks for signals."""
+
+    def profile(frame, event, _):
+        code = frame.f_code
+        # No Python code can guard its own first instruction, and an interrupt there skips it.
+        is_exit = event == "call" and code.co_qualname == "Claimable.__exit__"
+        is_ours = code.co_filename.startswith(str(SOURCE))
+        if event in ("call", "c_return") and is_ours and not is_exit:
+            caller = frame.f_back
+            point = (code, frame.f_lasti, caller.f_code, caller.f_lasti)
+            if point not in seen:
+                seen.add(point)
+                raise KeyboardInterrupt
+
+    return profile
+
+
+# An interrupt can also drop a coroutine that has not started, or a socket that is not stored yet.
+@pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
+@pytest.mark.filterwarnings("ignore::RuntimeWarning", "ignore::ResourceWarning")
+def test_an_interrupt_at_any_point_of_a_block_leaves_the_lock_free(coracle):
+    seen = set()
+    lock = coracle.lock("a", session=coracle.session("10m"), wait=DEADLINE)
+    while True:
+        before = len(seen)
+        try:
+            sys.setprofile(interrupt_once(seen))
+            with lock:
+                pass
+        except KeyboardInterrupt:
+            pass
+        finally:
+            sys.setprofile(None)
+        until(lambda: not coracle.api.locks_list().items)
+        if len(seen) == before:
+            break
+    assert len(seen) > 100
+    assert not lock._entered
+
+
+def test_an_interrupt_while_the_keepalive_thread_starts_leaves_no_thread(coracle, monkeypatch):
+    start = threading.Thread.start
+
+    def interrupted(thread):
+        start(thread)
+        raise KeyboardInterrupt
+
+    with monkeypatch.context() as patch, pytest.raises(KeyboardInterrupt):  # noqa: PT012
+        patch.setattr(threading.Thread, "start", interrupted)
+        coracle.session()
+    until(lambda: all(it.name != "coracle-keepalive" for it in threading.enumerate()))
+
+
+def test_close_keeps_a_lock_until_its_cancelled_block_has_ended(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", DEADLINE, raising=False)
+    monkeypatch.setattr(engine, "CLOSE_TIMEOUT", DEADLINE)
+    holders = []
+
+    async def hold(client, entered):
+        async with client.lock("a", ttl="10m"):
+            try:
+                entered.set()
+                await asyncio.Event().wait()
+            finally:
+                await asyncio.sleep(0.3)
+                holders.extend(coracle.api.locks_list().items)
+
+    async def main():
+        entered = asyncio.Event()
+        async with cc.AsyncCoracle() as client:
+            task = asyncio.create_task(hold(client, entered))
+            await entered.wait()
+        with pytest.raises(cc.ClaimLostError):
+            await task
+
+    asyncio.run(main())
+    assert len(holders) == 1
+    assert not coracle.api.locks_list().items
+
+
+def test_a_worker_stops_during_an_outage(coracle_server, coracle, monkeypatch):
+    monkeypatch.setattr(worker, "_SETTLE_TIMEOUT", 0.1, raising=False)
+    queue, stop = coracle.queue("q"), threading.Event()
+    queue.send("a")
+
+    def handle(job):
+        coracle_server.close()
+        stop.set()
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            pool.submit(queue.work, handle, visibility="1h", stop=stop, grace=0).result(DEADLINE)
+        finally:
+            coracle.close()
+
+
+def test_a_cancelled_block_does_not_wait_for_a_silent_cluster(coracle_server):
+    async def main():
+        async with cc.AsyncCoracle(timeout="10m") as client:
+
+            async def hold():
+                async with client.session("10m"), client.group("g").join("m", ttl="10m"):
+                    os.kill(coracle_server.pid, signal.SIGSTOP)
+                    task.cancel()
+                    await asyncio.Event().wait()
+
+            task = asyncio.create_task(hold())
+            await asyncio.wait([task], timeout=DEADLINE)
+            os.kill(coracle_server.pid, signal.SIGCONT)
+            assert task.cancelled()
+
+    asyncio.run(main())
