@@ -8,23 +8,27 @@ export type Signals = readonly (AbortSignal | undefined)[];
 // Each signal gets one listener, however many calls share it. Node warns of a leak above ten.
 const callbacks = new WeakMap<AbortSignal, Set<() => void>>();
 
-function callbacksOf(signal: AbortSignal): Set<() => void> {
+function dispatch(this: AbortSignal): void {
+  for (const callback of callbacks.get(this) ?? []) callback();
+}
+
+function listen(signal: AbortSignal, callback: () => void): void {
+  const known = callbacks.get(signal) ?? new Set();
+  if (known.size === 0) signal.addEventListener('abort', dispatch);
+  callbacks.set(signal, known.add(callback));
+}
+
+function stopListening(signal: AbortSignal, callback: () => void): void {
   const known = callbacks.get(signal);
-  if (known) return known;
-  const created = new Set<() => void>();
-  callbacks.set(signal, created);
-  const dispatch = (): void => {
-    for (const callback of created) callback();
-  };
-  signal.addEventListener('abort', dispatch, { once: true });
-  return created;
+  // A signal from `AbortSignal.any` or `AbortSignal.timeout` is not garbage collected while it has a listener.
+  if (known?.delete(callback) && known.size === 0) signal.removeEventListener('abort', dispatch);
 }
 
 /** Calls `callback` when one of the signals aborts from now on. Returns a function that stops listening. */
 export function onAbort(signals: Signals, callback: () => void): () => void {
-  for (const signal of signals) if (signal) callbacksOf(signal).add(callback);
+  for (const signal of signals) if (signal) listen(signal, callback);
   return () => {
-    for (const signal of signals) if (signal) callbacks.get(signal)?.delete(callback);
+    for (const signal of signals) if (signal) stopListening(signal, callback);
   };
 }
 

@@ -21,7 +21,10 @@ function toWire(node: unknown, parent = ''): unknown {
     const isDuration = DURATION_FIELDS.has(name) || DURATION_FIELDS.has(`${parent}.${name}`);
     if (name === 'value' && !('counter' in node)) Object.assign(wire, valueFields(value as ValueInput));
     else if (isDuration && value !== null) wire[name] = formatDuration(value, name);
-    else wire[name] = USER_MAPS.has(name) ? value : toWire(value, name);
+    else if (!USER_MAPS.has(name)) wire[name] = toWire(value, name);
+    // A `Map` would be serialized as an empty object.
+    else if (value === null || isRecord(value)) wire[name] = value;
+    else throw invalid(name, 'a plain object', value);
   }
   return wire;
 }

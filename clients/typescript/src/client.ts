@@ -102,7 +102,8 @@ export class Coracle implements AsyncDisposable {
 
   /**
    * Ends all calls, releases all claims, requeues open deliveries, deregisters instances and closes the
-   * connections. Whatever has not been given back after `timeout` (5 s by default) expires with its TTL.
+   * connections. The block of a `run` is aborted, and its claim is released only once the block has ended.
+   * Whatever has not been released after `timeout` (5 s by default) expires with its TTL.
    */
   async close(options: { timeout?: Duration | undefined } = {}): Promise<void> {
     checkOptions(options, ['timeout']);

@@ -2,7 +2,7 @@
 
 import { platform } from '#platform';
 import { callable, checkOptions, invalid, text } from './arguments.js';
-import { milliseconds } from './duration.js';
+import { timeLimit } from './duration.js';
 import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
 import { parseEndpoints } from './transport/url.js';
@@ -76,8 +76,11 @@ export function resolveSettings(options: ClientOptions): Settings {
   }
   const env = options.env ?? platform.env;
   const variable: Variables = (name) => {
-    const value = env[`CORACLE_${name}`]?.trim();
-    return value === '' ? undefined : value;
+    const value = env[`CORACLE_${name}`];
+    if (value === undefined || value === '') return undefined;
+    // Ignoring it would silently connect to the default URL, or without credentials.
+    if (value.trim() === '') throw new InvalidError(`CORACLE_${name} contains only whitespace: set or unset it`);
+    return value.trim();
   };
   // As on the command line, a bare number in the environment means seconds.
   const timeout = variable('TIMEOUT')?.replace(/^[\d.]+$/, '$&s');
@@ -85,15 +88,9 @@ export function resolveSettings(options: ClientOptions): Settings {
     endpoints: parseEndpoints(options.url ?? variable('URL') ?? platform.defaultUrl()),
     auth: resolveAuth(options, variable),
     tls: resolveTls(options.tls ?? {}, variable),
-    timeout: positive(options.timeout ?? timeout ?? '30s', 'timeout (CORACLE_TIMEOUT)'),
-    attemptTimeout: positive(options.attemptTimeout ?? '6s', 'attemptTimeout'),
+    timeout: timeLimit(options.timeout ?? timeout ?? '30s', 'timeout (CORACLE_TIMEOUT)'),
+    attemptTimeout: timeLimit(options.attemptTimeout ?? '6s', 'attemptTimeout'),
   };
-}
-
-function positive(value: Duration, what: string): number {
-  const result = milliseconds(value, what);
-  if (result === 0) throw invalid(what, 'longer than zero', value);
-  return result;
 }
 
 function checkSecrets<T extends object>(settings: T, names: readonly (keyof T & string)[]): void {

@@ -7,7 +7,7 @@ import { checkOptions, invalid } from './arguments.js';
 import { now, settlesWithin } from './clock.js';
 import { resolveSettings } from './config.js';
 import type { ClientOptions, Settings } from './config.js';
-import { formatDuration, milliseconds } from './duration.js';
+import { formatDuration, timeLimit } from './duration.js';
 import type { Duration } from './duration.js';
 import { ClosedError, ProtocolError } from './errors.js';
 import { ifHeld } from './fence.js';
@@ -81,7 +81,7 @@ export class Core {
   /** Applies the options that all calls share. */
   prepare(call: Call, options: ReadOptions & WriteOptions): Call {
     const { fence, idempotencyKey, consistency, maxStale, minRevision } = options;
-    const traceparent = options.traceparent ?? this.#traceparent?.();
+    const traceparent = options.traceparent ?? this.#currentTrace(call);
     let { headers, target } = call;
     if (traceparent) headers = { ...headers, traceparent: headerValue(traceparent, 'traceparent') };
     if (fence !== undefined) headers = { ...headers, 'if-held': ifHeld(fence) };
@@ -95,9 +95,25 @@ export class Core {
       : { ...call, headers, target, key };
   }
 
+  #currentTrace(call: Call): string | undefined {
+    try {
+      const traceparent = this.#traceparent?.();
+      return traceparent && headerValue(traceparent, 'traceparent');
+    } catch (error) {
+      // Cleanup runs outside the user's trace context, and must not fail because of that.
+      if (call.background) return undefined;
+      throw error;
+    }
+  }
+
+  /** Returns the time limit of a call in milliseconds. */
+  timeoutOf(options: CallOptions): number {
+    return timeLimit(options.timeout ?? this.transport.timeout, 'timeout');
+  }
+
   /** Sends a user's call. The caller has checked `options`. */
   send<T>(call: Call, options: ReadOptions & WriteOptions, signals: Signals = []): Promise<Reply<T>> {
-    const timeout = options.timeout === undefined ? undefined : milliseconds(options.timeout, 'timeout');
+    const timeout = this.timeoutOf(options);
     return this.transport.send(this.prepare(call, options), [this.closing, options.signal, ...signals], timeout);
   }
 

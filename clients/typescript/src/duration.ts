@@ -24,6 +24,13 @@ export function milliseconds(value: unknown, what: string): number {
   throw invalid(what, 'a number of milliseconds or a duration such as "30s"', value);
 }
 
+/** Like {@link milliseconds}, for a time limit. Zero is rejected, because Node's APIs use it for "no limit". */
+export function timeLimit(value: unknown, what: string): number {
+  const result = milliseconds(value, what);
+  if (result === 0) throw invalid(what, 'longer than zero, or Infinity for no limit', value);
+  return result;
+}
+
 /** Formats the argument `what` for a request, in whole milliseconds. */
 export function formatDuration(value: unknown, what: string): string {
   const whole = Math.ceil(milliseconds(value, what));

@@ -165,9 +165,10 @@ export function rejectionLoss(error: unknown): Loss | undefined {
 }
 
 export function messageOf(error: unknown): string {
-  if (error instanceof Error) return error.message || error.name;
   try {
-    return String(error);
+    // Some libraries replace the message of an error with an object.
+    const message: unknown = error instanceof Error ? error.message || error.name : error;
+    return String(message);
   } catch {
     return 'an error that cannot be converted to text';
   }

@@ -65,7 +65,10 @@ export class Latch {
     return this.#core.write({ method: 'POST', target }, options);
   }
 
-  /** Waits until the count is zero, or rejects with a `NotAcquiredError` after `wait`. */
+  /**
+   * Waits until the count is zero. After `wait`, it rejects with a `NotAcquiredError`, or with `latch_not_found` if
+   * the latch still does not exist.
+   */
   waitOpen(options: WaitOptions = {}): Promise<api.Latch> {
     return waitUntilOpen(this.#core, 'latches', this.name, options);
   }

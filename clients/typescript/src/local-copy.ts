@@ -4,7 +4,7 @@ import { abortable, onAbort, throwIfAborted } from './abort.js';
 import { checkOptions } from './arguments.js';
 import { inForeground, sleep } from './clock.js';
 import type { CallOptions, Core } from './core.js';
-import { ClosedError, isPermanent } from './errors.js';
+import { ClosedError } from './errors.js';
 import { Backoff } from './transport/backoff.js';
 
 export abstract class LocalCopy implements AsyncDisposable {
@@ -112,7 +112,7 @@ export abstract class LocalCopy implements AsyncDisposable {
       } catch (error) {
         if (!this.#error) backoff.reset();
         this.#error = error as Error;
-        if (this.#version === 0 || isPermanent(error)) break;
+        if (this.#version === 0 || core.transport.isFinal(error)) break;
         // After an abort, the next round ends with the matching error.
         await sleep(backoff.next(), [core.closing, signal], true).catch(() => undefined);
       }

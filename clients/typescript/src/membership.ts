@@ -7,7 +7,6 @@ import { ClaimRequest, WAIT_STEP } from './claim/request.js';
 import { inForeground, settlesWithin, sleep } from './clock.js';
 import { CALL, CLEANUP_GRACE } from './core.js';
 import type { CallOptions, Core } from './core.js';
-import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
 import { ClaimLostError, InvalidError, UnreachableError, isProblem, rejectionLoss } from './errors.js';
 import type { Loss } from './errors.js';
@@ -96,7 +95,7 @@ export class Membership implements AsyncDisposable {
     checkOptions(options, CALL);
     const { value = this.#data.value, progress = this.#data.progress } = changes;
     const call = this.#joinCall({ value, progress });
-    const timeout = milliseconds(options.timeout ?? this.#core.transport.timeout, 'timeout');
+    const timeout = this.#core.timeoutOf(options);
     const request = await this.#current(options.signal, timeout);
     try {
       await request.send(call, options);

@@ -133,7 +133,7 @@ export async function* follow<U>(
   const silence = Math.max(heartbeat * 2.5, 1000);
   const backoff = new Backoff();
   const headers = { accept: 'application/x-ndjson' };
-  let deadline = now() + milliseconds(options.timeout ?? transport.timeout, 'timeout');
+  let deadline = now() + core.timeoutOf(options);
   let hasConnected = false;
   for (let failures = 1; ; failures++) {
     const query = { watch: true, heartbeat: `${heartbeat}ms`, ...reader.resume() };
@@ -160,7 +160,7 @@ export async function* follow<U>(
     if (failure.problem?.code === 'epoch_changed' && reader.recoverFromRestore()) continue;
     const delay = backoff.next(failure.retryAfter);
     if (isFinal || now() + delay >= deadline) throw toError(failure, 'none');
-    if (failure.action === 'fail_over' || failure.type === 'protocol') transport.endpoints.failOver(route);
+    if (failure.action === 'fail_over') transport.endpoints.failOver(route);
     if (hasConnected) yield { type: 'reconnecting', error: new UnreachableError(failure.detail) };
     await sleep(delay, signals, background);
   }

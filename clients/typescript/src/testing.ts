@@ -101,7 +101,7 @@ export async function startServer(options: ServerOptions = {}): Promise<TestServ
     url: nodeUrl,
     pid: child.pid ?? 0,
     client(settings = {}) {
-      const client = new Coracle({ url: nodeUrl, env: {}, ...settings });
+      const client = new Coracle({ ...settings, url: settings.url ?? nodeUrl, env: settings.env ?? {} });
       clients.push(client);
       return client;
     },

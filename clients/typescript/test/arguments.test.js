@@ -30,6 +30,7 @@ test('wrong arguments are rejected before anything is sent', async (t) => {
     () => c.kv.put('a', Value.json({ n: NaN })),
     () => c.kv.put('a', Value.json(1n)),
     () => c.kv.put('a', Value.json(undefined)),
+    () => c.kv.put('a', 'x', { timeout: 0 }),
     () => c.kv.list('config/'),
     () => c.kv.deleteRange({ prefix: null }),
     () => c.kv.watch({ key: 'a', prefix: 'b' }),
@@ -46,6 +47,8 @@ test('wrong arguments are rejected before anything is sent', async (t) => {
     () => c.queue('a').work(() => undefined, { concurrency: 0 }),
     () => c.queue('a').configure({ retry: { min: 'soon', max: '1m' } }),
     () => c.service('a').register({ port: 80 }),
+    () => c.service('a').register({ address: '127.0.0.1', meta: new Map([['a', 'b']]) }),
+    () => c.service('a').instances({ meta: new Map([['a', 'b']]) }),
     () => c.group('a').join('.'),
     () => c.txn().ack('r1:1-0.2'),
     () => c.api.locksGet({}),
@@ -73,6 +76,8 @@ test('settings are validated, and errors show no secrets', () => {
     { timeout: 0 },
     { keepAlive: true },
     { env: { CORACLE_TIMEOUT: 'soon' } },
+    { env: { CORACLE_URL: ' ' } },
+    { env: { CORACLE_TOKEN: '\n' } },
   ];
   for (const options of wrong) {
     const isInvalid = (error) => error instanceof InvalidError && !inspect(error).includes('secret');

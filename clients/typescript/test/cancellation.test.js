@@ -116,8 +116,48 @@ test('a block that a loss aborts fails with the loss, but keeps an error of its 
 test('many calls share one signal without piling up listeners', async (t) => {
   const c = connect(t);
   const { signal } = new AbortController();
-  await Promise.all(Array.from({ length: 30 }, () => c.kv.get('a', { signal })));
+  const calls = Array.from({ length: 30 }, () => c.kv.get('a', { signal }));
   assert.equal(getEventListeners(signal, 'abort').length, 1);
+  await Promise.all(calls);
+  // A listener would keep a signal from `AbortSignal.any` in memory forever.
+  assert.equal(getEventListeners(signal, 'abort').length, 0);
+});
+
+test('closing the client releases a lock only after its block has ended', async (t) => {
+  const c = connect(t);
+  const holders = async () => (await admin.api.locksList({ prefix: 'closing' })).items.length;
+  let closed;
+  const block = async ({ signal }) => {
+    closed = c.close({ timeout: '1m' });
+    assert.equal(signal.reason.reason, 'closed');
+    await setTimeout(300);
+    assert.equal(await holders(), 1);
+  };
+  await assert.rejects(c.lock('closing').run(block, { ttl: '1h' }), ClaimLostError);
+  await closed;
+  assert.equal(await holders(), 0);
+});
+
+test('closing the client does not wait forever for a block', async (t) => {
+  const c = connect(t);
+  await assert.rejects(
+    c.lock('unending').run(() => c.close({ timeout: 10 })),
+    ClaimLostError,
+  );
+  await admin.lock('unending').break();
+});
+
+test('a traceparent function that throws outside its context does not prevent cleanup', async (t) => {
+  let context = { traceparent: undefined };
+  const c = connect(t, { traceparent: () => context.traceparent });
+  await c.lock('traced').acquire({ ttl: '1h' });
+  await c.queue('traced').send('x');
+  await c.queue('traced').receive({ visibility: '1h' });
+  context = undefined;
+  await assert.rejects(c.kv.get('a'), TypeError);
+  await c.close({ timeout: '1m' });
+  await admin.lock('traced').run(() => undefined);
+  assert.equal((await admin.queue('traced').show()).ready, 1);
 });
 
 test('a watch closes its connection when its loop is left, or when it is aborted between reads', async (t) => {

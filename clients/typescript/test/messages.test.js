@@ -91,3 +91,16 @@ test('topics: reads, expected positions, seeks and the gaps of a subscription', 
   await subscription.seek('last');
   assert.equal((await subscription.receive())[0].text(), '3');
 });
+
+test('queues: a message is requeued whatever its handler throws', async (t) => {
+  const queue = connect(t).queue('odd-errors');
+  await queue.configure({ retry: { min: '1h', max: '1h' } });
+  const errors = ['', null, Object.create(null), Object.assign(new Error(), { message: { status: 400 } })];
+  await queue.sendAll(errors.map((_, index) => ({ value: String(index) })));
+  const controller = new AbortController();
+  const options = { signal: controller.signal, onError: () => undefined };
+  const worker = queue.work((job) => Promise.reject(errors[job.json()]), options);
+  await until(async () => (await queue.show()).delayed === errors.length);
+  controller.abort();
+  await worker;
+});

@@ -1,8 +1,12 @@
 import assert from 'node:assert/strict';
-import { spawn } from 'node:child_process';
+import { execFile, spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, readFileSync, rmSync, symlinkSync } from 'node:fs';
+import { tmpdir } from 'node:os';
+import { join, resolve } from 'node:path';
 import { test } from 'node:test';
+import { fileURLToPath } from 'node:url';
+import { promisify } from 'node:util';
 import { startServer } from 'coracle-client/testing';
 import { connect, runProgram, serve, server, until } from './setup.js';
 
@@ -126,4 +130,28 @@ test('the fixture explains a binary that is missing or is not a server', async (
   await assert.rejects(startServer({ binary: '/no/such/coracle' }), /ENOENT.*CORACLE_BIN/);
   await assert.rejects(startServer({ binary: 'false' }), /ended with 1/);
   await assert.rejects(startServer({ binary: 'echo' }), /printed no URL/);
+});
+
+test('without CORACLE_BIN, the fixture uses the coracle-server package or the PATH', async (t) => {
+  const cwd = mkdtempSync(join(tmpdir(), 'coracle-lookup-'));
+  t.after(() => rmSync(cwd, { recursive: true }));
+  const source = `
+    const { startServer } = await import('${new URL('../dist/testing.js', import.meta.url)}');
+    await (await startServer()).stop();`;
+  const args = ['--preserve-symlinks', '--input-type=module', '--eval', source];
+  const start = (PATH) => promisify(execFile)(process.execPath, args, { cwd, env: { PATH } });
+  await assert.rejects(start(cwd), /cannot start coracle/);
+
+  const folder = join(cwd, 'node_modules', `coracle-server-${process.platform}-${process.arch}`);
+  mkdirSync(folder, { recursive: true });
+  symlinkSync(resolve(process.env.CORACLE_BIN), join(folder, 'coracle'));
+  await start(folder);
+
+  const launcher = fileURLToPath(new URL('../../server-packages/npm', import.meta.url));
+  symlinkSync(launcher, join(cwd, 'node_modules', 'coracle-server'));
+  await start(cwd);
+});
+
+test("an undefined url does not send the fixture's client to the default address", (t) => {
+  assert.deepEqual(connect(t, { url: undefined }).endpoints, [server.url]);
 });

@@ -36,7 +36,8 @@ test('sessions: keys end with them, and progress is reported', async (t) => {
   const c = connect(t);
   const session = await c.session('6s', { name: 'worker', stallAfter: 60_000 });
   await c.kv.put('alive', '', { session });
-  session.reportProgress(40);
+  assert.throws(() => session.reportProgress(40, 'é'.repeat(257)), { name: 'InvalidError' });
+  session.reportProgress(40, 'é'.repeat(256));
   await until(async () => (await c.api.sessionsGet({ id: session.id })).progress?.percent === 40);
   await session.close();
   assert.equal(await c.kv.get('alive'), undefined);

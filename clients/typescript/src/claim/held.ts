@@ -105,9 +105,18 @@ export class Held implements AsyncDisposable {
     const forward = (): void => (this.#controller ??= new AbortController()).abort(signal?.reason);
     const stopListening = onAbort([signal], forward);
     if (signal?.aborted) forward();
+    const { blocks } = this.#request.lease;
+    // The block starts once it is listed, and only if the claim is still held.
+    const running = Promise.resolve()
+      .then(() => {
+        this.check();
+        return block(this);
+      })
+      .finally(() => blocks.delete(running));
+    blocks.add(running);
     let result: T;
     try {
-      result = await inForeground((async () => block(this))());
+      result = await inForeground(running);
     } catch (error) {
       const loss = this.#error;
       await settlesWithin(this.release(), CLEANUP_GRACE * 2);

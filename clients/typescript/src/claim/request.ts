@@ -64,7 +64,7 @@ export class ClaimRequest {
     for (const path of releasePaths) {
       const release = core.releases.get(path);
       if (!release) continue;
-      const limit = milliseconds(options.timeout ?? core.transport.timeout, 'timeout');
+      const limit = core.timeoutOf(options);
       const ended = abortable(release, [core.closing, options.signal]);
       if (!(await settlesWithin(ended, limit))) {
         throw new UnreachableError(`an earlier release has not reached the cluster yet: ${path}`);

@@ -5,7 +5,7 @@ import { checkOptions, invalid } from '../arguments.js';
 import { inForeground } from '../clock.js';
 import { WRITE } from '../core.js';
 import type { Core, WriteOptions } from '../core.js';
-import { formatDuration, milliseconds } from '../duration.js';
+import { formatDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { ClaimLostError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
@@ -173,7 +173,7 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
     const { transport } = this.#core;
     const target = withQuery(`${this.#path}/${verb}`, { receipt, ...query });
     const call = this.#core.prepare({ method: 'POST', target, background: true }, options);
-    const timeout = milliseconds(options.timeout ?? transport.timeout, 'timeout');
+    const timeout = this.#core.timeoutOf(options);
     // Closing the client waits for this request, so that finished work is not repeated.
     const request = this.#core.track(transport.send(call, [transport.closed, options.signal], timeout));
     await inForeground(this.settleWith(request.then(() => true)));

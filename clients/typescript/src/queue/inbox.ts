@@ -112,7 +112,7 @@ export class Inbox<M extends Message> {
     const { core } = this;
     const signals = [core.closing, options.signal];
     const keepAlive = await core.keepAlive(options.signal);
-    const timeout = milliseconds(options.timeout ?? core.transport.timeout, 'timeout');
+    const timeout = core.timeoutOf(options);
     let reply: Reply<Received<M> | undefined> | undefined;
     try {
       reply = await core.transport.send<Received<M> | undefined>(call, signals, timeout);

@@ -14,7 +14,6 @@ import type * as api from '../generated/types.js';
 import { liveId } from '../session/session.js';
 import type { Session } from '../session/session.js';
 import type { Call } from '../transport/call.js';
-import { uuid } from '../transport/idempotency.js';
 import { segment, withQuery } from '../transport/url.js';
 import type { Query } from '../transport/url.js';
 import { toValue } from '../value.js';
@@ -132,10 +131,12 @@ export class Queue {
     if (options.wait === undefined) throw new InvalidError('sendAndWait needs the option wait');
     const end = waitEnd(options);
     const target = withQuery(`${this.#path}/messages`, { id: options.id, session: liveId(options.session) });
-    // One key for all steps makes them wait for the same item, even if its generation is released in between.
-    const call: Call = { method: 'POST', target, key: uuid(), ...valueBody(value) };
+    const signals = [this.#core.closing, options.signal];
+    let call = this.#core.prepare({ method: 'POST', target, ...valueBody(value) }, options);
     for (;;) {
-      const reply = await this.#core.send<api.QueueSent>({ ...call, wait: Math.max(waitStep(end), 1) }, options);
+      // Each step keeps the first one's key, so it waits for the same item, even if that is released in between.
+      call = { ...call, wait: Math.max(waitStep(end), 1) };
+      const reply = await this.#core.transport.send<api.QueueSent>(call, signals, this.#core.timeoutOf(options));
       if (reply.status !== 202 || now() >= end) return reply.data;
     }
   }

@@ -6,7 +6,7 @@ import { inForeground, settlesWithin, sleep } from '../clock.js';
 import { CALL, CLEANUP_GRACE } from '../core.js';
 import { milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { UnreachableError, isPermanent, isProblem, messageOf } from '../errors.js';
+import { UnreachableError, isProblem, messageOf } from '../errors.js';
 import type { Loss } from '../errors.js';
 import { Backoff } from '../transport/backoff.js';
 import type { Delivery, Message } from './delivery.js';
@@ -94,7 +94,7 @@ class Worker<M extends Message> {
         backoff.reset();
         for (const job of jobs) this.#running.set(job, this.#process(job));
       } catch (error) {
-        if (isAborted(signals) || isPermanent(error)) throw error;
+        if (isAborted(signals) || this.#inbox.core.transport.isFinal(error)) throw error;
         // After an outage, the same request recovers the messages of a response that was lost.
         const isOutage = error instanceof UnreachableError || (isProblem(error) && error.status >= 500);
         if (!isOutage) receive = undefined;

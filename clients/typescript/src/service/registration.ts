@@ -105,7 +105,7 @@ export class Registration implements AsyncDisposable {
   async update(changes: InstanceChanges, options: CallOptions = {}): Promise<void> {
     checkOptions(changes, ['status', 'weight', 'load']);
     checkOptions(options, CALL);
-    const deadline = now() + milliseconds(options.timeout ?? this.#core.transport.timeout, 'timeout');
+    const deadline = now() + this.#core.timeoutOf(options);
     for (const backoff = new Backoff(); ;) {
       this.signal.throwIfAborted();
       const generation = this.#generation;
@@ -148,13 +148,13 @@ export class Registration implements AsyncDisposable {
 
   #register(keepAlive: KeepAlive, options: CallOptions = {}): Promise<void> {
     const target = withQuery(this.#path, { ttl: formatDuration(this.#ttl, 'ttl') });
-    const call = this.#core.prepare({ method: 'PUT', target, ...jsonBody(this.#instance) }, options);
-    const timeout = options.timeout === undefined ? undefined : milliseconds(options.timeout, 'timeout');
+    const call = this.#core.prepare({ method: 'PUT', target, background: true, ...jsonBody(this.#instance) }, options);
+    const timeout = this.#core.timeoutOf(options);
     const registered = this.#core.cleanUp<Partial<api.Instance> | undefined>(call, [], timeout).then((reply) => {
       this.#generation = reply.data?.generation;
       if (this.#generation === undefined) throw new ProtocolError('the instance has no generation', 'unknown');
       if (this.signal.aborted) return;
-      this.#state = 'registered';
+      [this.#state, this.#isDraining] = ['registered', false];
       const delay = reply.sent + this.#ttl / 3 - now();
       this.#renewal = keepAlive.start(this.#renewalCall(), this.#ttl, delay, (result) => {
         this.#onRenewal(keepAlive, result);
@@ -171,7 +171,8 @@ export class Registration implements AsyncDisposable {
 
   #onRenewal(keepAlive: KeepAlive, { outcome }: RenewalResult): void {
     if (outcome.ok) {
-      this.#isDraining = (outcome.data as Partial<api.InstanceRenewed> | undefined)?.leaves !== undefined;
+      // Only registering again cancels a drain, but a response from before the drain can arrive after it.
+      this.#isDraining ||= (outcome.data as Partial<api.InstanceRenewed> | undefined)?.leaves !== undefined;
       this.#state = this.#isDraining ? 'draining' : 'registered';
       return;
     }

@@ -1,6 +1,6 @@
 /** Service discovery. */
 
-import { checkOptions, invalid } from '../arguments.js';
+import { checkOptions, invalid, isRecord } from '../arguments.js';
 import { jsonBody } from '../body.js';
 import { CALL, READ, WRITE } from '../core.js';
 import type { CallOptions, Core, ReadOptions, WriteOptions } from '../core.js';
@@ -30,6 +30,7 @@ export interface PickOptions extends InstanceFilter, ReadOptions, Omit<LocalPick
 const FILTER = ['tags', 'meta', 'version'] as const;
 
 function filterQuery({ tags, meta = {}, version }: InstanceFilter): Query {
+  if (!isRecord(meta)) throw invalid('meta', 'a plain object', meta);
   const metadata = Object.entries(meta).map(([name, value]) => [`meta.${name}`, value] as const);
   return { tag: tags, version, ...Object.fromEntries(metadata) };
 }

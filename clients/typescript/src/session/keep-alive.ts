@@ -90,8 +90,6 @@ class RenewalLoop implements Renewal {
     } else if (isRejection(outcome)) {
       this.#schedule(Infinity);
     } else {
-      // A page from a proxy ends an ordinary call, but a renewal has the other nodes to try.
-      if (outcome.type === 'protocol') this.#transport.endpoints.failOver(this.#transport.endpoints.current);
       this.#notBefore = received + (outcome.retryAfter ?? 0);
       this.#schedule(received + Math.min(this.#backoff.next(), third / 2));
     }

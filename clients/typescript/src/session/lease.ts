@@ -5,7 +5,7 @@ import { jsonBody } from '../body.js';
 import { now, sleep } from '../clock.js';
 import type { CallOptions, Core } from '../core.js';
 import { parseDuration } from '../duration.js';
-import { ProtocolError, SessionLostError, isPermanent, isProblem } from '../errors.js';
+import { ProtocolError, SessionLostError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { Backoff } from '../transport/backoff.js';
@@ -41,6 +41,8 @@ export class Lease {
   readonly ttl: number;
   /** Called after each renewal, and when the session ends. */
   readonly observers = new Set<() => void>();
+  /** The blocks that are running under the session's claims. Closing the client waits for them. */
+  readonly blocks = new Set<Promise<unknown>>();
   holdings: Holdings | undefined;
   loss: Loss | undefined;
   readonly #core: Core;
@@ -130,6 +132,8 @@ export class Lease {
     const close = async (): Promise<void> => {
       this.end(loss);
       if (this.loss?.reason === 'expired') return;
+      // The blocks have only just been aborted, and the next holder must not overlap with them.
+      if (loss === CLIENT_CLOSED && this.blocks.size > 0) await Promise.allSettled(this.blocks);
       try {
         await this.#core.cleanUp({ method: 'DELETE', target: this.#path });
       } catch (error) {
@@ -193,7 +197,7 @@ export class Lease {
         if (pause > 0) await sleep(pause, signals, true);
       } catch (error) {
         if (isProblem(error, ...SESSION_GONE)) this.#renewal.update(this.#renewalCall(), 0);
-        else if (isPermanent(error)) throw error;
+        else if (this.#core.transport.isFinal(error)) throw error;
         await sleep(backoff.next(POLL_DELAY), signals, true);
       }
     }

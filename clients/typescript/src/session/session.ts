@@ -24,6 +24,9 @@ export interface SessionOptions extends CallOptions {
 /** `suspended` means that the last renewal failed but the session is still valid. `lost` is final. */
 export type SessionState = 'active' | 'suspended' | 'lost';
 
+/** The server would reject every renewal with a longer note, so the session would expire. */
+const MAX_NOTE_BYTES = 512;
+
 const leases = new WeakMap<object, Lease>();
 
 /** Returns the state behind a `session` option. */
@@ -87,11 +90,14 @@ export class Session implements AsyncDisposable {
     return reasonOf(this.signal, options);
   }
 
-  /** Sets the progress, 0 to 100, that the following renewals report. */
+  /** Sets the progress, 0 to 100, that the following renewals report. `note` is at most 512 bytes. */
   reportProgress(percent: number, note?: string): void {
     if (integer(percent, 'percent') > 100) throw invalid('percent', 'at most 100', percent);
+    if (note !== undefined && new TextEncoder().encode(text(note, 'note')).length > MAX_NOTE_BYTES) {
+      throw invalid('note', `at most ${MAX_NOTE_BYTES} bytes`, note);
+    }
     this.#lease.check();
-    this.#lease.reportProgress({ percent, note: note === undefined ? undefined : text(note, 'note') });
+    this.#lease.reportProgress({ percent, note });
   }
 
   /** Ends the session, which releases its claims and deletes its keys. A `signal` ends only the wait. */

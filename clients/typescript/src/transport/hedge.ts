@@ -8,6 +8,9 @@ import type { Transport } from './transport.js';
 
 const SUPERSEDED = new ClosedError('the renewal is no longer needed');
 
+/** Without a limit, many sessions would double the load on a cluster that is already slow. */
+const MAX_HEDGES = 16;
+
 export interface Hedged {
   /** The first reply or final rejection, or else the last failure. It is `undefined` after `cancel`. */
   readonly outcome: Promise<Reply | Failure | undefined>;
@@ -21,6 +24,7 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
   const signals = [controller.signal, transport.closed];
   const timeout = Math.min(transport.attemptTimeout, Math.max(ttl / 3, 500));
   let running = 0;
+  let timer: ReturnType<typeof setTimeout>;
   let finish: (outcome?: Reply | Failure) => void;
 
   const start = async (route: Route): Promise<void> => {
@@ -30,9 +34,22 @@ export function sendHedged(transport: Transport, call: Call, ttl: number): Hedge
     if (outcome?.ok && route !== first) endpoints.failOver(first);
     if (!outcome || outcome.ok || outcome.action === 'stop' || running === 0) finish(outcome);
   };
-  const hedge = (): void => void start(endpoints.current === first ? endpoints.next : endpoints.current);
-  const timer = setTimeout(hedge, Math.max(ttl / 12, 250));
-  platform.unref(timer);
+  const hedge = (): void => {
+    // One successful hedge causes a failover, after which all late renewals follow it.
+    if (endpoints.current !== first) {
+      void start(endpoints.current);
+    } else if (transport.hedges >= MAX_HEDGES) {
+      hedgeLater();
+    } else {
+      transport.hedges++;
+      void start(endpoints.next).finally(() => transport.hedges--);
+    }
+  };
+  const hedgeLater = (): void => {
+    timer = setTimeout(hedge, Math.max(ttl / 12, 250));
+    platform.unref(timer);
+  };
+  hedgeLater();
 
   const outcome = new Promise<Reply | Failure | undefined>((resolve) => {
     finish = (result) => {

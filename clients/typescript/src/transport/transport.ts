@@ -4,7 +4,7 @@ import { abortError, abortable } from '../abort.js';
 import type { Signals } from '../abort.js';
 import { inForeground, now, sleep } from '../clock.js';
 import type { Settings } from '../config.js';
-import { ClosedError, CoracleError } from '../errors.js';
+import { ClosedError, CoracleError, TlsError, isPermanent } from '../errors.js';
 import type { Effect } from '../errors.js';
 import { sendOnce } from './attempt.js';
 import type { Attempt } from './attempt.js';
@@ -16,11 +16,17 @@ import { Endpoints } from './endpoints.js';
 import { IdempotencyKeys } from './idempotency.js';
 import { settlesEarlierAttempts } from './response.js';
 
+/** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
+const MAX_FAILOVER_DELAY = 1000;
+
 export class Transport {
   readonly endpoints: Endpoints;
   readonly endpointCount: number;
   readonly timeout: number;
   readonly attemptTimeout: number;
+  /** How many renewals are being sent to a second node. */
+  hedges = 0;
+  #hasConnected = false;
   readonly #credentials: Credentials;
   readonly #keys = new IdempotencyKeys();
   readonly #closer = new AbortController();
@@ -91,8 +97,17 @@ export class Transport {
     const outcome = await (this.#credentials.isRenewable
       ? this.#sendWithRenewableToken(call, attempt)
       : sendOnce(call, this.#credentials.token, attempt));
-    if (!outcome.ok && outcome.action === 'fail_over') this.endpoints.failOver(attempt.route);
-    return outcome;
+    if (outcome.ok || outcome.problem) this.#hasConnected = true;
+    if (outcome.ok) return outcome;
+    // A response that is not from Coracle ends this call, but the next call has the other nodes to try.
+    if (outcome.action === 'fail_over' || outcome.type === 'protocol') this.endpoints.failOver(attempt.route);
+    const isProxyDown = outcome.action === 'fail_over' && !outcome.problem && this.endpointCount > 1;
+    return isProxyDown ? { ...outcome, retryAfter: Math.min(outcome.retryAfter ?? 0, MAX_FAILOVER_DELAY) } : outcome;
+  }
+
+  /** Returns whether `error` ends a background loop. Once the TLS settings have worked, a TLS failure is an outage. */
+  isFinal(error: unknown): boolean {
+    return error instanceof TlsError ? !this.#hasConnected : isPermanent(error);
   }
 
   async #sendWithRenewableToken(call: Call, attempt: Attempt): Promise<Reply | Failure> {

@@ -1,0 +1,113 @@
+// Failures of proxies and nodes that the conformance suite does not inject.
+
+import assert from 'node:assert/strict';
+import { execFile } from 'node:child_process';
+import { once } from 'node:events';
+import { mkdtemp, readFile, rm } from 'node:fs/promises';
+import net from 'node:net';
+import { tmpdir } from 'node:os';
+import { join } from 'node:path';
+import { test } from 'node:test';
+import tls from 'node:tls';
+import { promisify } from 'node:util';
+import { ProtocolError, TlsError } from 'coracle-client';
+import { connect, proxy, serve, server, until } from './setup.js';
+
+/** Starts a TLS proxy for the node. While it `isBroken`, it responds to handshakes in plain text. */
+async function tlsProxy(t) {
+  const cwd = await mkdtemp(join(tmpdir(), 'coracle-tls-'));
+  t.after(() => rm(cwd, { recursive: true }));
+  const cert = (...args) => promisify(execFile)(process.env.CORACLE_BIN, ['cert', ...args, '--dir', '.'], { cwd });
+  await cert('authority');
+  await cert('node', 'n1', '127.0.0.1');
+  const read = (name) => readFile(join(cwd, name), 'utf8');
+  const secure = tls.createServer({ cert: await read('n1.pem'), key: await read('n1.key') }, (socket) => {
+    const upstream = net.connect(new URL(server.url).port, '127.0.0.1').on('error', () => socket.destroy());
+    socket.on('error', () => undefined).on('close', () => upstream.destroy());
+    socket.pipe(upstream).pipe(socket);
+  });
+  const sockets = [];
+  const cut = () => sockets.splice(0).forEach((socket) => socket.destroy());
+  const state = { isBroken: false, cut, ca: await read('nodes-ca.pem') };
+  const listener = net.createServer((socket) => {
+    sockets.push(socket.on('error', () => undefined));
+    if (state.isBroken) socket.once('data', () => socket.end('HTTP/1.1 400 Bad Request\r\n\r\n'));
+    else secure.emit('connection', socket);
+  });
+  await once(listener.listen(0, '127.0.0.1'), 'listening');
+  t.after(() => {
+    listener.close();
+    cut();
+  });
+  return Object.assign(state, { url: `https://127.0.0.1:${listener.address().port}` });
+}
+
+test('after a page that is not from Coracle, the next call uses the next node', async (t) => {
+  const broken = await serve(t, (_, response) => response.writeHead(404).end('<html>'));
+  const { kv } = connect(t, { url: [broken, server.url] });
+  await assert.rejects(kv.get('a'), ProtocolError);
+  assert.equal(await kv.get('a'), undefined);
+});
+
+test("a long Retry-After from one node's proxy does not prevent a failover", async (t) => {
+  const broken = await serve(t, (_, response) => response.writeHead(503, { 'retry-after': '3600' }).end('<html>'));
+  await connect(t, { url: [broken, server.url] }).kv.put('maintenance', '');
+});
+
+test('a TLS failure ends a worker at the start, but is an outage once TLS has worked', async (t) => {
+  const front = await tlsProxy(t);
+  const c = connect(t, { url: front.url, tls: { ca: front.ca } });
+  front.isBroken = true;
+  await assert.rejects(c.queue('tls').work(assert.fail), TlsError);
+  front.isBroken = false;
+
+  const resolver = await c.service('tls').resolver();
+  const controller = new AbortController();
+  let lastError;
+  const options = { signal: controller.signal, onError: (error) => (lastError = error) };
+  const worker = c.queue('tls').work(() => controller.abort(), options);
+  front.isBroken = true;
+  front.cut();
+  await Promise.race([worker, until(() => resolver.error instanceof TlsError && lastError instanceof TlsError)]);
+  assert.equal(resolver.pick(), undefined);
+  front.isBroken = false;
+  await c.service('tls').register({ address: '127.0.0.1' });
+  await c.queue('tls').send('x');
+  await until(() => resolver.pick());
+  await worker;
+  await c.close();
+});
+
+test('slow renewals of many sessions cause only a few extra requests', async (t) => {
+  const renewals = [];
+  let hasTimedOut = false;
+  const url = await proxy(t, async (request) => {
+    if (hasTimedOut || !request.url.includes('/renew')) return;
+    renewals.push(request.url);
+    await once(request.socket, 'close');
+    hasTimedOut = true;
+  });
+  const c = connect(t, { url });
+  await Promise.all(Array.from({ length: 40 }, () => c.session('6s')));
+  await until(() => hasTimedOut);
+  const repeated = renewals.length - new Set(renewals).size;
+  assert.ok(repeated < 30, `${repeated} sessions had two renewals in progress`);
+  await c.close();
+});
+
+test('a renewal from before a drain does not undo the drain by arriving late', async (t) => {
+  let release;
+  const url = await proxy(t, async (request, step) => {
+    if (step === 'response' && request.url.includes('/renew')) {
+      await new Promise((resolve) => (release ? undefined : (release = resolve)));
+    }
+  });
+  const c = connect(t, { url });
+  const registration = await c.service('late').register({ address: '127.0.0.1', ttl: '6s' });
+  await until(() => release);
+  await registration.drain('1h');
+  release();
+  for (let i = 0; i < 3; i++) await c.kv.get('a');
+  assert.notEqual(registration.state, 'registered');
+  await c.close();
+});
