@@ -207,6 +207,7 @@ pub struct Message {
 pub struct MessageV2 {
     pub message: Message,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     pub valid_for: Option<Span>,
 }
 
@@ -300,6 +301,7 @@ struct MessageWire {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     valid_for: Option<Span>,
     /// When the current delivery began. Only present for a message in flight.

@@ -33,7 +33,8 @@ pub struct SettledMany {
 pub struct SettledManyV2 {
     /// One result per receipt, in request order.
     pub items: Vec<SettledV2>,
-    /// Only for `renew`: the visibility timeout that was applied. Absent if the deliveries have none.
+    /// Only for `renew`: the requested or default visibility timeout. It does not apply to an item without `valid_for`,
+    /// which ends only with its session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub visibility: Option<Span>,
     /// The revision at which the request was applied or read.
@@ -63,7 +64,7 @@ pub struct SettledV2 {
     /// the message was redelivered.
     pub ok: bool,
     /// Only for `renew`: time until the visibility timeout ends, counted from when the response was built. Absent if
-    /// the delivery has none.
+    /// the delivery has none. A delivery with a session ends with the session or after `valid_for`, whichever is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub valid_for: Option<Span>,
 }

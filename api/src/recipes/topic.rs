@@ -222,6 +222,7 @@ pub struct TopicDelivery {
 pub struct TopicDeliveryV2 {
     pub delivery: TopicDelivery,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     pub valid_for: Option<Span>,
 }
 
@@ -259,6 +260,7 @@ struct MessageWire {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     until: Option<Instant>,
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
+    /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     valid_for: Option<Span>,
     /// The name of the topic that the message was published to.

@@ -2148,7 +2148,7 @@ type QueueMessage struct {
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
 	// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-	// none.
+	// none. A delivery with a session ends with the session or after valid_for, whichever is first.
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
@@ -2698,7 +2698,7 @@ type Settled struct {
 	// The receipt from the request.
 	Receipt string `json:"receipt"`
 	// Only for renew: time until the visibility timeout ends, counted from when the response was built. Absent if
-	// the delivery has none.
+	// the delivery has none. A delivery with a session ends with the session or after valid_for, whichever is first.
 	ValidFor Duration `json:"valid_for,omitzero"`
 }
 
@@ -2708,7 +2708,8 @@ type SettledMany struct {
 	Items []Settled `json:"items"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
-	// Only for renew: the visibility timeout that was applied. Absent if the deliveries have none.
+	// Only for renew: the requested or default visibility timeout. It does not apply to an item without valid_for,
+	// which ends only with its session.
 	Visibility Duration `json:"visibility,omitzero"`
 }
 
@@ -2960,7 +2961,7 @@ type TopicDelivery struct {
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
 	// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-	// none.
+	// none. A delivery with a session ends with the session or after valid_for, whichever is first.
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
@@ -3017,7 +3018,7 @@ type TopicMessage struct {
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
 	// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-	// none.
+	// none. A delivery with a session ends with the session or after valid_for, whichever is first.
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Cause, ContentType, Key, Record, SessionId, Timestamp, Txn, Value, View};
+use coracle_store::{Cause, ContentType, Event, Key, Record, SessionId, Timestamp, Txn, Value, View};
 use minicbor::{Decode, Encode};
 
 use super::{Instance, RESOURCE_TYPE, Settings};
@@ -92,6 +92,13 @@ impl StoredInstance {
     #[must_use]
     pub fn read(&self) -> (String, Instance) {
         (self.id(), decoded(&self.record.value))
+    }
+
+    /// Returns an `updated` event that has the instance's current state both before and after it.
+    #[must_use]
+    pub fn to_event(&self) -> Event {
+        let record = Some(Arc::clone(&self.record));
+        Event { key: self.key.clone(), previous: record.clone(), record, cause: Cause::Command }
     }
 }
 

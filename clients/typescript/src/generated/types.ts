@@ -1806,7 +1806,7 @@ export interface QueueMessage {
   until?: string;
   /**
    * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-   * none.
+   * none. A delivery with a session ends with the session or after `valid_for`, whichever is first.
    */
   valid_for?: string;
   /** The stored value and its content type. */
@@ -2343,7 +2343,8 @@ export interface Settled {
   receipt: string;
   /**
    * Only for `renew`: time until the visibility timeout ends, counted from when the response was built. Absent if
-   * the delivery has none.
+   * the delivery has none. A delivery with a session ends with the session or after `valid_for`, whichever is
+   * first.
    */
   valid_for?: string;
 }
@@ -2354,7 +2355,10 @@ export interface SettledMany {
   items: Settled[];
   /** The revision at which the request was applied or read. */
   revision: number;
-  /** Only for `renew`: the visibility timeout that was applied. Absent if the deliveries have none. */
+  /**
+   * Only for `renew`: the requested or default visibility timeout. It does not apply to an item without
+   * `valid_for`, which ends only with its session.
+   */
   visibility?: string;
 }
 
@@ -2616,7 +2620,7 @@ export interface TopicDelivery {
   until?: string;
   /**
    * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-   * none.
+   * none. A delivery with a session ends with the session or after `valid_for`, whichever is first.
    */
   valid_for?: string;
   /** The stored value and its content type. */
@@ -2652,7 +2656,7 @@ export interface TopicMessage {
   until?: string;
   /**
    * Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has
-   * none.
+   * none. A delivery with a session ends with the session or after `valid_for`, whichever is first.
    */
   valid_for?: string;
   /** The stored value and its content type. */

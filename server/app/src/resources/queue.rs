@@ -130,11 +130,7 @@ pub async fn renew(
     // Without `visibility`, the queue's default applies only to deliveries that already have a timeout.
     let current =
         AppReply { revision: done.revision, replayed: done.replayed, outcome: &*done.outcome.current };
-    let left = app.renewed_visibility(current, visibility, received, read).await?;
-    if done.outcome.current.contains(&true) && left.iter().all(Option::is_none) {
-        done.outcome.visibility = None;
-    }
-    done.outcome.visibility_left = left;
+    done.outcome.visibility_left = app.renewed_visibility(current, visibility, received, read).await?;
     Ok(done)
 }
 

@@ -7,7 +7,7 @@ use coracle_store::{
     View, session,
 };
 
-use super::protection::{ProtectionStep, ServiceProtection};
+use super::protection::ServiceProtection;
 use super::{SourceStep, WatchFrame, WatchSource, WatchStage, WatchStream};
 use crate::request::objects::{ObjectLister, aside};
 use crate::request::read::{Freshness, MAX_REVISIONS_AHEAD};
@@ -230,23 +230,15 @@ impl KeySource {
             return Ok(SourceStep::End(newest));
         }
         service.load(app, after).await?;
-        let HistoryScan { mut changes, upto, end } =
+        let HistoryScan { changes, upto, end } =
             app.node.read(|store| changes(store, &self.scope.selection, after))?;
         let Some(first) = changes.first().map(|change| change.revision) else {
             self.skip_to(upto);
             return Ok(end.map_or(SourceStep::More, SourceStep::End));
         };
-        Ok(match service.advance(app, &changes).await? {
-            ProtectionStep::Snapshot => {
-                self.at = KeyCursor::Objects(first, None);
-                SourceStep::More
-            }
-            ProtectionStep::Send(count) => {
-                changes.truncate(count);
-                self.at = KeyCursor::Changes(changes.last().map_or(first, |change| change.revision));
-                SourceStep::Frame(WatchFrame::Changes(changes))
-            }
-        })
+        let changes = service.advance(app, changes).await?;
+        self.at = KeyCursor::Changes(changes.last().map_or(first, |change| change.revision));
+        Ok(SourceStep::Frame(WatchFrame::Changes(changes)))
     }
 
     /// Reads the next part of the snapshot, and returns the cursor for the part after it.

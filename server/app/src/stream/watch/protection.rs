@@ -3,6 +3,7 @@
 //! The state describes the stream's position, not the newest revision, so a watch that resumes sends the same frames
 //! as one that was never interrupted. Instances are counted only while the service has a `protect` threshold.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_recipes::service::{self, Filter, Instance, Settings, StoredInstance, is_protection_active};
@@ -30,14 +31,8 @@ struct ProtectionState {
     /// The numbers of matching instances that are healthy, and that are expected to be up.
     healthy: usize,
     expected: usize,
-}
-
-/// What a stream does with a batch of changes.
-pub(super) enum ProtectionStep {
-    /// Send this many of the changes.
-    Send(usize),
-    /// Send a snapshot instead of the first change, because other instances than those in its events come or go.
-    Snapshot,
+    /// Whether the change that is being sent switched `degraded` on or off, in a watch with `healthy=true`.
+    has_flipped: bool,
 }
 
 impl ProtectionState {
@@ -82,7 +77,18 @@ impl ServiceProtection {
     /// Whether a list with the same filter would include the instance.
     #[must_use]
     pub fn shows(&self, instance: &Instance) -> bool {
-        let is_usable = || if self.is_degraded() { instance.is_expected_up() } else { instance.is_healthy() };
+        self.shows_if(self.is_degraded(), instance)
+    }
+
+    /// Like [`Self::shows`], for the state before the change that is being sent.
+    #[must_use]
+    pub fn showed(&self, instance: &Instance) -> bool {
+        let has_flipped = self.lock().has_flipped;
+        self.shows_if(self.is_degraded() != has_flipped, instance)
+    }
+
+    fn shows_if(&self, is_degraded: bool, instance: &Instance) -> bool {
+        let is_usable = || if is_degraded { instance.is_expected_up() } else { instance.is_healthy() };
         self.filter.admits(instance) && (!self.is_healthy_only || is_usable())
     }
 
@@ -97,23 +103,36 @@ impl ServiceProtection {
         }
         let settings =
             app.node.read(|store| store.view_at(at).map(|view| service::settings(view, &self.name)))?;
-        let mut state = ProtectionState { at: Some(at), settings, healthy: 0, expected: 0 };
+        let mut state = ProtectionState { at: Some(at), settings, ..ProtectionState::default() };
+        if state.has_threshold() {
+            self.scan(app, at, |_, instance| state.add(instance)).await?;
+        }
+        *self.lock() = state;
+        Ok(())
+    }
+
+    /// Visits the instances that match the filter as of a revision.
+    async fn scan(
+        &self,
+        app: &App,
+        at: Revision,
+        mut visit: impl FnMut(&StoredInstance, &Instance),
+    ) -> Result<(), HistoryError> {
         let mut last = None;
-        while state.has_threshold() {
+        loop {
             let rows = app.node.read(|store| self.rows(store, at, last.as_deref()))?;
-            for (_, instance) in rows.iter().map(StoredInstance::read) {
+            for row in &rows {
+                let (_, instance) = row.read();
                 if self.filter.admits(&instance) {
-                    state.add(&instance);
+                    visit(row, &instance);
                 }
             }
             if rows.len() < BATCH_SIZE {
-                break;
+                return Ok(());
             }
             last = rows.last().map(StoredInstance::id);
             tokio::task::yield_now().await;
         }
-        *self.lock() = state;
-        Ok(())
     }
 
     fn rows(
@@ -134,13 +153,13 @@ impl ServiceProtection {
     }
 
     /// Advances over the first of the next changes, and over as many more as leave the settings and `degraded` as they
-    /// then are. One state therefore describes all changes that are sent together. Cancel-safe.
+    /// then are. Returns those changes, so one state describes all changes that are sent together. Cancel-safe.
     pub(super) async fn advance(
         &self,
         app: &App,
-        changes: &[Arc<Change>],
-    ) -> Result<ProtectionStep, HistoryError> {
-        let Some((first, rest)) = changes.split_first() else { return Ok(ProtectionStep::Send(0)) };
+        mut changes: Vec<Arc<Change>>,
+    ) -> Result<Vec<Arc<Change>>, HistoryError> {
+        let Some((first, rest)) = changes.split_first() else { return Ok(changes) };
         let was_degraded = self.is_degraded();
         match self.after(first) {
             Some(state) => *self.lock() = state,
@@ -148,7 +167,9 @@ impl ServiceProtection {
         }
         let is_degraded = self.is_degraded();
         if self.is_healthy_only && is_degraded != was_degraded {
-            return Ok(ProtectionStep::Snapshot);
+            let change = Box::pin(self.with_flip_events(app, first)).await?;
+            self.lock().has_flipped = true;
+            return Ok(vec![Arc::new(change)]);
         }
         let mut count = 1;
         for change in rest {
@@ -156,12 +177,27 @@ impl ServiceProtection {
             *self.lock() = state;
             count += 1;
         }
-        Ok(ProtectionStep::Send(count))
+        changes.truncate(count);
+        Ok(changes)
+    }
+
+    /// Copies a change that flips `degraded`, and adds an event for each other instance that enters or leaves the view.
+    async fn with_flip_events(&self, app: &App, change: &Change) -> Result<Change, HistoryError> {
+        let changed: BTreeSet<_> = change.events.iter().map(|event| event.key.as_bytes()).collect();
+        let mut events = change.events.to_vec();
+        let add_event = |row: &StoredInstance, instance: &Instance| {
+            if instance.is_healthy() != instance.is_expected_up() {
+                events.extend(Some(row.to_event()).filter(|event| !changed.contains(event.key.as_bytes())));
+            }
+        };
+        self.scan(app, change.revision, add_event).await?;
+        Ok(Change { events: events.into(), trace: change.trace.clone(), ..*change })
     }
 
     /// Returns the state after a change, or `None` if the change is to the settings.
     fn after(&self, change: &Change) -> Option<ProtectionState> {
-        let mut state = ProtectionState { at: Some(change.revision), ..self.lock().clone() };
+        let mut state =
+            ProtectionState { at: Some(change.revision), has_flipped: false, ..self.lock().clone() };
         let prefix = service::prefix(&self.name);
         for event in change.events.iter().filter(|event| event.key.as_bytes().starts_with(&prefix)) {
             if service::changes_settings(event) {

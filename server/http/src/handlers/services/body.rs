@@ -114,7 +114,7 @@ pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> a
 /// Appends an event for a client that watches a whole service. Returns false if the event does not concern that client.
 pub fn service_event(out: &mut Vec<u8>, event: &Event, service: &ServiceProtection) -> bool {
     if !changes_settings(event) {
-        return instance_event(out, event, |it| service.shows(it));
+        return instance_event(out, event, |it| service.showed(it), |it| service.shows(it));
     }
     if !frame::any_event(out, event) {
         return false;
@@ -125,12 +125,17 @@ pub fn service_event(out: &mut Vec<u8>, event: &Event, service: &ServiceProtecti
     true
 }
 
-/// Appends the event of an instance, if `shows` accepts the instance before or after it. Liveness and counts have no
-/// events of their own.
-pub fn instance_event(out: &mut Vec<u8>, event: &Event, shows: impl Fn(&Instance) -> bool) -> bool {
+/// Appends the event of an instance, if `showed` accepts the instance before it or `shows` accepts it afterwards.
+/// Liveness and counts have no events of their own.
+pub fn instance_event(
+    out: &mut Vec<u8>,
+    event: &Event,
+    showed: impl Fn(&Instance) -> bool,
+    shows: impl Fn(&Instance) -> bool,
+) -> bool {
     let Some((id, was, is)) = instance_change(event) else { return false };
-    let is = is.filter(&shows);
-    if (!was.as_ref().is_some_and(shows) && is.is_none()) || !frame::any_event(out, event) {
+    let is = is.filter(shows);
+    if (!was.as_ref().is_some_and(showed) && is.is_none()) || !frame::any_event(out, event) {
         return false;
     }
     if let Some(is) = is {

@@ -149,6 +149,6 @@ fn service_scope(selection: Selection, name: String, filter: Filter) -> watch::H
 /// Builds the watch scope for one instance.
 fn instance_scope(selection: Selection, name: String, id: String) -> watch::HttpWatchScope {
     let instance = app::instances(name, Some(id), |_| true, body::instance);
-    let write_event = |out: &mut Vec<u8>, event: &Event| body::instance_event(out, event, |_| true);
+    let write_event = |out: &mut Vec<u8>, event: &Event| body::instance_event(out, event, |_| true, |_| true);
     watch::HttpWatchScope::objects(selection, instance, Box::new(write_event))
 }

@@ -105,7 +105,21 @@ async fn deliveries_without_a_timeout_have_no_time_left() {
     let received = client.post(&format!("/v1/queues/q/receive?session={session}"), b"").await.json();
     let renewed =
         client.post(&format!("/v1/queues/q/renew?receipt={}", receipt(&received)), b"").await.json();
-    assert_eq!((time_left(&renewed), &renewed["visibility"]), (None, &Value::Null));
+    assert_eq!((time_left(&renewed), &renewed["visibility"]), (None, &json!("1h")));
+}
+
+#[tokio::test]
+async fn a_delivery_ends_with_its_session_even_if_it_has_time_left() {
+    let (running, mut client) = start_with_messages(1).await;
+    for (source, _) in SOURCES {
+        let session = running.session().await;
+        let received =
+            client.post(&format!("{source}/receive?session={session}&visibility=9h"), b"").await.json();
+        assert_nearly(time_left(&received), 9 * HOUR);
+        running.expect(200, "DELETE", &format!("/v1/sessions/{session}"), "").await;
+        let ack = client.post(&format!("{source}/ack?receipt={}", receipt(&received)), b"").await;
+        assert_eq!(ack.code(), "receipt_stale");
+    }
 }
 
 #[tokio::test]

@@ -38,7 +38,10 @@ impl ServiceCopy {
             let frame = frames.frame().await;
             match frame["type"].as_str().unwrap() {
                 "snapshot" if is_continued => self.add(&frame["items"]),
-                "snapshot" => *self = Self::of_list(&frame),
+                "snapshot" => {
+                    assert_eq!(*self, Self::default(), "only a new watch starts with a snapshot");
+                    *self = Self::of_list(&frame);
+                }
                 "change" => self.apply(&frame),
                 "synced" | "progress" => {}
                 _ => panic!("{frame}"),
@@ -162,4 +165,37 @@ async fn a_running_watch_gets_all_instances_back_below_the_threshold() {
     copy.follow(&mut frames, revision).await;
     assert_eq!((copy.instances.len(), copy.degraded), (300, true));
     assert_eq!(copy, listed);
+}
+
+#[tokio::test]
+async fn a_flip_is_a_change_with_only_the_instances_that_enter_or_leave() {
+    let running = start(|_| {}).await;
+    let mut client = Client::connect(running.address).await;
+    for (id, status) in [("a", "passing"), ("b", "passing"), ("c", "critical"), ("d", "maintenance")] {
+        register(&mut client, id, status, "blue").await;
+    }
+    register(&mut client, "e", "critical", "red").await;
+    assert!(client.put("/v1/services/web", br#"{"protect":0.6}"#).await.status < 300);
+    let (_, after) = list(&mut client, "healthy=true").await;
+    register(&mut client, "a", "critical", "blue").await;
+    register(&mut client, "a", "passing", "blue").await;
+    // An instance that was never in the view has no event, even directly after a recovery.
+    register(&mut client, "c", "starting", "blue").await;
+    register(&mut client, "b", "maintenance", "blue").await;
+    running.expect(200, "DELETE", "/v1/services/web/instances/c", "").await;
+
+    let path = format!("/v1/services/web?healthy=true&tag=blue&watch=true&after={after}");
+    let mut frames = Frames::open(running.address, "GET", &path, &[]).await;
+    for expected in [
+        json!([true, [["registered", "a", "critical"], ["updated", "c", "critical"]]]),
+        json!([null, [["registered", "a", "passing"], ["updated", "c", null]]]),
+        json!([true, [["registered", "b", null], ["updated", "c", "starting"]]]),
+        json!([null, [["deregistered", "c", null]]]),
+    ] {
+        let frame = frames.frame().await;
+        assert_eq!(frame["type"], "change", "{frame}");
+        let events = frame["events"].as_array().unwrap().iter();
+        let events: Vec<_> = events.map(|it| json!([it["op"], it["item"], it["value"]["status"]])).collect();
+        assert_eq!(json!([frame["degraded"], events]), expected);
+    }
 }

@@ -1846,7 +1846,8 @@ public final class Model {
      * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
      * own clock.
      * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none.
+     * if the delivery has none. A delivery with a session ends with the session or after
+     * <code>valid_for</code>, whichever is first.
      * @param value The stored value and its content type.
      */
     public record QueueMessage(long deliveries, String id, Instant sent, @Nullable QueueDeadLetter dead,
@@ -2374,7 +2375,8 @@ public final class Model {
      * or rejected, or the message was redelivered.
      * @param receipt The receipt from the request.
      * @param validFor Only for <code>renew</code>: time until the visibility timeout ends, counted from when
-     * the response was built. Absent if the delivery has none.
+     * the response was built. Absent if the delivery has none. A delivery with a session ends with the session
+     * or after <code>valid_for</code>, whichever is first.
      */
     public record Settled(boolean ok, String receipt, @Nullable Duration validFor) {
         public static Settled fromJson(Map<?, ?> json) {
@@ -2388,8 +2390,8 @@ public final class Model {
      * Response of <code>ack</code>, <code>nack</code> and <code>renew</code>.
      * @param items One result per receipt, in request order.
      * @param revision The revision at which the request was applied or read.
-     * @param visibility Only for <code>renew</code>: the visibility timeout that was applied. Absent if the
-     * deliveries have none.
+     * @param visibility Only for <code>renew</code>: the requested or default visibility timeout. It does not
+     * apply to an item without <code>valid_for</code>, which ends only with its session.
      */
     public record SettledMany(List<Settled> items, long revision, @Nullable Duration visibility) {
         public static SettledMany fromJson(Map<?, ?> json) {
@@ -2629,7 +2631,8 @@ public final class Model {
      * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
      * own clock.
      * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none.
+     * if the delivery has none. A delivery with a session ends with the session or after
+     * <code>valid_for</code>, whichever is first.
      * @param value The stored value and its content type.
      */
     public record TopicDelivery(long revision, long seq, Instant time, String topic,
@@ -2665,7 +2668,8 @@ public final class Model {
      * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
      * own clock.
      * @param validFor Time until the visibility timeout ends, counted from when the response was built. Absent
-     * if the delivery has none.
+     * if the delivery has none. A delivery with a session ends with the session or after
+     * <code>valid_for</code>, whichever is first.
      * @param value The stored value and its content type.
      */
     public record TopicMessage(long revision, long seq, Instant time, String topic,
