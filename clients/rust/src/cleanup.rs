@@ -80,12 +80,15 @@ impl CleanupTask {
     }
 
     /// Sends the call now. If no node gives a definite result in time, or the future is dropped, it continues in the
-    /// background.
+    /// background. [`Coracle::close`] waits for it.
     pub async fn run(self) -> Result<(), Error> {
-        let Some(order) = &self.0 else { return Ok(()) };
+        let _guard = self.0.as_ref().map(|order| order.client.lifecycle.guard());
+        // Declared after the guard, so that the background call is pending before the guard is dropped.
+        let task = self;
+        let Some(order) = &task.0 else { return Ok(()) };
         let result = order.client.send_cleanup(order.call.clone()).await.map(drop);
         if !result.as_ref().is_err_and(Error::is_inconclusive) {
-            self.cancel();
+            task.cancel();
         }
         result
     }

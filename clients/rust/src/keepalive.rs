@@ -216,6 +216,7 @@ impl Session {
     /// # Errors
     /// See [`Error`]. Closing a session that has already ended is not an error.
     pub async fn close(self) -> Result<(), Error> {
+        let _guard = self.inner.shared.client.lifecycle.guard();
         match self.inner.end().run().await {
             Err(error) if is_gone(&error) => Ok(()),
             closed => closed,
@@ -225,6 +226,7 @@ impl Session {
     /// Closes a claim's dedicated session after the claim's last call. If that call had no definite result, the session
     /// is closed in the background, so that the caller does not wait a second time.
     pub(crate) async fn close_after(&self, error: Option<&Error>) {
+        let _guard = self.inner.shared.client.lifecycle.guard();
         let closing = self.inner.end();
         if !error.is_some_and(Error::is_inconclusive) {
             let _ = closing.run().await;
@@ -263,7 +265,8 @@ impl KeepAliveState {
 }
 
 impl SessionInner {
-    /// Ends the session locally, and returns the task that closes it in the cluster.
+    /// Ends the session locally, and returns the task that closes it in the cluster. The caller needs a close guard,
+    /// because this drops the guard of the keep-alive task.
     fn end(&self) -> CleanupTask {
         self.task.abort();
         self.shared.end().on_runtime(&self.runtime)
@@ -273,6 +276,7 @@ impl SessionInner {
 impl Drop for SessionInner {
     fn drop(&mut self) {
         if !self.shared.status.borrow().is_lost() {
+            let _guard = self.shared.client.lifecycle.guard();
             drop(self.end());
         }
     }

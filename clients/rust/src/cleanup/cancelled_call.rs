@@ -3,7 +3,6 @@
 use std::pin::Pin;
 use std::time::Duration;
 
-use coracle_api::Effect;
 use tokio::runtime::Handle;
 use tokio::time::Instant;
 
@@ -24,21 +23,22 @@ pub(crate) async fn send_or_undo(
     linger: Duration,
     undo: impl FnOnce(&ApiResponse) -> Option<CleanupTask> + Send + Sync + 'static,
 ) -> Result<ApiResponse, Error> {
-    let lifecycle = &client.lifecycle;
-    lifecycle.check_open()?;
-    let _guard = lifecycle.guard();
+    client.lifecycle.check_open()?;
     let end = Instant::now() + linger.min(client.transport.attempt_timeout);
-    let mut unanswered = UndoOnCancel { client, call: &call, end, runtime: Handle::current(), pending: None };
-    let (client, call) = (client.clone(), call.clone());
-    let (response, _) =
-        unanswered.pending.insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
-    let result = tokio::select! {
-        biased;
-        () = lifecycle.closing() => return Err(Error::Closed { effect: Effect::Unknown }),
-        result = response => result,
+    let sender = client.clone();
+    let send = async move {
+        let _guard = sender.lifecycle.guard();
+        let mut unanswered =
+            UndoOnCancel { client: &sender, call: &call, end, runtime: Handle::current(), pending: None };
+        let (client, call) = (sender.clone(), call.clone());
+        let (response, _) = unanswered
+            .pending
+            .insert((Box::pin(async move { client.send_cleanup(call).await }), Box::new(undo)));
+        let result = response.await;
+        unanswered.pending = None;
+        result
     };
-    unanswered.pending = None;
-    result
+    client.lifecycle.until_closing(send).await
 }
 
 // Both are `Sync`, so that the futures of public functions are.

@@ -2,6 +2,10 @@
 //!
 //! While the client is closing, only cleanup tasks send requests. Once it is closed, nothing does.
 
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::task::Poll;
 use std::time::Duration;
 
 use coracle_api::{Effect, Span};
@@ -29,6 +33,23 @@ pub(crate) struct Lifecycle {
     phase: watch::Sender<Phase>,
     /// Has one receiver for each [`CloseGuard`].
     guards: watch::Sender<()>,
+    /// The futures that are running in [`Self::until_closing`], and some that have ended.
+    cancellable: Mutex<Vec<Weak<dyn Cancellable>>>,
+}
+
+/// A future that can be dropped by another task than the one that polls it.
+trait Cancellable: Send + Sync {
+    fn cancel(&self);
+}
+
+impl<F: Send> Cancellable for Mutex<Option<Pin<Box<F>>>> {
+    fn cancel(&self) {
+        *lock(self) = None;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Makes [`Coracle::close`] wait until it is dropped.
@@ -46,6 +67,32 @@ impl Lifecycle {
     /// Resolves once [`Coracle::close`] has been called.
     pub(crate) async fn closing(&self) {
         self.reached(Phase::Closing).await;
+    }
+
+    /// Runs `work` until [`Coracle::close`] drops it. That also happens if the caller no longer polls this future, so a
+    /// guard inside `work` cannot delay the close.
+    pub(crate) async fn until_closing<T>(
+        &self,
+        work: impl Future<Output = Result<T, Error>> + Send + 'static,
+    ) -> Result<T, Error> {
+        let slot = Arc::new(Mutex::new(Some(Box::pin(work))));
+        self.register(Arc::<Mutex<_>>::downgrade(&slot));
+        let work = poll_fn(|cx| lock(&slot).as_mut().map_or(Poll::Pending, |work| work.as_mut().poll(cx)));
+        tokio::select! {
+            biased;
+            () = self.closing() => Err(Error::Closed { effect: Effect::Unknown }),
+            result = work => result,
+        }
+    }
+
+    fn register(&self, work: Weak<dyn Cancellable>) {
+        let mut all = lock(&self.cancellable);
+        if all.len() == all.capacity() {
+            all.retain(|work| work.strong_count() > 0);
+            let running = all.len();
+            all.reserve(running);
+        }
+        all.push(work);
     }
 
     /// Fails if [`Coracle::close`] has been called.
@@ -75,9 +122,17 @@ impl Coracle {
     /// if that is shorter. The client is closed anyway, and what it held expires with its TTL.
     pub async fn close(&self) -> Result<(), Error> {
         self.lifecycle.advance(Phase::Closing);
+        let running = std::mem::take(&mut *lock(&self.lifecycle.cancellable));
+        running.iter().filter_map(Weak::upgrade).for_each(|work| work.cancel());
         let released = async {
-            self.lifecycle.guards.closed().await;
-            self.pending_cleanups.all_finished().await;
+            loop {
+                self.lifecycle.guards.closed().await;
+                self.pending_cleanups.all_finished().await;
+                // Another release may have started in the meantime.
+                if self.lifecycle.guards.is_closed() {
+                    break;
+                }
+            }
         };
         let limit = CLOSE_TIMEOUT.min(self.deadline);
         let result = tokio::time::timeout(limit, released).await;

@@ -203,18 +203,22 @@ impl Registration {
     ///
     /// # Errors
     /// See [`Error`]. Deregistering an instance that is already gone is not an error.
-    pub async fn deregister(mut self) -> Result<(), Error> {
-        self.task.abort();
+    pub async fn deregister(self) -> Result<(), Error> {
+        let _guard = self.shared.client.lifecycle.guard();
+        // Declared after the guard, so that a cancelled call starts its cleanup before the guard is dropped.
+        let mut this = self;
+        this.task.abort();
         // The task may be registering again. Once it has stopped, that registration is either recorded or being undone.
-        let _ = (&mut self.task).await;
-        wait_for_pending_cleanups(&self.shared.client, &ApiCall::get(self.shared.path())).await;
-        match self.end().run().await {
+        let _ = (&mut this.task).await;
+        wait_for_pending_cleanups(&this.shared.client, &ApiCall::get(this.shared.path())).await;
+        match this.end().run().await {
             Err(error) if is_gone(error.code()) => Ok(()),
             removed => removed,
         }
     }
 
-    /// Ends the registration locally, and returns the task that removes it from the cluster.
+    /// Ends the registration locally, and returns the task that removes it from the cluster. The caller needs a close
+    /// guard, because this drops the guard of the keep-alive task.
     fn end(&self) -> CleanupTask {
         self.task.abort();
         self.shared.end(RegistrationEnd::Deregistered);
@@ -225,6 +229,7 @@ impl Registration {
 impl Drop for Registration {
     fn drop(&mut self) {
         if !matches!(self.state(), RegistrationState::Ended(_)) {
+            let _guard = self.shared.client.lifecycle.guard();
             drop(self.end());
         }
     }

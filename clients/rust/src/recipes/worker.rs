@@ -166,7 +166,6 @@ impl<M> Worker<M> {
         }
         let client = &self.source.client;
         client.lifecycle.check_open()?;
-        let _guard = client.lifecycle.guard();
         let result = tokio::select! {
             biased;
             () = client.lifecycle.closing() => Err(Error::Closed { effect: Effect::None }),

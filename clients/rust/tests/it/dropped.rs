@@ -12,7 +12,7 @@ use crate::sessions::ID;
 const NAME: &str = "coracle-claim";
 
 /// Starts a server that grants every claim and records its name, unless `script` returns another reply.
-async fn start(mut script: impl FnMut(&Request) -> Option<Reply> + Send + 'static) -> (Fake, Coracle) {
+pub async fn start(mut script: impl FnMut(&Request) -> Option<Reply> + Send + 'static) -> (Fake, Coracle) {
     let server = Fake::start(move |request| {
         script(request).unwrap_or_else(|| match request.header(NAME) {
             Some(name) => granted(request).header(NAME, name),

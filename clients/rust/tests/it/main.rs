@@ -3,6 +3,7 @@
 mod access;
 mod calls;
 mod claims;
+mod close;
 mod contact;
 mod document;
 mod dropped;

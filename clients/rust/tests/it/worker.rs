@@ -1,6 +1,7 @@
 //! Tests what the conformance suite cannot show of a worker: panics, dropped futures and permanent errors.
 
 use std::future::{Ready, pending};
+use std::pin::pin;
 use std::time::Duration;
 
 use coracle_client::api::Code;
@@ -93,4 +94,29 @@ async fn no_concurrency_is_an_error() {
     let (_fake, queue) = one_message(denied).await;
     let stopped = queue.worker().concurrency(0).run(async |_| Ok::<_, Error>(())).await;
     assert!(matches!(stopped, Err(Error::Invalid(_))), "{stopped:?}");
+}
+
+#[tokio::test]
+async fn close_requeues_the_messages_of_a_worker_that_is_no_longer_polled() {
+    // With a second slot, a receive is also in flight.
+    for concurrency in [1, 2] {
+        let (fake, _) = one_message(|| Reply::Hang).await;
+        let (client, started) = (Coracle::builder().endpoints([&fake.url]).build().unwrap(), Notify::new());
+        let mut worker = pin!(client.queue("mail").worker().concurrency(concurrency).run(|_| {
+            started.notify_one();
+            pending::<Result<(), Error>>()
+        }));
+        let is_busy = async {
+            started.notified().await;
+            let receives = || fake.lines().iter().filter(|line| line.contains("/receive")).count();
+            until("the receives", || receives() == concurrency).await;
+        };
+        tokio::select! {
+            result = &mut worker => panic!("the worker ended: {result:?}"),
+            () = is_busy => {}
+        }
+        client.close().await.unwrap();
+        assert_eq!(settled(&fake), ["nack?delay=0s&count=false"]);
+        assert!(matches!(worker.await, Err(Error::Closed { .. })));
+    }
 }

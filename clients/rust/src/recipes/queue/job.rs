@@ -20,7 +20,8 @@ use crate::{Error, LossReason, Nack, Update, WatchBuilder};
 const DEFAULT_VISIBILITY: Duration = Duration::from_secs(30);
 
 /// A received message. Its visibility timeout is renewed in the background until the job is acknowledged, rejected or
-/// dropped. If it is only dropped, the message is redelivered when the timeout expires.
+/// dropped. If it is only dropped, the message is redelivered when the timeout expires. Closing the client
+/// requeues it at once.
 #[derive(Debug)]
 pub struct Job {
     queue: Queue,
@@ -32,6 +33,7 @@ pub struct Job {
     until: watch::Receiver<BootInstant>,
     refusal: watch::Receiver<Option<LossReason>>,
     renewal_task: Option<AbortHandle>,
+    is_settled: bool,
 }
 
 impl Job {
@@ -75,7 +77,7 @@ impl Job {
             }
             _ => None,
         };
-        Self { queue, message, revision, lost, until, refusal, renewal_task: keeper }
+        Self { queue, message, revision, lost, until, refusal, renewal_task: keeper, is_settled: false }
     }
 
     #[must_use]
@@ -168,22 +170,28 @@ impl Job {
     ///
     /// # Errors
     /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
-    pub async fn ack(self) -> Result<(), Error> {
-        self.queue.ack(vec![self.receipt().to_owned()]).await.map(drop)
+    pub async fn ack(mut self) -> Result<(), Error> {
+        self.queue.ack(vec![self.receipt().to_owned()]).await?;
+        self.is_settled = true;
+        Ok(())
     }
 
     /// Returns the message to the queue.
     ///
     /// # Errors
     /// `receipt_stale` if the delivery had already ended. See [`Error`] for other failures.
-    pub async fn nack(self, nack: &Nack) -> Result<(), Error> {
-        self.queue.nack(vec![self.receipt().to_owned()], nack).await.map(drop)
+    pub async fn nack(mut self, nack: &Nack) -> Result<(), Error> {
+        self.queue.nack(vec![self.receipt().to_owned()], nack).await?;
+        self.is_settled = true;
+        Ok(())
     }
 }
 
 impl Drop for Job {
     fn drop(&mut self) {
-        if let Some(keeper) = &self.renewal_task {
+        // While the client is closing, the task requeues the message and then ends by itself.
+        let must_requeue = !self.is_settled && self.queue.client.lifecycle.check_open().is_err();
+        if !must_requeue && let Some(keeper) = &self.renewal_task {
             keeper.abort();
         }
     }

@@ -16,7 +16,8 @@ use crate::clock::{self, BootInstant};
 use crate::recipes::receive::DeliverySource;
 use crate::{Error, LossReason, Nack};
 
-/// Runs the task that renews a worker's deliveries, until it is dropped.
+/// Runs the task that renews a worker's deliveries, until it is dropped. When the client closes, the task requeues
+/// them, even if the worker is no longer polled.
 pub(super) struct Renewer {
     shared: Arc<RenewerShared>,
     task: AbortHandle,
@@ -25,9 +26,15 @@ pub(super) struct Renewer {
 struct RenewerShared {
     source: DeliverySource,
     visibility: Duration,
-    /// The end of each open delivery by its receipt. It is `None` once the server has reported the receipt as stale.
-    open: Mutex<BTreeMap<String, watch::Sender<Option<BootInstant>>>>,
+    /// The open deliveries by receipt.
+    open: Mutex<BTreeMap<String, DeliveryState>>,
     opened: Notify,
+}
+
+struct DeliveryState {
+    /// When the delivery ends, or `None` once the server has reported the receipt as stale.
+    end: watch::Sender<Option<BootInstant>>,
+    requeue: Option<CleanupTask>,
 }
 
 /// A delivery that is being renewed. Dropping it before it is settled or lost requeues its message, uncounted.
@@ -35,15 +42,22 @@ pub(super) struct OpenDelivery {
     shared: Arc<RenewerShared>,
     terms: DeliveryTerms,
     valid_until: watch::Receiver<Option<BootInstant>>,
-    requeue: Option<CleanupTask>,
 }
 
 impl Renewer {
     pub fn start(source: DeliverySource, visibility: Duration) -> Self {
         let shared =
             Arc::new(RenewerShared { source, visibility, open: Mutex::default(), opened: Notify::new() });
-        let task = tokio::spawn(Arc::clone(&shared).renew_loop()).abort_handle();
-        Self { shared, task }
+        let (renewer, guard) = (Arc::clone(&shared), shared.source.client.lifecycle.guard());
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                () = renewer.source.client.lifecycle.closing() => renewer.requeue_all(),
+                () = renewer.renew_loop() => {}
+            }
+            drop(guard);
+        });
+        Self { shared, task: task.abort_handle() }
     }
 
     pub fn visibility(&self) -> Duration {
@@ -53,11 +67,11 @@ impl Renewer {
     /// Starts to renew a delivery whose validity counts from `since`.
     pub fn open(&self, terms: DeliveryTerms, since: BootInstant) -> OpenDelivery {
         let shared = Arc::clone(&self.shared);
-        let (sender, valid_until) = watch::channel(Some(shared.end(since, terms.valid_for)));
-        shared.open().insert(terms.receipt.clone(), sender);
-        shared.opened.notify_one();
+        let (end, valid_until) = watch::channel(Some(shared.end(since, terms.valid_for)));
         let requeue = shared.source.requeue(vec![terms.receipt.clone()]);
-        OpenDelivery { shared, terms, valid_until, requeue }
+        shared.open().insert(terms.receipt.clone(), DeliveryState { end, requeue });
+        shared.opened.notify_one();
+        OpenDelivery { shared, terms, valid_until }
     }
 }
 
@@ -68,7 +82,7 @@ impl Drop for Renewer {
 }
 
 impl RenewerShared {
-    fn open(&self) -> MutexGuard<'_, BTreeMap<String, watch::Sender<Option<BootInstant>>>> {
+    fn open(&self) -> MutexGuard<'_, BTreeMap<String, DeliveryState>> {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -76,11 +90,17 @@ impl RenewerShared {
         since + valid_for.map_or(self.visibility, Span::as_duration)
     }
 
+    fn requeue_all(&self) {
+        for delivery in self.open().values_mut() {
+            drop(delivery.requeue.take());
+        }
+    }
+
     /// Renews all deliveries whenever one of them has used a third of its visibility timeout.
-    async fn renew_loop(self: Arc<Self>) {
+    async fn renew_loop(&self) {
         let (mut backoff, mut not_before) = (Backoff::default(), BootInstant::now());
         loop {
-            let first_end = self.open().values().filter_map(|end| *end.borrow()).min();
+            let first_end = self.open().values().filter_map(|delivery| *delivery.end.borrow()).min();
             let Some(first_end) = first_end else {
                 self.opened.notified().await;
                 continue;
@@ -112,9 +132,9 @@ impl RenewerShared {
             renewed => renewed?,
         };
         let open = self.open();
-        for (receipt, end) in receipts.iter().filter_map(|receipt| Some((receipt, open.get(receipt)?))) {
+        for (receipt, delivery) in receipts.iter().filter_map(|receipt| Some((receipt, open.get(receipt)?))) {
             let renewed = items.iter().find(|item| item.ok && item.receipt == *receipt);
-            end.send_replace(renewed.map(|item| self.end(sent, item.valid_for)));
+            delivery.end.send_replace(renewed.map(|item| self.end(sent, item.valid_for)));
         }
         Ok(())
     }
@@ -141,7 +161,9 @@ impl OpenDelivery {
     }
 
     /// Acknowledges the delivery, or with `nack` requeues it. If no node responds, that continues in the background.
-    pub async fn settle(mut self, nack: Option<&Nack>) -> Result<(), Error> {
+    pub async fn settle(self, nack: Option<&Nack>) -> Result<(), Error> {
+        let lifecycle = &self.shared.source.client.lifecycle;
+        let guard = lifecycle.guard();
         self.cancel_requeue();
         let (source, receipts) = (&self.shared.source, vec![self.terms.receipt.clone()]);
         let task = match nack {
@@ -149,11 +171,17 @@ impl OpenDelivery {
             Some(nack) => source.nack_later(receipts, nack),
         };
         let Some(task) = task else { return Ok(()) };
-        task.run().await
+        let run = async move {
+            let result = task.run().await;
+            drop(guard);
+            result
+        };
+        lifecycle.until_closing(run).await
     }
 
-    fn cancel_requeue(&mut self) {
-        if let Some(requeue) = self.requeue.take() {
+    fn cancel_requeue(&self) {
+        let requeue = self.shared.open().get_mut(&self.terms.receipt).and_then(|it| it.requeue.take());
+        if let Some(requeue) = requeue {
             requeue.cancel();
         }
     }
