@@ -20,16 +20,14 @@ export class Arrival implements AsyncDisposable {
   readonly generation: number;
   /** The party's place in the order of arrival, from 0. */
   readonly index: number | undefined;
-  readonly #core: Core;
   readonly #leavePath: string;
   readonly #request: ClaimRequest | undefined;
   #hasLeft = false;
 
   /** @internal */
-  constructor(core: Core, entered: api.EnteredOrEntering, leavePath: string, request: ClaimRequest | undefined) {
+  constructor(entered: api.EnteredOrEntering, leavePath: string, request: ClaimRequest | undefined) {
     this.generation = entered.generation ?? 0;
     this.index = entered.index;
-    this.#core = core;
     this.#leavePath = leavePath;
     this.#request = request;
   }
@@ -58,12 +56,15 @@ export class Arrival implements AsyncDisposable {
       await request.withdraw(error, { generation });
       throw error;
     }
-    await request.finish();
-    while (reply.data.inside > 0 && now() < end) {
-      reply = await this.#core.send<api.Leaving>({ ...call, wait: waitStep(end) }, options);
-      if (reply.status !== 202) break;
+    try {
+      // The barrier remembers a party that has left only while its session lives.
+      while (reply.status === 202 && now() < end) {
+        reply = await request.send<api.Leaving>({ ...call, wait: waitStep(end) }, options);
+      }
+      return reply.data.inside;
+    } finally {
+      await request.finish();
     }
-    return reply.data.inside;
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
@@ -149,7 +150,7 @@ export class Barrier {
         if (status !== 202) {
           if (kind === 'double') request.lease.check();
           else await request.finish();
-          return new Arrival(this.#core, data, leavePath, kind === 'double' ? request : undefined);
+          return new Arrival(data, leavePath, kind === 'double' ? request : undefined);
         }
         if (now() >= end) throw timedOut(data.position);
       }

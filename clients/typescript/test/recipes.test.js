@@ -131,6 +131,9 @@ test('barriers: double barriers, broken generations, gates and latches', async (
   const leaving = a.leave({ wait });
   await until(async () => (await double.show()).inside === 1);
   assert.deepEqual(await Promise.all([leaving, b.leave()]), [0, 0]);
+  const [early, late] = await Promise.all(['a', 'b'].map((id) => double.enter(id, { wait })));
+  assert.equal(await early.leave({ wait: '1s' }), 1);
+  assert.equal(await late.leave({ wait }), 0);
 
   const cyclic = c.barrier('cyclic');
   await cyclic.create({ kind: 'cyclic', parties: 3 });
