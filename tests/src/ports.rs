@@ -48,7 +48,9 @@ pub fn reserve_consecutive(length: u16) -> u16 {
     };
     let (first, count) = range();
     let count = count - (length - 1);
-    let start = rand::random::<u16>() % count;
+    // Single ports start in the lower half. Scattered over the whole range, they would leave no long run free.
+    let half = (count / 2).max(1);
+    let start = rand::random::<u16>() % half + if length == 1 { 0 } else { half };
     for step in 0..count {
         let port = first + (start + step) % count;
         if let Some(files) = (port..=port + (length - 1)).map(take).collect::<Option<Vec<File>>>() {

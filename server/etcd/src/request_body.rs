@@ -117,7 +117,7 @@ pub async fn read_body(app: &App, body: MeteredBody) -> Result<Bytes, ApiError> 
         }
         Ok(Err(error)) => Err(match error.downcast_ref::<Status>() {
             Some(status) if status.code() == tonic::Code::ResourceExhausted => {
-                ApiError::new(Code::Overloaded, "too many large requests at once")
+                ApiError::new(Code::Overloaded, "too many large requests are in progress; retry later")
             }
             Some(status) => broken(status.message()),
             None => broken(&error.to_string()),

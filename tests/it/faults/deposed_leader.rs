@@ -23,7 +23,7 @@ async fn write(nodes: Vec<HttpClient>, writer: usize, acknowledged: Told, stop: 
         let call = nodes[node % nodes.len()].put(&path, "x").timeout(Duration::from_millis(700));
         match call.send().await {
             Ok(reply) if reply.status < 300 => {
-                drop(acknowledged.fetch_max(reply.revision(), Ordering::SeqCst))
+                acknowledged.fetch_max(reply.revision(), Ordering::SeqCst);
             }
             _ => node += 1,
         }

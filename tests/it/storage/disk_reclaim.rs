@@ -215,7 +215,8 @@ async fn full_btrfs_disk_is_handled() {
     cluster.nodes[0].kill9();
     cluster.nodes[0].start();
     cluster.nodes[0].wait_for_leader().await;
-    http.put("/v1/kv/b", vec![1; 100_000]).expect(507).await;
+    // The delete and the restart may have freed a little space.
+    fill(&http, "g").await;
     disk.free();
     takes_writes(&http).await;
     assert_eq!(

@@ -97,7 +97,7 @@ impl ForeignClusters {
     /// Why an initial member without data stops when `member` belongs to a restored cluster.
     pub fn restored_cluster_message(&self, member: &str) -> String {
         format!(
-            "cannot bootstrap: this node has no data, and {member} belongs to a restored cluster. If this node has lost its disk, {}. If only some were restored and this node has never been a member, restore the same file with the same --epoch into an empty data directory",
+            "cannot bootstrap: this node has no data, and {member} belongs to a restored cluster. If this node has lost its disk, {}. If only some members were restored and this node has never been a member, restore the same file with the same --epoch into an empty data directory",
             self.how_to_rejoin()
         )
     }
