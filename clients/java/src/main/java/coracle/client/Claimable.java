@@ -133,8 +133,11 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
 
         /**
          * Acquires, starts the block, and releases when the block's stage completes. If the claim is lost or the
-         * returned future is cancelled, the stage is cancelled. Java does not pass that on to the work behind a stage,
-         * so fence your writes, and call {@link Claim#check} between steps.
+         * returned future is cancelled, the stage is cancelled.
+         *
+         * <p><b>Cancelling a stage does not stop the work behind it</b>, and the claim is released without waiting for that
+         * work. Fence your writes, and call {@link Claim#check} between steps. To keep the claim until the work has
+         * stopped, use the blocking {@code run}, or {@link #acquire} and close the claim yourself.
          */
         public <T extends @Nullable Object> CompletableFuture<T> run(
                 Duration wait, Function<Claim, ? extends CompletionStage<T>> block) {

@@ -24,6 +24,8 @@ import javax.net.ssl.SSLContext;
 
 /** The settings of a client. The client copies them when it is created, and reads files only when it needs them. */
 public final class Config {
+    private static final List<String> SCHEMES = List.of("http", "https");
+
     private List<String> endpoints = List.of("http://127.0.0.1:7070");
     private Duration timeout = Duration.ofSeconds(30);
     private Credentials credentials = new Credentials.None();
@@ -50,9 +52,10 @@ public final class Config {
             throw new InvalidException(String.join(" and ", given) + " are set together; set only one of them");
         }
         var config = new Config();
-        variable.apply("URL").ifPresent(config::url);
-        variable.apply("TIMEOUT").map(Durations::parse).ifPresent(config::timeout);
-        variable.apply("TOKEN").ifPresent(config::token);
+        variable.apply("URL").ifPresent(text -> named("CORACLE_URL", () -> config.url(text)));
+        variable.apply("TIMEOUT")
+                .ifPresent(text -> named("CORACLE_TIMEOUT", () -> config.timeout(Durations.parse(text))));
+        variable.apply("TOKEN").ifPresent(text -> named("CORACLE_TOKEN", () -> config.token(text)));
         variable.apply("TOKEN_FILE").map(Path::of).ifPresent(config::tokenFile);
         variable.apply("USER")
                 .ifPresent(user -> config.login(
@@ -69,6 +72,15 @@ public final class Config {
         }
         certificate.ifPresent(file -> config.clientCertificate(file, key.orElse(file)));
         return config;
+    }
+
+    /** Adds the variable's name to the error about its value. */
+    private static void named(String variable, Runnable setter) {
+        try {
+            setter.run();
+        } catch (InvalidException error) {
+            throw new InvalidException(variable + ": " + error.getMessage(), error);
+        }
     }
 
     /** Sets the base URLs of the nodes, separated by commas. The default is {@code http://127.0.0.1:7070}. */
@@ -96,7 +108,17 @@ public final class Config {
         try {
             var uri = new URI(url.contains("://") ? url : "http://" + url);
             String scheme = String.valueOf(uri.getScheme()).toLowerCase(Locale.ROOT);
-            if (!List.of("http", "https").contains(scheme) || uri.getHost() == null || uri.getPort() > 0xffff) {
+            if (uri.getHost() == null && String.valueOf(uri.getRawAuthority()).contains("_")) {
+                throw new InvalidException("Java's HTTP client does not accept the underscore in the host name of \""
+                        + url + "\"; use another name for the host, or its IP address");
+            }
+            // A mistyped scheme, as in "http:/n1:7070", would otherwise become the host name.
+            if (!SCHEMES.contains(scheme)
+                    || uri.getHost() == null
+                    || (uri.getPort() < 0 && SCHEMES.contains(uri.getHost().toLowerCase(Locale.ROOT)))
+                    || uri.getRawAuthority().endsWith(":")
+                    || uri.getPort() == 0
+                    || uri.getPort() > 0xffff) {
                 throw new InvalidException(advice);
             }
             return scheme + "://" + uri.getRawAuthority() + uri.getRawPath().replaceAll("/+$", "");

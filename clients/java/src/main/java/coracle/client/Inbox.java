@@ -97,7 +97,10 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
             this.source = source;
         }
 
-        /** Like {@link Inbox#work}, for handlers that return a stage. Instead of an interrupt, the stage is cancelled. */
+        /**
+         * Like {@link Inbox#work}, for handlers that return a stage. Instead of an interrupt, the stage is cancelled. That
+         * does not stop the work behind it, and the job is requeued at once, so call {@link Job#check} between steps.
+         */
         public Worker work(int concurrency, Function<Job<M>, ? extends CompletionStage<?>> handler) {
             Arguments.required("the handler", handler);
             return WorkLoop.start(

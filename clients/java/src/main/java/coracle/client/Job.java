@@ -1,5 +1,6 @@
 package coracle.client;
 
+import static java.nio.charset.StandardCharsets.UTF_8;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
@@ -11,6 +12,8 @@ import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -25,8 +28,8 @@ import org.jspecify.annotations.Nullable;
  * @param <M> the full message: {@link Model.QueueMessage} or {@link Model.TopicDelivery}
  */
 public final class Job<M> implements AutoCloseable {
-    /** The server accepts 512 bytes, and a character has up to four. */
-    private static final int MAX_REASON_CHARACTERS = 128;
+    /** The server rejects a longer reason. */
+    private static final int MAX_REASON_BYTES = 512;
 
     /** The decoded message, with the fields that queues and subscriptions have in common. */
     record Content<M>(M message, String receipt, Value value, Map<String, String> headers, long deliveries) {
@@ -144,12 +147,15 @@ public final class Job<M> implements AutoCloseable {
         // A reason is often an exception's message, which can have any length and any characters.
         int[] shown = Arguments.required("the reason", reason)
                 .codePoints()
-                .limit(MAX_REASON_CHARACTERS)
+                .limit(MAX_REASON_BYTES)
                 .map(point ->
                         Character.isISOControl(point) || Character.getType(point) == Character.SURROGATE ? ' ' : point)
                 .toArray();
+        // The encoder stops before the first character that does not fit.
+        var text = CharBuffer.wrap(new String(shown, 0, shown.length));
+        UTF_8.newEncoder().encode(text, ByteBuffer.allocate(MAX_REASON_BYTES), true);
         return source.settle("nack", List.of(delivery.receipt()))
-                .query("reason", new String(shown, 0, shown.length))
+                .query("reason", text.flip().toString())
                 .query("delay", delay);
     }
 

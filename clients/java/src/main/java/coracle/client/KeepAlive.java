@@ -1,9 +1,11 @@
 package coracle.client;
 
+import coracle.client.errors.InvalidException;
 import coracle.client.errors.SessionLostException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
@@ -11,10 +13,13 @@ import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Recurring;
 import coracle.client.internal.concurrent.Scheduler;
+import coracle.client.internal.json.RequestBody;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
+import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
@@ -35,7 +40,7 @@ final class KeepAlive {
     private final Recurring renewals;
     private final LossPoll poll;
     private final Set<Consumer<Report>> listeners = ConcurrentHashMap.newKeySet();
-    private final AtomicReference<Requests.@Nullable Progress> progress = new AtomicReference<>();
+    private final AtomicReference<@Nullable Map<String, Object>> progress = new AtomicReference<>();
     private Moment validUntil;
     private Runnable cancelExpiry = () -> {};
     private volatile long revision;
@@ -100,7 +105,15 @@ final class KeepAlive {
     }
 
     void report(Requests.Progress latest) {
-        progress.set(latest);
+        // A report is part of a renewal, so an invalid one has to fail here and not there.
+        Map<String, Object> fields = RequestBody.copyFields(latest);
+        if (!(fields.get("percent") instanceof Long percent) || percent < 0 || percent > 100) {
+            throw new InvalidException("the progress's percent must be 0 to 100, but is " + fields.get("percent"));
+        }
+        if (fields.get("note") instanceof String note) {
+            Text.checked("the progress's note", note);
+        }
+        progress.set(fields);
     }
 
     /** Passes on each renewal, until the returned action runs. */
@@ -116,6 +129,9 @@ final class KeepAlive {
 
     /** Returns a future for the application that completes with {@code signal}, and polls for losses until then. */
     CompletableFuture<Void> whenCancelled(Cancellation signal) {
+        if (hasEnded() || signal.isCancelled()) {
+            return CompletableFuture.completedFuture(null);
+        }
         var future = new CompletableFuture<Void>();
         Runnable stopPolling = pollForLosses();
         Runnable detach = signal.onCancel(reason -> scheduler.execute(() -> future.complete(null)));
@@ -142,9 +158,9 @@ final class KeepAlive {
     private CompletableFuture<Moment> renew() {
         check();
         Call call = Call.post(path + "/renew").query("after", revision);
-        Requests.Progress reported = progress.get();
+        Map<String, Object> reported = progress.get();
         if (reported != null) {
-            call.json(new Requests.SessionRenew().progress(reported));
+            call.json(Map.of("progress", reported));
         }
         return context.transport()
                 .renew(
@@ -157,11 +173,24 @@ final class KeepAlive {
                                 response.sent()))
                 .handle((report, error) -> {
                     if (error != null) {
-                        return afterFailure(Futures.cause(error));
+                        RuntimeException cause = Futures.cause(error);
+                        return reported != null && Failures.isInvalidRequest(cause)
+                                ? dropProgress(reported, cause)
+                                : afterFailure(cause);
                     }
                     progress.compareAndSet(reported, null);
                     return afterSuccess(report);
                 });
+    }
+
+    /** Renews again at once without the rejected report, which would otherwise fail every renewal. */
+    private Moment dropProgress(Map<String, Object> rejected, RuntimeException error) {
+        progress.compareAndSet(rejected, null);
+        Engine.LOG.log(
+                Level.WARNING,
+                "a progress report of session " + id + " was rejected: "
+                        + Failures.visible(error).getMessage());
+        return scheduler.now();
     }
 
     private Moment afterSuccess(Report report) {

@@ -18,12 +18,14 @@ import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Failures;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicReference;
 import org.jspecify.annotations.Nullable;
 
 /**
@@ -38,7 +40,10 @@ public final class Membership implements AutoCloseable {
     private final Duration ttl;
     private final Cancellation stop = new Cancellation();
     private final CompletableFuture<Void> ended = new CompletableFuture<>();
-    private volatile Value value;
+    /** The value to rejoin with. */
+    private final AtomicReference<Value> value;
+    /** The last value that the cluster accepted. */
+    private volatile Value accepted;
     /** The claim of the current period of membership. Its name keeps an update from re-adding a removed member. */
     private volatile @Nullable Release current;
 
@@ -47,7 +52,8 @@ public final class Membership implements AutoCloseable {
         this.group = group;
         this.id = id;
         this.ttl = ttl;
-        this.value = value;
+        this.value = new AtomicReference<>(value);
+        accepted = value;
         path = "/v1/groups/" + Text.segment(group) + "/members/" + Text.segment(id);
     }
 
@@ -91,7 +97,7 @@ public final class Membership implements AutoCloseable {
     }
 
     public CompletableFuture<Void> publishAsync(Value changed) {
-        value = Arguments.required("the value", changed);
+        value.set(Arguments.required("the value", changed));
         return context.start(cancellation -> {
             stop.check();
             return put(Objects.requireNonNull(current), cancellation).thenAccept(joined -> {});
@@ -141,8 +147,17 @@ public final class Membership implements AutoCloseable {
     }
 
     private CompletableFuture<Model.Joined> put(Release claim, Cancellation cancellation) {
-        return claim.request(Call.put(path).value(value), cancellation)
-                .thenApply(response -> response.decode(Model.Joined::fromJson));
+        Value sent = value.get();
+        return Futures.attempt(() -> claim.request(Call.put(path).value(sent), cancellation))
+                .thenApply(response -> response.decode(Model.Joined::fromJson))
+                .whenComplete((joined, error) -> {
+                    if (error == null) {
+                        accepted = sent;
+                    } else if (Failures.isInvalidRequest(Futures.cause(error))) {
+                        // Keeping this value would make every attempt to rejoin fail.
+                        value.compareAndSet(sent, accepted);
+                    }
+                });
     }
 
     private void follow(Session session) {
@@ -164,8 +179,11 @@ public final class Membership implements AutoCloseable {
     private void rejoin() {
         var backoff = new Backoff();
         Futures.repeat(() -> Futures.recover(join(stop).thenApply(Optional::of), error -> {
+            stop.check();
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "the member " + id + " cannot rejoin the group " + group + ": " + error.getMessage());
             if (context.transport().isDeniedForGood(error)) {
-                Engine.LOG.log(Level.WARNING, "the member " + id + " cannot rejoin the group " + group, error);
                 end(error);
             }
             return Futures.again(context.scheduler().sleep(backoff.next(), stop));

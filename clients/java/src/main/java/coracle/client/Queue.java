@@ -9,14 +9,21 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.Response;
+import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 
 /** A durable work queue, or a barrier queue that holds its items until a condition is met. */
 public final class Queue extends Inbox<Model.QueueMessage, Queue> {
+    /** All items of one release of a barrier queue with the delivery {@code broadcast}. */
+    public record Broadcast(long generation, List<Model.QueueMessage> items) {}
+
     Queue(Context context, String name) {
         this(Source.of(
                 context,
@@ -56,6 +63,14 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
     /** Returns all items of a barrier queue's batch. The message itself has only the first thousand. */
     public List<Model.QueueMessage> items(Job<Model.QueueMessage> batch) {
         return await(() -> async().items(batch));
+    }
+
+    /**
+     * Waits for a broadcast whose generation is greater than {@code after}, and returns the newest. Pass 0 at first. Returns
+     * nothing if {@code wait} ends first. A broadcast needs no acknowledgement.
+     */
+    public Optional<Broadcast> receiveBroadcast(long after, Duration wait) {
+        return await(() -> async().receiveBroadcast(after, wait));
     }
 
     /** Sends one of the signals that a barrier queue waits for. */
@@ -150,6 +165,36 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
                     : context.list(
                             Call.get(path + "/messages").query("generation", message.generation()),
                             Model.QueueMessage::fromJson);
+        }
+
+        public CompletableFuture<Optional<Broadcast>> receiveBroadcast(long after, Duration wait) {
+            Context.Deadline deadline = context.deadline(wait);
+            return context.start(cancellation -> Futures.repeat(() -> {
+                Call call = Call.post(path + "/receive")
+                        .unkeyed()
+                        .query("after", after)
+                        .waiting(deadline.step(Receiver.WAIT_STEP));
+                return context.send(call, cancellation)
+                        .thenCompose(response -> broadcastIn(response, cancellation))
+                        .thenApply(found ->
+                                found.isPresent() || deadline.hasPassed() ? Optional.of(found) : Optional.empty());
+            }));
+        }
+
+        private CompletableFuture<Optional<Broadcast>> broadcastIn(Response response, Cancellation cancellation) {
+            Model.QueueReceived received =
+                    response.decodeIfPresent(Model.QueueReceived::fromJson).orElse(null);
+            Long generation = received == null ? null : received.generation();
+            if (generation == null) {
+                return completedFuture(Optional.empty());
+            }
+            var items = received.more()
+                    ? context.list(
+                            Call.get(path + "/messages").query("generation", generation),
+                            Model.QueueMessage::fromJson,
+                            cancellation)
+                    : completedFuture(received.items());
+            return items.thenApply(all -> Optional.of(new Broadcast(generation, all)));
         }
 
         public CompletableFuture<Model.QueueControlled> signal(String signal) {

@@ -3,7 +3,6 @@ package coracle.client;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 import static java.util.concurrent.CompletableFuture.failedFuture;
 
-import coracle.client.errors.InvalidException;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Cancellation;
@@ -82,8 +81,7 @@ final class Receiver<M> {
         List<Map<?, ?>> items = items(response);
         List<String> receipts = receipts(items);
         if (receipts.size() < items.size()) {
-            throw new InvalidException(
-                    source.path() + " broadcasts its messages without receipts; read them with api().queuesReceive");
+            throw source.broadcastError();
         }
         var jobs = Futures.attempt(() -> {
             reportGap(response);

@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProtocolException;
+import coracle.client.errors.TlsException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Context;
 import coracle.client.internal.concurrent.Backoff;
@@ -95,7 +96,10 @@ final class ResumableStream<U> {
                         return completedFuture(Optional.empty());
                     }
                     // The node may still count the broken connection toward the limit on streams.
-                    boolean mayPass = Failures.isOutage(error) || Failures.hasCode(error, ErrorCode.LIMIT_REACHED);
+                    boolean mayPass = Failures.hasCode(error, ErrorCode.LIMIT_REACHED)
+                            || Failures.isOutage(error)
+                            || error instanceof TlsException
+                            || error instanceof ProtocolException;
                     return hasConnected && mayPass
                             ? completedFuture(Optional.of(frames.reconnecting(error.getMessage())))
                             : failedFuture(error);

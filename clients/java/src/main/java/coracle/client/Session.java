@@ -96,7 +96,10 @@ public final class Session implements AutoCloseable {
         return keepAlive.whenCancelled(keepAlive.ended());
     }
 
-    /** Sends the work's progress with the next renewal, for a session that was opened with {@code stallAfter}. */
+    /**
+     * Sends the work's progress with the next renewal, for a session that was opened with {@code stallAfter}. If the server
+     * rejects the report, a warning is logged and the session is renewed without it.
+     */
     public void reportProgress(Requests.Progress progress) {
         keepAlive.report(Arguments.required("the progress", progress));
     }

@@ -1,5 +1,6 @@
 package coracle.client;
 
+import coracle.client.errors.InvalidException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
@@ -78,8 +79,17 @@ record Source<M>(
     private Settings readSettings(Map<?, ?> json) {
         // A queue nests its settings, and a subscription does not.
         var config = new Fields(json.get("config") instanceof Map<?, ?> nested ? nested : json);
+        if (config.optional("barrier", Fields.ANY) instanceof Map<?, ?> barrier
+                && "broadcast".equals(barrier.get("delivery"))) {
+            throw broadcastError();
+        }
         Duration own = Objects.requireNonNullElse(config.optional("visibility", Fields.DURATION), DEFAULT_VISIBILITY);
         return new Settings(visibility == null ? own : visibility, config.optional("retry", Fields.ANY) != null);
+    }
+
+    InvalidException broadcastError() {
+        return new InvalidException(
+                path + " broadcasts its messages without receipts; read them with receiveBroadcast");
     }
 
     /** Builds an {@code ack}, {@code nack} or {@code renew}. */

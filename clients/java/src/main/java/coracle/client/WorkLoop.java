@@ -7,6 +7,7 @@ import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.errors.ProblemException;
 import coracle.client.errors.ProtocolException;
+import coracle.client.errors.TlsException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
@@ -120,6 +121,8 @@ final class WorkLoop<M> {
         stopReceiving.check();
         boolean mayPass = Failures.isOutage(error)
                 || error instanceof ProtocolException
+                // The TLS settings have worked before, so the cause is on the server's side.
+                || (error instanceof TlsException && settings != null)
                 || (error instanceof ProblemException problem && problem.status() >= 500)
                 || Failures.hasCode(
                         error,

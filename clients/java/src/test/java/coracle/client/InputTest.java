@@ -45,6 +45,7 @@ class InputTest {
                 () -> coracle.queue("q").work(0, job -> {}),
                 () -> coracle.txn().send("q", Message.of("m").id("part")),
                 () -> Value.of(new byte[] {(byte) 0xff}).text(),
+                () -> Json.write(List.of(Double.NaN)),
                 () -> TestServer.start("no-such-coracle-program"));
         for (int index = 0; index < calls.size(); index++) {
             assertThrows(InvalidException.class, calls.get(index), "call " + index);
@@ -58,6 +59,10 @@ class InputTest {
                 Map.of("CORACLE_URL", "http://host?token=" + SECRET),
                 Map.of("CORACLE_URL", "ftp://host"),
                 Map.of("CORACLE_URL", ","),
+                Map.of("CORACLE_URL", "http:/n1:7070"),
+                Map.of("CORACLE_URL", "https//n1:7070"),
+                Map.of("CORACLE_URL", "n1:"),
+                Map.of("CORACLE_URL", "node_1:7070"),
                 Map.of("CORACLE_TIMEOUT", "soon"),
                 Map.of("CORACLE_TIMEOUT", "0"),
                 Map.of("CORACLE_TOKEN", SECRET + "\nmore"),
@@ -68,6 +73,7 @@ class InputTest {
             var error =
                     assertThrows(InvalidException.class, () -> Config.fromEnvironment(variables), variables.toString());
             assertFalse(error.getMessage().contains(SECRET));
+            variables.keySet().forEach(name -> assertTrue(error.getMessage().contains(name), error.getMessage()));
         }
     }
 

@@ -13,6 +13,7 @@ import coracle.client.errors.ClaimLostException;
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
 import coracle.client.generated.Model;
+import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.io.IOException;
@@ -21,11 +22,16 @@ import java.net.InetSocketAddress;
 import java.net.ServerSocket;
 import java.net.Socket;
 import java.net.URI;
+import java.net.http.HttpClient;
+import java.net.http.HttpRequest;
+import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.ArrayList;
 import java.util.List;
 import java.util.Set;
+import java.util.concurrent.CancellationException;
+import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicLong;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.extension.ExtendWith;
@@ -58,6 +64,49 @@ class LifecycleTest {
             // Garbage collection would also end the JDK's threads, so keep the client reachable until here.
             coracle.close();
         }
+    }
+
+    @Test
+    void closingLeavesOtherHttpClientsRunning(TestServer server) throws Exception {
+        var others = new ArrayList<HttpClient>(List.of(HttpClient.newHttpClient()));
+        Set<Thread> before = Thread.getAllStackTraces().keySet();
+        var coracle = server.newClient();
+        coracle.kv().get("k");
+        List<String> own = started(before);
+        others.add(HttpClient.newHttpClient());
+        coracle.close();
+        eventually("its selector thread has ended", () -> started(before).stream()
+                .noneMatch(name -> name.contains("Selector") && own.contains(name)));
+        var request = HttpRequest.newBuilder(URI.create(server.url() + "/v1/kv"))
+                .version(HttpClient.Version.HTTP_1_1)
+                .build();
+        for (HttpClient other : others) {
+            assertEquals(
+                    200,
+                    result(other.sendAsync(request, HttpResponse.BodyHandlers.discarding()))
+                            .statusCode());
+        }
+    }
+
+    @Test
+    void aFutureForSomethingThatHasEndedIsAlreadyDone(Coracle coracle) {
+        var registration = coracle.service("web").linger(Duration.ZERO).register("127.0.0.1", 80);
+        registration.close();
+        assertTrue(registration.ended().isDone());
+        Claim held = coracle.lock("a").acquire(Duration.ZERO);
+        held.close();
+        assertTrue(held.lost().isDone());
+    }
+
+    @Test
+    void abandonedWaitsDoNotAccumulate() {
+        var pending = new CompletableFuture<Void>();
+        for (int count = 0; count < 100; count++) {
+            var cancellation = new Cancellation();
+            cancellation.waitFor(pending);
+            cancellation.cancel(new CancellationException());
+        }
+        assertEquals(0, pending.getNumberOfDependents());
     }
 
     private static List<String> started(Set<Thread> before) {

@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.errors.ClaimLostException;
+import coracle.client.errors.InvalidException;
 import coracle.client.errors.NotAcquiredException;
 import coracle.client.errors.ProblemException;
 import coracle.client.generated.ErrorCode;
@@ -296,5 +297,28 @@ class RecipesTest {
                 return change.events().get(0);
             }
         }
+    }
+
+    @Test
+    void aLimitOfNineteenDigitsIsReadExactly(Coracle coracle) {
+        var topic = coracle.topic("t").configure(new Requests.TopicConfig().maxMessages(Long.MAX_VALUE));
+        assertEquals(Long.MAX_VALUE, topic.config().maxMessages());
+    }
+
+    @Test
+    void aBroadcastHasAllItemsOfItsGeneration(Coracle coracle) {
+        var queue = coracle.queue("q");
+        queue.configure(new Requests.QueueConfig()
+                .kind("barrier")
+                .barrier(new Requests.QueueBarrier().size(1100).delivery("broadcast")));
+        assertTrue(queue.receiveBroadcast(0, Duration.ofMillis(50)).isEmpty());
+        var receiving = queue.async().receiveBroadcast(0, LONG);
+        for (int batch = 0; batch < 11; batch++) {
+            queue.sendAll(Collections.nCopies(100, Message.of("item")));
+        }
+        var broadcast = receiving.join().orElseThrow();
+        assertEquals(1100, broadcast.items().size());
+        assertTrue(queue.receiveBroadcast(broadcast.generation(), Duration.ZERO).isEmpty());
+        assertThrows(InvalidException.class, () -> queue.receive(1, Duration.ZERO));
     }
 }

@@ -86,7 +86,8 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
 
     /** Gives the application a view of an internal future, which it cannot complete or cancel. */
     public <T> CompletableFuture<T> observe(CompletableFuture<T> future) {
-        return CallFuture.start(scheduler(), new Cancellation(), cancellation -> future, ignored -> {});
+        return CallFuture.start(
+                scheduler(), new Cancellation(), cancellation -> cancellation.waitFor(future), ignored -> {});
     }
 
     /** Starts an operation that consists of one call. */
@@ -120,9 +121,14 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
 
     /** Reads all pages of a list. */
     public <T> CompletableFuture<List<T>> list(Call call, Function<Map<?, ?>, T> decoder) {
+        return start(cancellation -> list(call, decoder, cancellation));
+    }
+
+    /** Reads all pages of a list as one step of an operation. */
+    public <T> CompletableFuture<List<T>> list(Call call, Function<Map<?, ?>, T> decoder, Cancellation cancellation) {
         call.query("limit", PAGE_SIZE);
         var items = new ArrayList<T>();
-        return start(cancellation -> Futures.repeat(() -> send(call, cancellation)
+        return Futures.repeat(() -> send(call, cancellation)
                 .thenApply(response -> response.decode(json -> {
                     var page = new Fields(json);
                     page.required("items", Fields.ANY);
@@ -130,6 +136,6 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
                     String cursor = page.optional("next_cursor", Fields.STRING);
                     call.query("cursor", cursor);
                     return cursor == null ? Optional.of(Collections.unmodifiableList(items)) : Optional.empty();
-                }))));
+                })));
     }
 }

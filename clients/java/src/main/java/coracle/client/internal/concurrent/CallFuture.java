@@ -38,6 +38,8 @@ public final class CallFuture<T> extends CompletableFuture<T> {
                 cancellation.cancel(new CancellationException("the call was cancelled"));
             }
         });
+        // A result that is already there is passed on at once, so that isDone() shows it. There are no callbacks yet.
+        future.hasNoCallbacks = running.isDone();
         running.whenComplete((value, error) -> {
             detach.run();
             Runnable finish = () -> {

@@ -71,7 +71,17 @@ public final class Cancellation {
 
     /** Waits for {@code future} until cancellation, which does not affect {@code future} itself. */
     public <T> CompletableFuture<T> waitFor(CompletableFuture<T> future) {
-        return bind(future.copy());
+        if (future.isDone()) {
+            return future.copy();
+        }
+        var result = bind(new CompletableFuture<T>());
+        // Unlike a copy, this is unlinked from a long-lived future when the wait is cancelled.
+        CompletableFuture.anyOf(future, result).whenComplete((value, error) -> {
+            if (future.isDone()) {
+                Futures.forward(future, result);
+            }
+        });
+        return result;
     }
 
     /** Runs an operation that stops when either this or {@code other} is cancelled. */

@@ -23,7 +23,9 @@ import org.jspecify.annotations.Nullable;
 
 /** Converts between JSON and trees of maps, lists, strings, longs, doubles, booleans and nulls. */
 public final class Json {
-    private static final int LONG_DIGITS = 18;
+    /** The length of the longest 64-bit integer, with its sign. */
+    private static final int LONG_CHARACTERS = 20;
+
     private static final JsonFactory FACTORY = JsonFactory.builder()
             .streamReadConstraints(StreamReadConstraints.builder()
                     .maxStringLength(Integer.MAX_VALUE)
@@ -71,8 +73,9 @@ public final class Json {
             case START_ARRAY -> readArray(parser);
             case VALUE_STRING -> parser.getText();
             case VALUE_TRUE, VALUE_FALSE -> parser.getBooleanValue();
-                // The API's integers have at most 16 digits. A field that needs a long rejects a double.
-            case VALUE_NUMBER_INT -> parser.getTextLength() <= LONG_DIGITS
+                // A field that needs a long rejects a double.
+            case VALUE_NUMBER_INT -> parser.getTextLength() <= LONG_CHARACTERS
+                            && parser.getNumberType() != JsonParser.NumberType.BIG_INTEGER
                     ? (Object) parser.getLongValue()
                     : (Object) Double.valueOf(parser.getText());
             case VALUE_NUMBER_FLOAT -> parser.getDoubleValue();
@@ -116,6 +119,10 @@ public final class Json {
             out.writeString(Durations.format(duration));
         } else if (tree instanceof Instant instant) {
             out.writeString(instant.toString());
+        } else if ((tree instanceof Double || tree instanceof Float)
+                && !Double.isFinite(((Number) tree).doubleValue())) {
+            // Jackson would write it as a string.
+            throw new InvalidException("a JSON number must be finite, but is " + tree);
         } else if (tree == null || tree instanceof Number || tree instanceof Boolean || tree instanceof byte[]) {
             out.writeObject(tree);
         } else {

@@ -54,7 +54,7 @@ public final class AttemptFailure extends RuntimeException {
     }
 
     /** Classifies a response with an error status. */
-    static AttemptFailure of(Response response) {
+    static AttemptFailure of(Response response, boolean hasOtherEndpoint) {
         int status = response.status();
         Effect ifSent = response.call().effectIfSent();
         var document = Json.parseObject(response.body())
@@ -72,7 +72,8 @@ public final class AttemptFailure extends RuntimeException {
                 next,
                 status >= 500 ? ifSent : Effect.NONE,
                 status,
-                response.retryAfter());
+                // A proxy's Retry-After applies to its own endpoint only.
+                next == Next.OTHER_NODE && hasOtherEndpoint ? Duration.ZERO : response.retryAfter());
     }
 
     /** Classifies the problem in a stream's {@code error} frame. */
@@ -159,6 +160,11 @@ public final class AttemptFailure extends RuntimeException {
 
     public Next next() {
         return next;
+    }
+
+    /** Whether the next request should go to another endpoint, even if this call gives up. */
+    boolean leavesEndpoint() {
+        return next == Next.OTHER_NODE || error() instanceof ProtocolException;
     }
 
     /** Returns the HTTP status, or 0 if there was no response. */

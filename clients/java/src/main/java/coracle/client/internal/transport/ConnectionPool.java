@@ -21,6 +21,7 @@ import javax.net.ssl.SSLContext;
 final class ConnectionPool {
     private static final Duration CONNECT_TIMEOUT = Duration.ofSeconds(3);
     private static final Pattern IP_ADDRESS = Pattern.compile("[0-9.]+|\\[.*]");
+    private static final String SELECTOR_CLASS = "jdk.internal.net.http.HttpClientImpl$SelectorManager";
     private static final ThreadLocal<Boolean> MAY_BLOCK = ThreadLocal.withInitial(() -> false);
 
     private final Scheduler scheduler;
@@ -52,7 +53,8 @@ final class ConnectionPool {
 
     /**
      * Java 21 added {@code shutdownNow}. Before that, a client closes its connections when it is garbage-collected or
-     * when its selector thread is interrupted. That thread is named after the number in the client's description.
+     * when its selector thread is interrupted. That thread is named after the number in the client's description,
+     * which the JDK never gives to another client. If the thread cannot be identified, nothing is interrupted.
      */
     private static Runnable findShutdown(HttpClient http) {
         try {
@@ -68,9 +70,13 @@ final class ConnectionPool {
             String name = http.toString().replaceFirst(".*\\((\\d+)\\)$", "HttpClient-$1-SelectorManager");
             var threads = new Thread[Thread.activeCount() * 2 + 64];
             var selectors = Arrays.stream(threads, 0, Thread.enumerate(threads))
+                    .filter(thread -> thread.getClass().getName().equals(SELECTOR_CLASS))
                     .filter(thread -> thread.getName().equals(name))
                     .toList();
-            return () -> selectors.forEach(Thread::interrupt);
+            if (selectors.size() != 1) {
+                return () -> Engine.LOG.log(Level.DEBUG, "idle HTTP connections stay open until garbage collection");
+            }
+            return selectors.get(0)::interrupt;
         }
     }
 

@@ -30,10 +30,14 @@ public sealed interface Credentials {
         }
     }
 
-    /** Reads the first line of a file. */
+    /** Reads the first line of a file, without the byte order mark that some editors write. */
     static String readSecret(String what, Path file) {
         try {
-            String line = Files.readString(file).lines().findFirst().orElse("");
+            String line = Files.readString(file)
+                    .replaceFirst("^\\x{feff}", "")
+                    .lines()
+                    .findFirst()
+                    .orElse("");
             if (line.isBlank()) {
                 throw new InvalidException(
                         "the " + what + " file " + file + " is empty; write the " + what + " on its first line");

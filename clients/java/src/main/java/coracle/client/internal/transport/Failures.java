@@ -1,5 +1,6 @@
 package coracle.client.internal.transport;
 
+import coracle.client.errors.InvalidException;
 import coracle.client.errors.ProblemException;
 import coracle.client.errors.UnreachableException;
 import coracle.client.generated.ErrorCode;
@@ -33,6 +34,11 @@ public final class Failures {
     public static boolean isDenied(RuntimeException error) {
         return visible(error) instanceof ProblemException problem
                 && (problem.status() == 401 || problem.status() == 403);
+    }
+
+    /** Whether the request is invalid or too large, so that the same content can never be accepted. */
+    public static boolean isInvalidRequest(RuntimeException error) {
+        return error instanceof InvalidException || hasCode(error, ErrorCode.INVALID_ARGUMENT, ErrorCode.TOO_LARGE);
     }
 
     /** Whether the cluster is unavailable, so that the same call can succeed later. */

@@ -48,13 +48,20 @@ final class HedgedRenewal<T> {
     }
 
     private void start(int number) {
+        if (result.isDone()) {
+            return;
+        }
         Routes.Route route = transport.routes().current();
         running.incrementAndGet();
         if (number < MAX_ATTEMPTS) {
             Runnable cancelTimer = scheduler.after(delay, () -> {
                 if (!result.isDone()) {
                     transport.routes().failOver(route);
-                    start(number + 1);
+                    if (number == 1) {
+                        transport.hedgeSlots().acquire(losers, () -> start(2));
+                    } else {
+                        start(number + 1);
+                    }
                 }
             });
             losers.onCancel(reason -> cancelTimer.run());

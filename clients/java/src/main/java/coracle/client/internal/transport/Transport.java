@@ -20,6 +20,8 @@ public final class Transport {
     /** The time for one attempt, in addition to its {@code wait}. */
     static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(6);
 
+    private static final int MAX_HEDGED_RENEWALS = 64;
+
     /** How an attempt is carried. */
     enum Kind {
         CALL,
@@ -29,6 +31,7 @@ public final class Transport {
 
     private final Scheduler scheduler;
     private final Routes routes;
+    private final HedgeSlots hedgeSlots;
     private final AccessTokens tokens;
     private final IdempotencyKeys keys = new IdempotencyKeys();
     private final Tls tls;
@@ -49,6 +52,7 @@ public final class Transport {
         usesTls = endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:"));
         hasTokenFile = credentials instanceof Credentials.TokenFile;
         routes = new Routes(endpoints, this::newPool);
+        hedgeSlots = new HedgeSlots(scheduler, MAX_HEDGED_RENEWALS);
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, loginCancellation));
     }
 
@@ -62,6 +66,10 @@ public final class Transport {
 
     public Routes routes() {
         return routes;
+    }
+
+    HedgeSlots hedgeSlots() {
+        return hedgeSlots;
     }
 
     /** Whether a 401 or 403 has ended renewals for good. A token file may still be replaced. */
@@ -113,10 +121,15 @@ public final class Transport {
                 .start(token, scheduler, timeout, cancellation)
                 .handle((response, error) -> {
                     if (error == null && (response.status() / 100 == 2 || response.status() == 304)) {
+                        // Decoding will fail this call. The next one should not get the same web page.
+                        if (response.header("Content-Type").orElse("").startsWith("text/html")) {
+                            routes.failOver(lease.route());
+                        }
                         return response;
                     }
-                    RuntimeException failure = error == null ? AttemptFailure.of(response) : Futures.cause(error);
-                    if (failure instanceof AttemptFailure known && known.next() == AttemptFailure.Next.OTHER_NODE) {
+                    RuntimeException failure =
+                            error == null ? AttemptFailure.of(response, routes.size() > 1) : Futures.cause(error);
+                    if (failure instanceof AttemptFailure known && known.leavesEndpoint()) {
                         routes.failOver(lease.route());
                     }
                     throw failure;

@@ -1,0 +1,68 @@
+package coracle.client;
+
+import static coracle.client.Conditions.failure;
+import static coracle.client.Conditions.result;
+import static java.nio.charset.StandardCharsets.US_ASCII;
+import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertInstanceOf;
+import static org.junit.jupiter.api.Assertions.assertThrows;
+
+import coracle.client.errors.ProtocolException;
+import coracle.client.testing.CoracleExtension;
+import coracle.client.testing.TestServer;
+import java.io.BufferedReader;
+import java.io.IOException;
+import java.io.InputStreamReader;
+import java.net.InetAddress;
+import java.net.ServerSocket;
+import java.net.SocketTimeoutException;
+import java.util.List;
+import java.util.Optional;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.extension.ExtendWith;
+
+/** The first endpoint is a broken proxy, and the second is a healthy node. */
+@ExtendWith(CoracleExtension.class)
+class FailoverTest {
+    @Test
+    void theCallAfterAWebPageUsesTheNextEndpoint(TestServer server) throws Exception {
+        for (String status : List.of("200 OK", "404 Not Found", "500 Internal Server Error")) {
+            try (var proxy = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+                    var coracle = client(proxy, server)) {
+                var first = coracle.async().kv().get("k");
+                respond(proxy, status);
+                assertInstanceOf(ProtocolException.class, failure(first));
+                var second = coracle.kv().get("k");
+                assertEquals(Optional.empty(), second);
+                // A request to the proxy would be waiting in its backlog.
+                proxy.setSoTimeout(1);
+                assertThrows(SocketTimeoutException.class, proxy::accept, status);
+            }
+        }
+    }
+
+    @Test
+    void aProxysRetryAfterDoesNotDelayTheNextEndpoint(TestServer server) throws Exception {
+        try (var proxy = new ServerSocket(0, 1, InetAddress.getLoopbackAddress());
+                var coracle = client(proxy, server)) {
+            var read = coracle.async().kv().get("k");
+            respond(proxy, "503 Service Unavailable\r\nRetry-After: 120");
+            assertEquals(Optional.empty(), result(read));
+        }
+    }
+
+    private static Coracle client(ServerSocket proxy, TestServer server) {
+        return new Coracle(new Config().url("127.0.0.1:" + proxy.getLocalPort() + "," + server.url()));
+    }
+
+    private static void respond(ServerSocket proxy, String head) throws IOException {
+        try (var connection = proxy.accept()) {
+            new BufferedReader(new InputStreamReader(connection.getInputStream(), US_ASCII))
+                    .lines()
+                    .anyMatch(String::isEmpty);
+            String response = "HTTP/1.1 " + head
+                    + "\r\nContent-Type: text/html\r\nContent-Length: 6\r\nConnection: close\r\n\r\n<html>";
+            connection.getOutputStream().write(response.getBytes(US_ASCII));
+        }
+    }
+}

@@ -1,0 +1,16 @@
+package coracle.client.internal.transport;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import java.nio.file.Files;
+import java.nio.file.Path;
+import org.junit.jupiter.api.Test;
+import org.junit.jupiter.api.io.TempDir;
+
+class CredentialsTest {
+    @Test
+    void aByteOrderMarkAndALineEndAreNotPartOfASecret(@TempDir Path folder) throws Exception {
+        Path file = Files.writeString(folder.resolve("password"), "\ufeff two words \r\n");
+        assertEquals(" two words ", Credentials.readSecret("password", file));
+    }
+}

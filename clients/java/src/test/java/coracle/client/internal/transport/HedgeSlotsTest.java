@@ -1,0 +1,37 @@
+package coracle.client.internal.transport;
+
+import static org.junit.jupiter.api.Assertions.assertEquals;
+
+import coracle.client.internal.concurrent.Cancellation;
+import coracle.client.internal.concurrent.Scheduler;
+import java.time.InstantSource;
+import java.util.List;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
+import java.util.stream.Stream;
+import org.junit.jupiter.api.Test;
+
+class HedgeSlotsTest {
+    @Test
+    void aFreedSlotGoesToTheOldestRoundThatStillWaits() throws Exception {
+        var scheduler = new Scheduler(InstantSource.system());
+        var slots = new HedgeSlots(scheduler, 1);
+        var started = new LinkedBlockingQueue<Cancellation>();
+        var rounds = Stream.generate(Cancellation::new).limit(4).toList();
+        rounds.forEach(round -> slots.acquire(round, () -> started.add(round)));
+        assertEquals(List.of(rounds.get(0)), List.copyOf(started));
+        started.clear();
+
+        var ended = new IllegalStateException("the round has ended");
+        rounds.get(1).cancel(ended);
+        rounds.get(0).cancel(ended);
+        assertEquals(rounds.get(2), started.poll(60, TimeUnit.SECONDS));
+        rounds.get(3).cancel(ended);
+        rounds.get(2).cancel(ended);
+
+        var later = Stream.generate(Cancellation::new).limit(2).toList();
+        later.forEach(round -> slots.acquire(round, () -> started.add(round)));
+        assertEquals(List.of(later.get(0)), List.copyOf(started));
+        scheduler.shutdown();
+    }
+}
