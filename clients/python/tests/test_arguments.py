@@ -29,6 +29,11 @@ from coracle_client.value import read_value
         lambda c: c.kv.watch(),
         lambda c: c.lock(None),
         lambda c: c.lock(".."),
+        lambda c: c.lock(b"a"),
+        lambda c: c.txn().add("a", None),
+        lambda c: c.txn().when_held(811),
+        lambda c: c.txn().when_alive("an ID"),
+        lambda c: c.queue("a").work(print, stop=True),
         lambda c: c.lock("a", wait=True),
         lambda c: c.lock("a", wait=-1),
         lambda c: c.lock("a", wait="1 fortnight"),
@@ -74,6 +79,13 @@ def test_invalid_settings(url, options):
     with pytest.raises(cc.InvalidError) as caught:
         cc.Coracle(url, **options)
     assert "hunter2" not in repr(caught.value)
+
+
+@pytest.mark.parametrize("variable", ["CORACLE_URL", "CORACLE_TOKEN"])
+def test_a_blank_variable_does_not_fall_back_to_the_default(monkeypatch, variable):
+    monkeypatch.setenv(variable, " \n")
+    with pytest.raises(cc.InvalidError, match=variable):
+        cc.Coracle()
 
 
 def test_credentials_in_arguments_replace_those_in_the_environment(monkeypatch):

@@ -9,8 +9,8 @@ import pytest
 from conftest import DEADLINE, until
 
 import coracle_client as cc
-from coracle_client.claim import Claim
 from coracle_client import kv
+from coracle_client.claim import Claim
 from coracle_client.transport import retry
 
 
@@ -279,15 +279,13 @@ def test_a_generator_is_not_a_handler_that_has_succeeded(coracle):
         stop.set()
         return generate(job)
 
-    queue = coracle.queue("q")
+    queue, stop = coracle.queue("q"), threading.Event()
     queue.configure(max_deliveries=1)
-    for start in (
-        lambda: queue.work(handle, stop=stop, grace=DEADLINE),
-        lambda: asyncio.run(work(handle)),
-    ):
-        stop = threading.Event()
-        queue.send("a")
-        start()
+    queue.send("a")
+    queue.work(handle, stop=stop, grace=DEADLINE)
+    stop.clear()
+    queue.send("b")
+    asyncio.run(work(handle))
     assert len(queue.messages("dead")) == 2
 
 

@@ -1,6 +1,7 @@
 """Interrupts, closing and interpreter exit, at inconvenient moments."""
 
 import asyncio
+import gc
 import os
 import signal
 import sys
@@ -94,6 +95,7 @@ def test_an_interrupt_at_any_point_of_a_block_leaves_the_lock_free(coracle):
         until(lambda: not coracle.api.locks_list().items)
         if len(seen) == before:
             break
+    gc.collect()
     assert len(seen) > 100
     assert not lock._entered
 

@@ -123,3 +123,26 @@ def test_a_mirror_outlasts_the_error_page_of_a_proxy(scripted):
     server = scripted(lambda _, connection: responses and connection.sendall(responses.pop(0)))
     with cc.Coracle(server.url) as client, client.kv.mirror("") as mirror:
         until(lambda: mirror.revision == 2)
+
+
+def page(status, *headers):
+    head = [b"HTTP/1.1 %d Page" % status, b"Content-Type: text/html", b"Content-Length: 0"]
+    response = b"\r\n".join([*head, b"Connection: close", *headers, b"", b""])
+    return lambda request, connection: connection.sendall(response)
+
+
+@pytest.mark.parametrize("status", [200, 302, 404, 500])
+def test_the_call_after_an_html_page_goes_to_the_next_endpoint(coracle_server, scripted, status):
+    with cc.Coracle([scripted(page(status)).url, coracle_server.url]) as client:
+        with pytest.raises(cc.ProtocolError):
+            client.kv.get("a")
+        assert client.kv.get("a") is None
+
+
+def test_the_retry_after_of_a_proxy_applies_only_to_its_endpoint(coracle_server, scripted):
+    first, second = (scripted(page(503, b"Retry-After: 3600")) for _ in range(2))
+    with cc.Coracle([first.url, coracle_server.url]) as client:
+        assert client.kv.get("a") is None
+    with cc.Coracle([first.url, second.url]) as client, pytest.raises(cc.UnreachableError):
+        client.kv.get("a")
+    assert (len(first.requests), len(second.requests)) == (2, 1)

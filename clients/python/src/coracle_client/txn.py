@@ -8,7 +8,7 @@ from typing import Literal, Self
 
 from .duration import Duration, milliseconds
 from .errors import InvalidError
-from .fence import Fencing, HasFence, fenced
+from .fence import Fencing, FencingToken, HasFence, fenced
 from .generated.models import TxnResult
 from .kv import Key
 from .queue.inbox import Delivery
@@ -55,12 +55,16 @@ class BaseTxn:
 
     def when_held(self, claim: HasFence) -> Self:
         """Requires that a lock, permit or leadership is still held."""
-        fence = claim.fence
+        fence = getattr(claim, "fence", None)
+        if not isinstance(fence, FencingToken):
+            raise InvalidError(f"when_held takes a held claim or a FencingToken, not {claim!r}")
         for name in fence.names:
             self._when({"held": f"{fence.family}/{name}", "token": fence.token})
         return self
 
     def when_alive(self, session: BaseSession) -> Self:
+        if not isinstance(session, BaseSession):
+            raise InvalidError(f"when_alive takes a session, not {type(session).__name__}")
         return self._when({"session": session.id})
 
     def otherwise(self) -> Self:
@@ -91,6 +95,8 @@ class BaseTxn:
     def add(
         self, counter: str, delta: int = 1, *, min: int | None = None, max: int | None = None
     ) -> Self:
+        if not isinstance(delta, int) or isinstance(delta, bool):  # `None` would add 1.
+            raise InvalidError(f"a counter takes an int, not {delta!r}")
         return self._add("add", {"counter": counter, "delta": delta, "min": min, "max": max})
 
     def send(

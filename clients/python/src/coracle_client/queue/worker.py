@@ -228,7 +228,8 @@ async def work_in_tasks(
         delivery.check()
         guard = CancelOnLoss(delivery)
         try:
-            if inspect.isawaitable(result := handler(AsyncJob(delivery))):
+            result: object = handler(AsyncJob(delivery))
+            if inspect.isawaitable(result):
                 result = await result
             # A task or future that the handler has started and returned is already running.
             if not asyncio.isfuture(result):

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlsplit
 
+from ..clock import now
 from ..errors import InvalidError
 from ..runtime.signal import Signal
 from .tls import TlsContexts
@@ -117,6 +118,13 @@ class Routes:
         self.endpoints = config.endpoints
         self.current = Route(0, self.endpoints[0], TlsContexts(config))
         self._mutex = threading.RLock()
+        self._paused_until: dict[Endpoint, float] = {}
+
+    def pause(self, route: Route, delay: float) -> float:
+        """Records one endpoint's `Retry-After`. Returns how long the current one needs instead."""
+        start = now()
+        self._paused_until[route.endpoint] = start + delay
+        return max(self._paused_until.get(self.current.endpoint, start) - start, 0.0)
 
     def fail_over(self, failed: Route) -> None:
         """Leaves `failed`, unless a concurrent call has already done so."""

@@ -67,7 +67,7 @@ def _needs_other_node(error: CoracleError) -> bool:
     if isinstance(error, ProblemError):
         # A node that was just partitioned does not know it yet, and times out instead.
         return error.retry == "other_node" or error.code == codes.COMMIT_TIMEOUT
-    return isinstance(error, UnreachableError | TlsError)
+    return isinstance(error, UnreachableError | TlsError | ProtocolError)
 
 
 def _settles_earlier_attempts(error: CoracleError) -> bool:
@@ -180,6 +180,8 @@ class Transport:
                 response.sent = sent
                 response.effect = "none" if request.method == "GET" else "unknown"
                 if response.status < 300 or response.status == 304:
+                    if response.headers.get("content-type", "").startswith("text/html"):
+                        self.routes.fail_over(route)  # Decoding this page will fail the call.
                     return response
                 rejection = response.error(route.endpoint)
                 if not (
@@ -192,6 +194,8 @@ class Transport:
                 error.effect = effect
             if _needs_other_node(error) and not any_set(aborts):
                 self.routes.fail_over(route)
+                if isinstance(error, UnreachableError) and error.retry_after:
+                    error.retry_after = self.routes.pause(route, error.retry_after)
             raise
 
     def _headers(self, route: Route, request: Request) -> dict[str, str]:
