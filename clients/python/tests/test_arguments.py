@@ -63,6 +63,8 @@ def test_an_invalid_argument_sends_nothing(scripted, call):
         ("7070", {}),
         ("10.0.1:7070", {}),
         ("ftp://node", {}),
+        ("http:/node:7070", {}),
+        ("http//node:7070", {}),
         ("http://node:port", {}),
         ("http://node/v1/kv", {}),
         ("http://a http://b", {}),

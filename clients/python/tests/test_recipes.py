@@ -309,3 +309,13 @@ def test_an_update_during_a_rejoin_is_published(coracle, monkeypatch):
         monkeypatch.setattr(Claim, "acquire", update_then_acquire)
         coracle.api.sessions_delete(member._member.claim.session.id)
         until(lambda: [it.value.text() for it in group.show().members] == ["new"])
+
+
+def test_a_member_accepts_the_same_updates_as_the_server(coracle):
+    with coracle.group("g").join("m") as member:
+        member.update("x" * 4096, progress=100)
+        for value, progress in [("x" * 4097, None), ("", 101)]:
+            with pytest.raises(cc.InvalidError):
+                member.update(value, progress=progress)
+            with pytest.raises(cc.ProblemError, match=r"4096|100"):
+                coracle.api.groups_members_put("g", "n", value, progress=progress, ttl="1m")

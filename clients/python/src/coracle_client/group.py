@@ -12,6 +12,7 @@ from .errors import (
     ClaimLostError,
     ClosedError,
     CoracleError,
+    InvalidError,
     LossReason,
     NotAcquiredError,
     has_code,
@@ -28,6 +29,8 @@ from .runtime.signal import wait_async
 from .transport.request import read, segment, write
 from .transport.retry import Backoff, wait_steps
 from .value import ValueLike, as_value
+
+_MAX_VALUE_BYTES = 4096
 
 
 class _Member(Lease):
@@ -134,7 +137,15 @@ class AsyncMembership(BaseMembership):
         """Publishes a new value and progress. A rejoining member does so once it is back."""
         member = self._member
         member.check()
-        target = replace(member.target, body=as_value(value), query={"progress": progress})
+        value = as_value(value)
+        # An invalid update would make every rejoin fail.
+        if len(value.data) > _MAX_VALUE_BYTES:
+            raise InvalidError(
+                f"a member's value must be at most {_MAX_VALUE_BYTES} bytes, not {len(value.data)}"
+            )
+        if progress is not None and not (type(progress) is int and 0 <= progress <= 100):
+            raise InvalidError(f"progress must be an int from 0 to 100, not {progress!r}")
+        target = replace(member.target, body=value, query={"progress": progress})
         if member.claim.loss():
             member.target = target  # A rejoin that ends before the next line sends it too.
         claim = member.claim

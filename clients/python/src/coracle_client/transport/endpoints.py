@@ -52,6 +52,8 @@ class Endpoint:
         is_plain = re.fullmatch(r"[A-Za-z0-9._~%:/\[\]-]+", text)
         if not is_plain or url.scheme not in ("http", "https") or port == 0:
             raise invalid
+        if re.match(r"https?(:/[^/]|//)", text, re.IGNORECASE):  # A mistyped scheme is no host.
+            raise invalid
         prefix = url.path.rstrip("/")
         if prefix == "/v1" or prefix.startswith("/v1/"):
             raise InvalidError(f"invalid URL {text!r}: a base URL must end before /v1")
