@@ -73,6 +73,9 @@ func (b *Barrier) Run(
 	defer cancel()
 	err = func() error {
 		defer party.session.blocks.enter()()
+		if err := party.session.Check(); err != nil {
+			return err
+		}
 		return work(inside, *arrival)
 	}()
 	if err != nil {

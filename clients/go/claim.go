@@ -104,7 +104,14 @@ func (c *Claim) startRelease() *outcome {
 	return result
 }
 
-func (c *Claim) lose(cause error) { c.end(claimLost(c.bid.label, cause)) }
+func (c *Claim) lose(cause error) {
+	lost := claimLost(c.bid.label, cause)
+	c.end(lost)
+	if c.bid.ownsSession && context.Cause(c.held) == error(lost) {
+		// The caller may never release a lost claim. Closing the session could free other locks that are still in use.
+		c.bid.session.lose("the claim that it was opened for has ended", lost)
+	}
+}
 
 // followSession ends the claim if its session has ended.
 func (c *Claim) followSession() {

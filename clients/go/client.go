@@ -27,6 +27,7 @@ import (
 	"fmt"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -36,11 +37,8 @@ import (
 // Version is the version of this module.
 const Version = "0.1.2"
 
-// closeTimeout limits how long shutting down waits for the cluster.
+// closeTimeout limits how long shutting down waits for canceled blocks and for the cluster.
 const closeTimeout = 5 * time.Second
-
-// blockGrace is the part of closeTimeout for which closing waits for a canceled block before it releases the claim.
-const blockGrace = 2 * time.Second
 
 // Client is a connection to a Coracle cluster. It is safe for concurrent use.
 type Client struct {
@@ -48,6 +46,8 @@ type Client struct {
 	log       *slog.Logger
 	releases  pendingReleases
 	tasks     taskGroup
+	// blockedSessions counts the closed sessions that are waiting for a block to return.
+	blockedSessions atomic.Int64
 	// resolvers has a *loadingResolver for each service that a RoundTripper has called.
 	resolvers sync.Map
 
@@ -87,8 +87,10 @@ func FromEnv() (*Client, error) {
 func (c *Client) API() *api.Client { return api.NewClient(c.call) }
 
 // Close cancels running calls, blocks and handlers, releases every claim, deregisters every instance, and closes all
-// connections. A block has two seconds to return before its claim is released. Close returns an error if all this takes
-// over five seconds. What remains then expires with its TTL.
+// connections. It returns an error if this takes over five seconds, and what remains then expires with its TTL.
+//
+// A claim is never released while its block is running. It is no longer renewed, and if the block does not return in
+// time, the error is a [StillRunningError].
 func (c *Client) Close() error { return c.closeOnce() }
 
 func (c *Client) shutDown() (err error) {
@@ -97,6 +99,9 @@ func (c *Client) shutDown() (err error) {
 	if !c.tasks.wait(closeTimeout) {
 		err = &UnreachableError{newBase(ErrUnreachable, nil,
 			"closing did not finish within %s: what is still held expires with its TTL", closeTimeout)}
+		if c.blockedSessions.Load() > 0 {
+			err = stillRunning("the client")
+		}
 	}
 	c.stopCleanup(cause)
 	c.transport.routes.close()

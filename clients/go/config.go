@@ -146,11 +146,16 @@ func parseEndpoint(text string) (*url.URL, error) {
 	return endpoint, nil
 }
 
-// hasValidHost catches what url.Parse accepts: a port out of range, and an IPv6 address without brackets.
+// hasValidHost catches what url.Parse accepts: a port out of range, an IPv6 address without brackets, and a mistyped
+// scheme or a bare port in place of the host, as in "http:/n1:7070" and "7070".
 func hasValidHost(endpoint *url.URL) bool {
 	port, err := strconv.ParseUint(cmp.Or(endpoint.Port(), "80"), 10, 16)
 	host := endpoint.Hostname()
-	return err == nil && port != 0 && host != "" && strings.Contains(host, ":") == strings.HasPrefix(endpoint.Host, "[")
+	isScheme := endpoint.Port() == "" && (strings.EqualFold(host, "http") || strings.EqualFold(host, "https"))
+	if isScheme || strings.HasSuffix(endpoint.Host, ":") || strings.Trim(host, "0123456789") == "" {
+		return false
+	}
+	return err == nil && port != 0 && strings.Contains(host, ":") == strings.HasPrefix(endpoint.Host, "[")
 }
 
 type traceparentKey struct{}

@@ -10,7 +10,7 @@ import (
 )
 
 func TestBlankOrMalformedSettingsAreNotMisread(t *testing.T) {
-	for _, url := range []string{"http://a/,http://b", "http://a/ http://b", "::1", "a:70700", "a:0"} {
+	for _, url := range []string{"http://a/,http://b", "http://a/ http://b", "::1", "a:70700", "a:0", "http:/n1:7070", "https//n1", "7070"} {
 		t.Run(url, func(t *testing.T) {
 			expect(t, errorOf(coracle.New(coracle.Config{URLs: []string{url}})), coracle.ErrInvalid)
 		})

@@ -44,6 +44,8 @@ var (
 	ErrTLS         = errors.New("coracle: TLS failed")
 	ErrProtocol    = errors.New("coracle: unexpected response")
 	ErrClosed      = errors.New("coracle: closed")
+
+	ErrStillRunning = errors.New("coracle: a canceled block is still running")
 )
 
 // Code identifies an error response. Test for one with errors.Is(err, coracle.ErrLockHeld).
@@ -149,6 +151,10 @@ type ProtocolError struct{ errorBase }
 // ClosedError means that the client, session or claim has been closed or released.
 type ClosedError struct{ errorBase }
 
+// StillRunningError means that a client or session was closed, but a block under one of its claims did not return in
+// time. The claim is left to expire, because releasing it would let the next holder overlap with the block.
+type StillRunningError struct{ errorBase }
+
 // CanceledError means that the call's context was canceled or reached its deadline. [errors.Is] matches it with both
 // the context's error and its cause, but never with a [Code]. The cause is often the failure of another call, as in an
 // errgroup, and must not pass for the response to this one.
@@ -184,6 +190,12 @@ func invalid(format string, arguments ...any) *InvalidError {
 
 func closed(what string) *ClosedError {
 	return &ClosedError{newBase(ErrClosed, nil, "%s", what)}
+}
+
+func stillRunning(what string) *StillRunningError {
+	return &StillRunningError{newBase(ErrStillRunning, nil,
+		"a block is still running %s after %s was closed, so its claim is left to expire: return when the context is done",
+		closeTimeout, what)}
 }
 
 func claimLost(what string, cause error) *ClaimLostError {

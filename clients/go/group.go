@@ -45,10 +45,11 @@ type Membership struct {
 	// putting orders the requests that publish the value.
 	putting sync.Mutex
 
-	mu      sync.Mutex
-	value   Value
-	session *Session
-	claim   string
+	mu sync.Mutex
+	// value is the last one that the server accepted, and pending a later one that it has not yet accepted or rejected.
+	value, pending *Value
+	session        *Session
+	claim          string
 }
 
 // Join adds a member with a value, such as its address. Use a stable id, such as the host name. It takes [TTL].
@@ -59,7 +60,7 @@ func (g *Group) Join(ctx context.Context, id string, value Value, options ...Opt
 		return nil, invalid("%v", check.Err)
 	}
 	value.Bytes = slices.Clone(value.Bytes)
-	m := &Membership{group: g, id: id, ttl: s.ttl, value: value, left: newOutcome()}
+	m := &Membership{group: g, id: id, ttl: s.ttl, value: &value, left: newOutcome()}
 	m.active, m.end = context.WithCancelCause(g.client.open)
 	if err := m.join(ctx); err != nil {
 		m.end(err)
@@ -83,7 +84,7 @@ func (m *Membership) join(ctx context.Context) error {
 	claim := rand.Text()
 	m.putting.Lock()
 	defer m.putting.Unlock()
-	if err := m.put(ctx, session, claim); err != nil {
+	if err := m.putLatest(ctx, session, claim); err != nil {
 		session.closeOnce()
 		return err
 	}
@@ -94,12 +95,36 @@ func (m *Membership) join(ctx context.Context) error {
 	return nil
 }
 
-func (m *Membership) put(ctx context.Context, session *Session, claim string) error {
+// putLatest publishes the latest value that the server accepts.
+func (m *Membership) putLatest(ctx context.Context, session *Session, claim string) error {
 	m.mu.Lock()
-	request := m.group.write("PUT", "/members/{id}", m.id).Raw(m.value.Bytes, m.value.ContentType)
+	accepted, pending := m.value, m.pending
 	m.mu.Unlock()
-	return m.group.client.do(ctx, request.Param("session", session.id).AddHeader("Coracle-Claim", claim))
+	if pending != nil {
+		err := m.put(ctx, session, claim, pending)
+		if !isBadValue(err) {
+			return err
+		}
+		m.group.client.log.Warn("coracle: a member joins again with its previous value", "of", m.label(), "error", err)
+	}
+	return m.put(ctx, session, claim, accepted)
 }
+
+func (m *Membership) put(ctx context.Context, session *Session, claim string, value *Value) error {
+	request := m.group.write("PUT", "/members/{id}", m.id).Raw(value.Bytes, value.ContentType)
+	err := m.group.client.do(ctx, request.Param("session", session.id).AddHeader("Coracle-Claim", claim))
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if err == nil {
+		m.value = value
+	}
+	if m.pending == value && (err == nil || isBadValue(err)) {
+		m.pending = nil
+	}
+	return err
+}
+
+func isBadValue(err error) bool { return isAny(err, ErrInvalid, ErrInvalidArgument, ErrTooLarge) }
 
 func (m *Membership) current() (*Session, string) {
 	m.mu.Lock()
@@ -132,20 +157,22 @@ func (m *Membership) maintain() {
 	m.left.set(session.Close(c.cleanup))
 }
 
-// SetValue publishes a new value. If that fails, the value is still used when the member joins again.
+// SetValue publishes a new value. If that fails, the value is still used when the member joins again, unless the server
+// rejects it, for example because it is over 4 KiB.
 func (m *Membership) SetValue(ctx context.Context, value Value) error {
 	if err := m.Err(); err != nil {
 		return err
 	}
+	value.Bytes = slices.Clone(value.Bytes)
 	m.mu.Lock()
-	m.value = Value{Bytes: slices.Clone(value.Bytes), ContentType: value.ContentType}
+	m.pending = &value
 	m.mu.Unlock()
 	result := newOutcome()
 	m.group.client.tasks.start(func() {
 		m.putting.Lock()
 		defer m.putting.Unlock()
 		session, claim := m.current()
-		result.set(m.put(ctx, session, claim))
+		result.set(m.put(ctx, session, claim, &value))
 	})
 	return result.wait(ctx, "updating "+m.label())
 }

@@ -139,9 +139,11 @@ func (s *Session) ValidFor() time.Duration {
 	return max(s.validUntil.Remaining(), 0)
 }
 
-// Close ends the session, which releases its claims and deletes its keys. Running blocks are canceled, and have two
-// seconds to return first. If ctx is done, closing continues in the background. Closing a session that has already ended
-// is not an error.
+// Close ends the session, which releases its claims and deletes its keys. If ctx is done, closing continues in the
+// background. Closing a session that has already ended is not an error.
+//
+// Renewals stop and running blocks are canceled immediately, but nothing is released until all blocks have returned. If
+// that takes over five seconds, Close returns a [StillRunningError], and the session may expire first.
 func (s *Session) Close(ctx context.Context) error {
 	return s.closeOnce().wait(ctx, "closing session "+s.id)
 }
@@ -151,15 +153,31 @@ func (s *Session) startClosing() *outcome {
 	// The task is counted before the keep-alive ends, so that closing the client cannot miss it.
 	s.client.tasks.start(func() {
 		<-s.alive.Done()
-		s.blocks.wait(blockGrace)
-		_, err := decoded[struct{}](s.client.transport.send(s.client.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", s.id)))
-		if isSessionGone(err) {
-			err = nil
+		s.client.blockedSessions.Add(1)
+		patience, cancel := context.WithTimeout(s.client.cleanup, closeTimeout)
+		defer cancel()
+		isLate := !s.blocks.waitUntil(patience)
+		if isLate {
+			result.set(stillRunning("session " + s.id))
+			if !s.blocks.waitUntil(s.client.cleanup) {
+				return
+			}
 		}
-		result.set(err)
+		s.client.blockedSessions.Add(-1)
+		if err := s.delete(); !isLate {
+			result.set(err)
+		}
 	})
 	s.end(closed("session " + s.id + " is closed"))
 	return result
+}
+
+func (s *Session) delete() error {
+	_, err := decoded[struct{}](s.client.transport.send(s.client.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", s.id)))
+	if isSessionGone(err) {
+		return nil
+	}
+	return err
 }
 
 func (s *Session) lose(reason string, cause error) {

@@ -42,16 +42,23 @@ func (g *taskGroup) finish() {
 
 // wait reports whether all goroutines ended within the timeout.
 func (g *taskGroup) wait(timeout time.Duration) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
+	defer cancel()
+	return g.waitUntil(ctx)
+}
+
+// waitUntil reports whether all goroutines ended before ctx was done.
+func (g *taskGroup) waitUntil(ctx context.Context) bool {
 	g.mu.Lock()
-	idle := g.idle
+	idle, running := g.idle, g.running
 	g.mu.Unlock()
-	if idle == nil {
+	if running == 0 {
 		return true
 	}
 	select {
 	case <-idle:
 		return true
-	case <-time.After(timeout):
+	case <-ctx.Done():
 		return false
 	}
 }

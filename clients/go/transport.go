@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/hex"
+	"log/slog"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -21,6 +22,7 @@ type transport struct {
 	routes        *routes
 	credentials   *credentials
 	timeout       time.Duration
+	log           *slog.Logger
 	injectHeaders func(context.Context, http.Header)
 	// keysExpiredUntil is the Unix time in milliseconds up to which the cluster rejects idempotency keys. It matters if
 	// this machine's clock is behind.
@@ -35,6 +37,7 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 		hedges:        make(chan struct{}, maxHedges),
 		credentials:   newCredentials(config),
 		timeout:       config.Timeout,
+		log:           config.Logger,
 		injectHeaders: config.InjectHeaders,
 	}
 }
@@ -49,6 +52,7 @@ func (t *transport) send(ctx context.Context, request *wire.Request) (*response,
 		key = t.newKey()
 	}
 	deadline := time.Now().Add(t.timeout).Add(request.Wait)
+	waits := newRetriedWait(request)
 	var (
 		delays        backoff
 		previous      *failure
@@ -57,9 +61,12 @@ func (t *transport) send(ctx context.Context, request *wire.Request) (*response,
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		response, failed := t.attempt(ctx, request, key, timeout)
+		response, failed := t.attempt(ctx, waits.next(), key, timeout)
 		if failed == nil {
 			return response, nil
+		}
+		if waits.fallBack(failed) {
+			continue
 		}
 		if attempt == 1 && key != "" && t.learnKeyExpiry(failed.err) {
 			// No other attempt has used the old key, so a new one cannot cause a duplicate.

@@ -75,7 +75,7 @@ func (t *transport) exchange(
 		body, err := io.ReadAll(head.Body)
 		head.Body.Close()
 		if err == nil {
-			return &response{request, head.StatusCode, head.Header, body, sent}, nil
+			return accept(&response{request, head.StatusCode, head.Header, body, sent})
 		}
 		failed = connectionFailure(limited, route, request, err, true)
 	}
@@ -87,6 +87,17 @@ func (t *transport) exchange(
 		return nil, &failure{err: err, leavesNode: isSilent}
 	}
 	return nil, failed
+}
+
+// accept fails over if a successful response is a web page or other text that did not come from a node.
+func accept(r *response) (*response, *failure) {
+	if r.isEmpty() || r.header.Get(clusterHeader) != "" {
+		return r, nil
+	}
+	if err, isForeign := r.decode(new(json.RawMessage)).(*ProtocolError); isForeign {
+		return nil, &failure{err: err, leavesNode: true}
+	}
+	return r, nil
 }
 
 // open returns the head of a successful response. After a 401, it tries once more if it can get another token.
@@ -183,6 +194,12 @@ func (t *transport) setHeaders(outgoing *http.Request, request *wire.Request, ke
 		header["Traceparent"] = []string{parent}
 	}
 	if t.injectHeaders != nil {
+		// Renewals and releases run outside the caller's trace, on goroutines where a panic would end the process.
+		defer func() {
+			if value := recover(); value != nil {
+				t.log.Error("coracle: InjectHeaders panicked", "request", request.String(), "panic", value)
+			}
+		}()
 		t.injectHeaders(outgoing.Context(), header)
 	}
 }

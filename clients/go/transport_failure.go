@@ -12,6 +12,9 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
+// maxFailoverDelay limits the Retry-After of one endpoint's proxy, which says nothing about the other endpoints.
+const maxFailoverDelay = time.Second
+
 // failure is one failed attempt. The effect of err is that of this attempt alone.
 type failure struct {
 	err         callError
@@ -78,6 +81,9 @@ func responseFailure(route *route, request *wire.Request, head *http.Response, b
 	if isGateway := status >= 502 && status <= 504; isGateway || status == http.StatusTooManyRequests {
 		err := &UnreachableError{newBase(ErrUnreachable, nil, "%v got status %d from a proxy at %s",
 			request, status, route.base)}
+		if isGateway && len(route.routes.endpoints) > 1 {
+			delay = min(delay, maxFailoverDelay)
+		}
 		err.isUnknown, err.retryAfter = isGateway && !request.IsRead(), delay
 		return &failure{err: err, isRetryable: true, leavesNode: isGateway}
 	}

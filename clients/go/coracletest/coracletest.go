@@ -65,6 +65,7 @@ func New() (*Server, error) {
 	s := &Server{command: exec.Command(cmp.Or(os.Getenv("CORACLE_BIN"), "coracle"), "dev", "--fixture")}
 	s.command.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "CORACLE_") })
 	s.command.Stderr = &s.log
+	isolate(s.command)
 	s.command.WaitDelay = time.Second
 	s.closeOnce = sync.OnceValue(s.stop)
 	var err error

@@ -88,6 +88,14 @@ func (r *Request) Param(name string, value any) *Request {
 	return r
 }
 
+// WithWait returns a copy whose wait parameter is replaced.
+func (r *Request) WithWait(wait time.Duration) *Request {
+	clone := r.Clone()
+	others := slices.DeleteFunc(strings.Split(r.Query, "&"), func(p string) bool { return strings.HasPrefix(p, "wait=") })
+	clone.Query = strings.Join(others, "&")
+	return clone.Param("wait", wait)
+}
+
 // Params adds the fields of a generated parameter struct, except for optional ones that are not set.
 func (r *Request) Params(pointer any) *Request {
 	params := reflect.ValueOf(pointer).Elem()

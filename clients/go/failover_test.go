@@ -1,0 +1,91 @@
+package coracle_test
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	coracle "coracle.invalid/client"
+)
+
+func TestARetryWaitsOnlyForTheTimeThatIsLeft(t *testing.T) {
+	for _, isOlderServer := range []bool{false, true} {
+		var attempts atomic.Int64
+		waits := make(chan time.Duration, 100)
+		ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, r *http.Request, forward http.Handler) {
+			if !strings.HasSuffix(r.URL.Path, "/acquire") {
+				forward.ServeHTTP(w, r)
+				return
+			}
+			wait := must(time.ParseDuration(r.URL.Query().Get("wait")))
+			waits <- wait
+			switch attempt := attempts.Add(1); {
+			case attempt == 1:
+				// The node joins the wait queue, and its response is lost.
+				forward.ServeHTTP(httptest.NewRecorder(), r)
+				w.WriteHeader(http.StatusBadGateway)
+			case attempt == 2 && isOlderServer:
+				w.WriteHeader(http.StatusUnprocessableEntity)
+				io.WriteString(w, `{"code":"idempotency_key_reused","retry":"never","effect":"none"}`)
+			default:
+				forward.ServeHTTP(w, r)
+			}
+		})}})
+		held := must(node.Client.Lock("overrun").Acquire(ctx))
+		expect(t, errorOf(client.Lock("overrun").Acquire(ctx, coracle.Wait(time.Second))), coracle.ErrNotAcquired)
+		first := <-waits
+		equal(t, <-waits, time.Millisecond)
+		if isOlderServer {
+			equal(t, <-waits, first)
+		}
+		expect(t, held.Release(ctx))
+	}
+}
+
+func TestTheClientLeavesAnEndpointThatServesWebPages(t *testing.T) {
+	for _, status := range []int{http.StatusOK, http.StatusFound, http.StatusNotFound, http.StatusInternalServerError} {
+		ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+			w.WriteHeader(status)
+			io.WriteString(w, "<html></html>")
+		}), node.URL}})
+		expect(t, errorOf(client.Counter("c").Get(ctx)), coracle.ErrProtocol)
+		expect(t, errorOf(client.Counter("c").Get(ctx)))
+	}
+}
+
+func TestOneProxysRetryAfterDoesNotDelayTheNextNode(t *testing.T) {
+	ctx, client := connectTo(t, coracle.Config{URLs: []string{intercept(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
+		w.Header().Set("Retry-After", "120")
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}), node.URL}})
+	expect(t, errorOf(client.Counter("c").Get(ctx)))
+}
+
+func TestAMemberJoinsAgainWithTheLatestValueThatTheServerAccepts(t *testing.T) {
+	ctx, client := connect(t)
+	group := client.Group("rejected-value")
+	member := must(group.Join(ctx, "a", coracle.Text("first")))
+	rejoin := func() string {
+		old := must(group.Get(ctx, 0)).Members[0].Session
+		must(client.API().SessionsDelete(ctx, old, nil))
+		eventually(t, "the member has joined again", func() bool {
+			expect(t, member.Err())
+			now, err := group.Get(ctx, 0)
+			return err == nil && len(now.Members) == 1 && now.Members[0].Session != old
+		})
+		return string(must(group.Get(ctx, 0)).Members[0].Value.Bytes)
+	}
+	tooLarge, unsent := coracle.Text(strings.Repeat("x", 5000)), canceledBy(ctx, nil)
+
+	expect(t, member.SetValue(ctx, tooLarge), coracle.ErrTooLarge)
+	equal(t, rejoin(), "first")
+	expect(t, member.SetValue(unsent, coracle.Text("second")), context.Canceled)
+	equal(t, rejoin(), "second")
+	expect(t, member.SetValue(unsent, tooLarge), context.Canceled)
+	equal(t, rejoin(), "second")
+}
