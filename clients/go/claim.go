@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 )
 
 // Claim is a held lock, permit or leadership. The client renews it until it is released or lost, and never acquires it
@@ -19,6 +20,8 @@ type Claim struct {
 	unlink      func() bool
 	listenOnce  sync.Once
 	releaseOnce func() *outcome
+	// isSessionShared is set once the caller has the session, and may have attached more to it.
+	isSessionShared atomic.Bool
 }
 
 // Fence returns the option that makes a write conditional on this claim.
@@ -28,7 +31,10 @@ func (c *Claim) Fence() Fence { return c.fence }
 func (c *Claim) Token() int64 { return c.fence.Token() }
 
 // Session returns the session that holds the claim.
-func (c *Claim) Session() *Session { return c.bid.session }
+func (c *Claim) Session() *Session {
+	c.isSessionShared.Store(true)
+	return c.bid.session
+}
 
 // Check returns a [ClaimLostError] if the claim is lost, or a [ClosedError] once it is released. It sends no request.
 func (c *Claim) Check() error {
@@ -106,8 +112,9 @@ func (c *Claim) startRelease() *outcome {
 
 func (c *Claim) lose(cause error) {
 	lost := claimLost(c.bid.label, cause)
+	isPrivate := c.bid.ownsSession && !c.isSessionShared.Load()
 	c.end(lost)
-	if c.bid.ownsSession && context.Cause(c.held) == error(lost) {
+	if isPrivate && context.Cause(c.held) == error(lost) {
 		// The caller may never release a lost claim. Closing the session could free other locks that are still in use.
 		c.bid.session.lose("the claim that it was opened for has ended", lost)
 	}

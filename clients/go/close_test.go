@@ -58,9 +58,9 @@ func TestAPanicInTheTracingHookDoesNotPreventReleases(t *testing.T) {
 
 func TestABrokenLockStopsRenewingOnlyItsOwnSession(t *testing.T) {
 	ctx, client := connect(t)
-	shared := must(client.Session(ctx, time.Hour))
 	own := must(client.Locks("broken-own", "broken-sibling").Acquire(ctx, coracle.TTL(time.Hour)))
-	guest := must(client.Lock("broken-shared").Acquire(ctx, coracle.InSession(shared)))
+	guest := must(client.Lock("broken-shared").Acquire(ctx, coracle.TTL(time.Hour)))
+	shared := guest.Session()
 	expect(t, client.Lock("broken-own").Break(ctx, "test"))
 	expect(t, client.Lock("broken-shared").Break(ctx, "test"))
 	<-own.Context().Done()

@@ -47,7 +47,7 @@ func (t *Term) Proclaim(ctx context.Context, value Value) error {
 	if err := t.Check(); err != nil {
 		return err
 	}
-	request := t.election.write("POST", "/proclaim").Param("session", t.Session().id).Param("token", t.Token())
+	request := t.election.write("POST", "/proclaim").Param("session", t.bid.session.id).Param("token", t.Token())
 	err := t.election.client.do(ctx, request.Raw(value.Bytes, value.ContentType))
 	if isAlreadyEnded(err) {
 		t.lose(err)

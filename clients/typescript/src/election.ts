@@ -34,7 +34,7 @@ export class Leadership extends Held {
   constructor(core: Core, path: string, request: ClaimRequest, grant: Grant, session?: Session) {
     super(core, request, grant, session);
     this.#core = core;
-    this.#target = withQuery(`${path}/proclaim`, { session: this.session.id, token: this.token });
+    this.#target = withQuery(`${path}/proclaim`, { session: request.lease.id, token: this.token });
   }
 
   /** Publishes a new value as the leader. */

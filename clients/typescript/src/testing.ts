@@ -59,7 +59,8 @@ export async function startServer(options: ServerOptions = {}): Promise<TestServ
   const binary = options.binary ?? findBinary();
   const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith('CORACLE_')));
   // The node stops when its stdin closes, which the kernel does when this process dies.
-  const child = spawn(binary, ['dev', '--fixture'], { env, stdio: 'pipe' });
+  // In its own process group, it outlasts a Ctrl-C, so the test can still clean up.
+  const child = spawn(binary, ['dev', '--fixture'], { env, stdio: 'pipe', detached: process.platform !== 'win32' });
   let log = '';
   child.stderr.setEncoding('utf8').on('data', (text: string) => (log = (log + text).slice(-4096)));
   child.stdin.on('error', () => undefined);

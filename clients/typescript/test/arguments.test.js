@@ -62,6 +62,7 @@ test('settings are validated, and errors show no secrets', () => {
     { url: '7070' },
     { url: '10.0.1:7070' },
     { url: 'ftp://host' },
+    { url: 'http:/n1:7070' },
     { url: 'http://a:7070 http://b:7070' },
     { url: 'http://a:7070/v1' },
     { url: 'http://ann:secret@host' },

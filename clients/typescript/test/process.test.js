@@ -155,3 +155,8 @@ test('without CORACLE_BIN, the fixture uses the coracle-server package or the PA
 test("an undefined url does not send the fixture's client to the default address", (t) => {
   assert.deepEqual(connect(t, { url: undefined }).endpoints, [server.url]);
 });
+
+test('the fixture has its own process group, which Ctrl-C does not reach', () => {
+  // Signal 0 only checks that the group exists.
+  assert.ok(process.kill(-server.pid, 0));
+});

@@ -186,3 +186,17 @@ test('generated calls: parameters, bodies, values and empty responses', async (t
   assert.deepEqual((await api.authRolesPut({ name: 'app', body: { allow: ['read kv/*'] } })).allow, ['read kv/*']);
   assert.equal((await api.membersList()).items.length, 1);
 });
+
+test('a broken lock stops renewing only its own session', async (t) => {
+  const c = connect(t);
+  const session = await c.session('1h');
+  const own = await c.locks(['broken-own', 'broken-sibling']).acquire({ ttl: '1h' });
+  const guest = await c.lock('broken-shared').acquire({ session });
+  for (const name of ['broken-own', 'broken-shared']) await c.lock(name).break();
+  await Promise.all([own.lost(), guest.lost()]);
+  assert.ok(own.session.signal.aborted);
+  assert.ok(!session.signal.aborted);
+  await assert.rejects(c.lock('broken-sibling').acquire(), { name: 'NotAcquiredError' });
+  await assert.rejects(own.release(), { reason: 'revoked' });
+  await c.lock('broken-sibling').acquire({ wait: '1m' });
+});

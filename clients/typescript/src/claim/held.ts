@@ -35,10 +35,12 @@ export class Held implements AsyncDisposable {
   /** The `fence` option for writes. For several locks, this covers the first and {@link fences} covers all. */
   readonly fence: FencingToken;
   readonly fences: readonly FencingToken[];
-  readonly session: Session;
+  readonly #session: Session;
   readonly #core: Core;
   readonly #request: ClaimRequest;
   readonly #grant: Grant;
+  /** Whether the caller has the session, and may have attached more to it. */
+  #isSessionShared = false;
   #loss: Loss | undefined;
   #error: ClaimLostError | undefined;
   #controller: AbortController | undefined;
@@ -51,12 +53,17 @@ export class Held implements AsyncDisposable {
     this.token = token;
     this.fences = names.map((name) => ({ claim: `${family}/${name}`, token }));
     this.fence = { claim: `${family}/${names[0] ?? ''}`, token };
-    this.session = session;
+    this.#session = session;
     this.#core = core;
     this.#request = request;
     this.#grant = grant;
     request.lease.observers.add(this.#observe);
     this.#observe();
+  }
+
+  get session(): Session {
+    this.#isSessionShared = true;
+    return this.#session;
   }
 
   /** Aborts with a `ClaimLostError` when the claim is lost or released. A break is noticed within about a second. */
@@ -161,7 +168,11 @@ export class Held implements AsyncDisposable {
       );
       const isListed = [name, normalizeName(name)].some((it) => holdings.holds.has(holdKey(family, it, token)));
       // A node that has not reached the grant's revision cannot list the hold yet.
-      if (reported || (!isListed && holdings.revision >= revision)) this.#end(REVOKED);
+      if (reported || (!isListed && holdings.revision >= revision)) {
+        this.#end(REVOKED);
+        if (!this.#isSessionShared) this.#request.stopRenewing(REVOKED);
+        return;
+      }
     }
   };
 

@@ -10,6 +10,7 @@ import type { CallOptions, Core } from '../core.js';
 import { milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { InvalidError, ProblemError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
+import type { Loss } from '../errors.js';
 import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
@@ -110,6 +111,11 @@ export class ClaimRequest {
   async finish(): Promise<void> {
     if (!this.#ownsSession) return;
     await settlesWithin(this.lease.close(), CLEANUP_GRACE);
+  }
+
+  /** Lets the claim's own session expire. Closing it could free other locks of the claim that are still in use. */
+  stopRenewing(loss: Loss): void {
+    if (this.#ownsSession) this.lease.end(loss);
   }
 
   /** Ends the claim. No signal of the user stops this. Rejects with the first error response. */
