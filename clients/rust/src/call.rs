@@ -196,6 +196,14 @@ impl ApiCall {
     }
 }
 
+/// The longest nack reason or progress note that a server accepts, in bytes.
+const MAX_TEXT: usize = 512;
+
+/// Truncates a nack reason or progress note to the length that a server accepts, at a character boundary.
+pub(crate) fn truncate_text(text: &str) -> &str {
+    &text[..text.floor_char_boundary(MAX_TEXT)]
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::AbortHandle;
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, truncate_text};
 use crate::claim_target::ClaimTarget;
 use crate::cleanup::{CleanupTask, RetryLimit};
 use crate::clock::{self, BootInstant};
@@ -51,6 +51,8 @@ struct KeepAliveState {
     renew_now: Notify,
     /// The number of callers that are waiting for a loss.
     listeners: watch::Sender<usize>,
+    /// Has one receiver for each [`crate::ClaimGuard::run`] block that runs under a claim of this session.
+    blocks: watch::Sender<()>,
 }
 
 impl Session {
@@ -70,6 +72,7 @@ impl Session {
             progress: Mutex::new(None),
             renew_now: Notify::new(),
             listeners: watch::Sender::new(0),
+            blocks: watch::Sender::new(()),
         });
         // If the open request was retried, less than the full TTL remains.
         let due = sent + valid_for.saturating_sub(ttl / 3 * 2);
@@ -78,7 +81,7 @@ impl Session {
         let keeper = runtime.spawn(async move {
             tokio::select! {
                 biased;
-                () = kept.client.lifecycle.closing() => drop(kept.end()),
+                () = kept.client.lifecycle.closing() => kept.end_after_blocks().await,
                 () = kept.keep_alive(due) => {}
             }
             drop(guard);
@@ -175,6 +178,11 @@ impl Session {
         LossListener::new(&self.inner.shared.listeners)
     }
 
+    /// Keeps [`Coracle::close`] from closing this session until the returned value is dropped.
+    pub(crate) fn enter_block(&self) -> watch::Receiver<()> {
+        self.inner.shared.blocks.subscribe()
+    }
+
     /// Subscribes to the losses that renewals report.
     pub(crate) fn subscribe_losses(&self) -> mpsc::UnboundedReceiver<Lost> {
         let (reader, losses) = mpsc::unbounded_channel();
@@ -204,8 +212,10 @@ impl Session {
         self.inner.shared.status.borrow().loss(Some((claim, grant)))
     }
 
-    /// Reports the progress of the session's work, 0 to 100. It triggers an immediate renewal.
+    /// Reports the progress of the session's work, 0 to 100. It triggers an immediate renewal. The note is truncated to
+    /// 512 bytes.
     pub fn report(&self, percent: u8, note: Option<String>) {
+        let note = note.map(|note| truncate_text(&note).to_owned());
         let progress = Progress { percent: percent.min(100), note };
         *self.inner.shared.progress.lock().unwrap_or_else(PoisonError::into_inner) = Some(progress);
         self.inner.shared.renew_now.notify_one();
@@ -251,6 +261,14 @@ impl KeepAliveState {
             clock::sleep_until(valid_until).await;
         }
         self.set_state(SessionState::Lost(reason));
+    }
+
+    /// Cancels the blocks that run under the session's claims, and closes the session once they have been dropped. If
+    /// the client has finished closing by then, it sends nothing and the session expires.
+    async fn end_after_blocks(&self) {
+        self.set_state(SessionState::Lost(LossReason::Closed));
+        self.blocks.closed().await;
+        drop(self.end());
     }
 
     /// Marks the session as closed, and returns the task that closes it in the cluster.

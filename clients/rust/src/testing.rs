@@ -45,6 +45,9 @@ impl TestNode {
         };
         let mut command = Command::new(&program);
         command.args(["dev", "--fixture"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        // Ctrl-C must reach only the test, which may still need the node to clean up.
+        #[cfg(unix)]
+        std::os::unix::process::CommandExt::process_group(&mut command, 0);
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"CORACLE_"))
         {

@@ -24,7 +24,7 @@ use serde::de::DeserializeOwned;
 pub(crate) use self::affinity::ClusterAffinity;
 pub(crate) use self::credentials::{CredentialSource, Credentials};
 pub(crate) use self::failure::AttemptError;
-use self::failure::{classify_send_error, interrupted, is_unsent, timed_out, tls_failure};
+use self::failure::{classify_send_error, interrupted, is_foreign_page, is_unsent, timed_out, tls_failure};
 pub(crate) use self::first_contact::{ConnectFailures, FirstContact};
 pub use self::rotation::ROTATION_GRACE;
 pub(crate) use self::rotation::{CredentialRotation, ROTATION_POLL};
@@ -228,6 +228,9 @@ impl Transport {
                 {
                     warn(expires);
                 }
+                if response.status().is_success() && is_foreign_page(response.headers()) {
+                    self.routes.fail_over(route);
+                }
                 return Ok(response);
             }
             Err(error) => error,
@@ -252,7 +255,12 @@ impl Transport {
     ) -> Result<T, AttemptError> {
         let started = Instant::now();
         let result = tokio::time::timeout(timeout, exchange).await;
-        let result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
+        let mut result = result.unwrap_or_else(|_| Err(timed_out(self.routes.endpoint(route), timeout)));
+        if let Err(failure) = &mut result
+            && self.routes.endpoints.len() > 1
+        {
+            failure.cap_proxy_delay();
+        }
         self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {

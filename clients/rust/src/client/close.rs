@@ -16,7 +16,7 @@ use crate::Error;
 use crate::call::ApiCall;
 use crate::transport::ApiResponse;
 
-/// The longest time that [`Coracle::close`] waits for the cluster.
+/// The longest time that [`Coracle::close`] waits for running blocks and the cluster.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -115,11 +115,15 @@ impl Coracle {
     /// memberships, deregisters their instances, and requeues the messages of their jobs and workers. Running and
     /// later calls, streams and workers fail with [`Error::Closed`].
     ///
+    /// A [`crate::ClaimGuard::run`] block is cancelled first, and its session is closed only after the block has been
+    /// dropped. A block that calls this method is cancelled in the same way.
+    ///
     /// Dropping each of those values releases it too, so a program needs this only to release everything at once.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if the cluster has not confirmed the releases within 5 s, or within the client's deadline
-    /// if that is shorter. The client is closed anyway, and what it held expires with its TTL.
+    /// [`Error::Unreachable`] if a block has not stopped or the cluster has not confirmed the releases within 5 s, or
+    /// within the client's deadline if that is shorter. The client is closed anyway, and what it still held expires
+    /// with its TTL.
     pub async fn close(&self) -> Result<(), Error> {
         self.lifecycle.advance(Phase::Closing);
         let running = std::mem::take(&mut *lock(&self.lifecycle.cancellable));
@@ -140,7 +144,8 @@ impl Coracle {
         self.transport.routes.disconnect();
         result.map_err(|_| Error::Unreachable {
             detail: format!(
-                "what the client held will expire instead of being released after={}",
+                "what the client held will expire instead of being released, because a release was not \
+                 confirmed or a `ClaimGuard::run` block did not stop after={}",
                 Span::from(limit)
             ),
             effect: Effect::Unknown,

@@ -137,6 +137,7 @@ impl Join {
         let (member, joined) = self.enter(&self.data).await?;
         let shared = Arc::new(MembershipState {
             data: Mutex::new(self.data.clone()),
+            accepted: Mutex::new(self.data.payload.clone()),
             changed: Notify::new(),
             joined: watch::Sender::new(Some(joined)),
             session: watch::Sender::new(member.session.clone()),
@@ -177,6 +178,8 @@ pub struct Membership {
 #[derive(Debug)]
 struct MembershipState {
     data: Mutex<MemberData>,
+    /// The last value that the server accepted.
+    accepted: Mutex<Value>,
     changed: Notify,
     /// The last join response, or `None` while the client is not a member.
     joined: watch::Sender<Option<api::Joined>>,
@@ -185,8 +188,34 @@ struct MembershipState {
     removed: watch::Sender<Option<LossReason>>,
 }
 
+impl MembershipState {
+    fn accept(&self, sent: MemberData, joined: api::Joined) {
+        *self.accepted.lock().unwrap_or_else(PoisonError::into_inner) = sent.payload;
+        self.joined.send_replace(Some(joined));
+    }
+
+    /// Replaces a rejected value with the last accepted one, unless a newer value is waiting. Returns whether it did.
+    fn discard(&self, rejected: &Value) -> bool {
+        let accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let mut data = self.data.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_current = data.payload == *rejected && accepted != *rejected;
+        if is_current {
+            data.payload = accepted;
+        }
+        is_current
+    }
+}
+
+/// Returns whether the server rejected the member's value as malformed or too large.
+fn rejects_value(error: &Error) -> bool {
+    error.problem().is_some_and(|problem| {
+        matches!(problem.status, 400 | 413 | 415) && problem.code != api::Code::IdempotencyKeyExpired
+    })
+}
+
 impl Membership {
-    /// Publishes a new value for this member. It is sent in the background.
+    /// Publishes a new value for this member. It is sent in the background. If the server rejects the value, for
+    /// example because it exceeds 4 KiB, the member keeps its last accepted value.
     #[doc(alias("set_payload", "publish"))]
     pub fn say(&self, payload: impl Into<Value>) {
         self.update(|data| data.payload = payload.into());
@@ -296,7 +325,13 @@ async fn publish_updates(join: &Join, shared: &MembershipState, member: &JoinedM
         shared.changed.notified().await;
         let data = shared.data.lock().unwrap_or_else(PoisonError::into_inner).clone();
         match join.put(member, &data).await {
-            Ok(joined) => drop(shared.joined.send_replace(Some(joined))),
+            Ok(joined) => shared.accept(data, joined),
+            Err(error) if rejects_value(&error) => {
+                // The rejected request may also have carried new progress.
+                if shared.discard(&data.payload) {
+                    shared.changed.notify_one();
+                }
+            }
             Err(error) if error.code() == Some(api::Code::ClaimEnded) => return LossReason::Revoked,
             Err(error) => {
                 // With credentials from a file, the session decides: it either recovers, or is lost and replaced.
@@ -338,13 +373,16 @@ async fn rejoin(join: &Join, shared: &MembershipState) -> Result<JoinedMember, L
         let error = match join.enter(&data).await {
             Ok((member, joined)) => {
                 shared.session.send_replace(member.session.clone());
-                shared.joined.send_replace(Some(joined));
+                shared.accept(data, joined);
                 return Ok(member);
             }
             Err(error) => error,
         };
         if matches!(error, Error::Closed { .. }) {
             return Err(LossReason::Closed);
+        }
+        if rejects_value(&error) {
+            shared.discard(&data.payload);
         }
         rejections.check(error.auth_rejection(), started)?;
         tokio::time::sleep(error.retry_delay(backoff.next())).await;

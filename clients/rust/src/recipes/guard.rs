@@ -91,6 +91,7 @@ impl ClaimGuard {
     }
 
     /// Runs `block` while the claim is held. If the claim is lost, the block is cancelled at its current await point.
+    /// [`crate::Coracle::close`] cancels it too, and releases the claim only after the block has been dropped.
     ///
     /// # Errors
     /// [`Error::ClaimLost`], even if the loss is detected only after the block has finished. Otherwise the block's
@@ -100,6 +101,8 @@ impl ClaimGuard {
         F: Future<Output = Result<T, E>>,
         E: From<Error>,
     {
+        // This precedes the check, so that a concurrent close either waits for the block or prevents its start.
+        let _running = self.session.enter_block();
         self.check()?;
         let done = tokio::select! {
             biased;

@@ -6,7 +6,7 @@ use coracle_api::{Effect, Receipts, SessionId, SettledMany, Span};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
 
-use crate::call::ApiCall;
+use crate::call::{ApiCall, truncate_text};
 use crate::cleanup::{
     CleanupTask, DEFAULT_CLEANUP_TIMEOUT, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups,
 };
@@ -62,7 +62,7 @@ impl DeliverySource {
             .query_some("delay", nack.delay.map(Span::from))
             .query_some("count", nack.uncounted.then_some(false))
             .flag("fatal", nack.fatal)
-            .query_some("reason", nack.reason.as_deref())
+            .query_some("reason", nack.reason.as_deref().map(truncate_text))
     }
 
     pub(crate) async fn renew(
@@ -247,6 +247,6 @@ pub struct Nack {
     pub uncounted: bool,
     /// Make the message a dead letter immediately.
     pub fatal: bool,
-    /// A human-readable reason for the failure.
+    /// A human-readable reason for the failure. It is truncated to 512 bytes.
     pub reason: Option<String>,
 }

@@ -28,9 +28,6 @@ use crate::{Error, Nack, Queue, Subscription};
 /// The most messages in one receive, and the most receipts in one renewal.
 const MAX_BATCH: usize = 100;
 
-/// The longest `reason` that a server accepts, in bytes.
-const MAX_REASON: usize = 512;
-
 type Callback<T> = Option<Arc<dyn Fn(&T) + Send + Sync>>;
 
 /// A worker of a [`Queue`] or [`Subscription`], whose handler receives messages of type `M`.
@@ -321,7 +318,5 @@ fn is_temporary(error: &Error) -> bool {
 
 /// Formats a handler's error as one line that a server accepts.
 fn reason(error: &impl Display) -> String {
-    let mut text = format!("{error:#}").replace(char::is_control, " ");
-    text.truncate(text.floor_char_boundary(MAX_REASON));
-    text
+    crate::call::truncate_text(&format!("{error:#}").replace(char::is_control, " ")).to_owned()
 }

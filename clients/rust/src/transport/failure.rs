@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use coracle_api::{Code, Effect, Problem, Retry};
 use coracle_tls::Refusal;
+use reqwest::header::{CONTENT_TYPE, HeaderMap};
 
 use crate::Error;
+
+/// The longest delay that a proxy's `Retry-After` causes if the client has other endpoints.
+const MAX_PROXY_DELAY: Duration = Duration::from_secs(1);
 
 /// One failed attempt.
 #[derive(Debug, Clone)]
@@ -31,8 +35,18 @@ impl AttemptError {
                 // A node that was just partitioned does not know it yet, and times out waiting for its leader.
                 Retry::SameRequest => (true, problem.code == Code::CommitTimeout),
                 Retry::OtherNode => (true, true),
-                Retry::Never | Retry::AfterReread | Retry::AfterChange => (false, false),
+                Retry::Never | Retry::AfterReread | Retry::AfterChange => (false, is_foreign(problem)),
             },
+        }
+    }
+
+    /// Caps the `Retry-After` of a proxy whose node is unavailable, because it does not apply to other endpoints.
+    pub(super) fn cap_proxy_delay(&mut self) {
+        if let AttemptError::Problem { problem, retry_after: Some(delay) } = self
+            && is_foreign(problem)
+            && problem.retry == Retry::OtherNode
+        {
+            *delay = MAX_PROXY_DELAY.min(*delay);
         }
     }
 
@@ -101,6 +115,17 @@ impl AttemptError {
             other => Error::Unreachable { detail: other.detail(), effect },
         }
     }
+}
+
+/// Returns whether an error response was not a problem document, such as a redirect or a proxy's error page.
+fn is_foreign(problem: &Problem) -> bool {
+    problem.code == Code::Unrecognised && !problem.extra.contains_key("code")
+}
+
+/// Returns whether a response is an HTML page from another server, rather than a stored value.
+pub(super) fn is_foreign_page(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"text/html"))
+        && !headers.keys().any(|name| name.as_str().starts_with("coracle-"))
 }
 
 fn causes(error: &reqwest::Error) -> impl Iterator<Item = &(dyn std::error::Error + 'static)> {

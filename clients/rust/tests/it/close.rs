@@ -1,8 +1,10 @@
 //! Tests that closing a client completes the releases that run at the same time.
 
+use std::future::pending;
 use std::pin::pin;
+use std::time::Duration;
 
-use coracle_client::Instance;
+use coracle_client::{Error, Instance, LossReason};
 use futures::FutureExt;
 
 use crate::dropped::start;
@@ -42,4 +44,38 @@ async fn a_job_that_is_dropped_during_close_is_requeued() {
     drop(jobs);
     closing.await.unwrap();
     assert_eq!(count(&server, "/nack?delay=0s&count=false"), 1);
+}
+
+#[tokio::test]
+async fn close_releases_a_claim_only_after_its_block_is_dropped() {
+    let (server, client) = start(|_| None).await;
+    let guard = client.lock("x").acquire().await.unwrap();
+    let mut block = pin!(guard.run(|_| pending::<Result<(), Error>>()));
+    assert!(block.as_mut().now_or_never().is_none());
+    let mut closing = pin!(client.close());
+    assert!(tokio::time::timeout(Duration::from_millis(300), &mut closing).await.is_err());
+    assert_eq!(count(&server, "DELETE"), 0);
+    assert!(matches!(block.await, Err(Error::ClaimLost { reason: LossReason::Closed, .. })));
+    closing.await.unwrap();
+    assert_eq!(count(&server, "DELETE /v1/sessions/"), 1);
+}
+
+#[tokio::test]
+async fn close_fails_and_keeps_the_claim_if_its_block_does_not_stop() {
+    let (server, client) = start(|_| None).await;
+    let guard = client.lock("x").acquire().await.unwrap();
+    let mut block = pin!(guard.run(|_| pending::<Result<(), Error>>()));
+    assert!(block.as_mut().now_or_never().is_none());
+    let error = client.with_deadline(Duration::from_millis(300)).close().await.unwrap_err();
+    assert!(error.to_string().contains("will expire"), "{error}");
+    assert_eq!(count(&server, "DELETE") + count(&server, "/release"), 0);
+}
+
+#[tokio::test]
+async fn a_block_can_close_its_own_client() {
+    let (server, client) = start(|_| None).await;
+    let guard = client.lock("x").acquire().await.unwrap();
+    let result = guard.run(|_| client.close()).await;
+    assert!(matches!(result, Err(Error::ClaimLost { reason: LossReason::Closed, .. })));
+    crate::fake::until("the session is closed", || count(&server, "DELETE /v1/sessions/") == 1).await;
 }

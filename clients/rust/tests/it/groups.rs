@@ -56,6 +56,7 @@ async fn start() -> (Fake, Arc<Mutex<Says>>) {
             }
             _ if of_expired => Reply::problem(Code::SessionExpired),
             ("POST", _) => Reply::json(200, format!(r#"{{"valid_for":"900ms"{}}}"#, behavior.lost)),
+            ("PUT", _) if request.body.len() > 4096 => Reply::problem(Code::TooLarge),
             ("PUT", _) => {
                 let (view, session) = (behavior.opened, id(behavior.opened));
                 let member = format!(r#""id":"w/1","session":"{session}","valid_for":"900ms""#);
@@ -161,4 +162,32 @@ async fn who_is_dropped_is_no_member_any_more() {
     drop(joined(&server).await);
     let closed = format!("DELETE /v1/sessions/{}", id(1));
     until("its session is closed", || server.lines().contains(&closed)).await;
+}
+
+#[tokio::test]
+async fn a_rejected_value_is_discarded() {
+    let (server, _) = start().await;
+    let member = joined(&server).await;
+    member.say("10.0.0.8");
+    until("the value is published", || puts(&server).len() == 2).await;
+    member.say("x".repeat(5000));
+    member.report(40);
+    let is_restored =
+        |(target, body): &(String, String)| target.ends_with("progress=40") && body == "10.0.0.8";
+    until("the progress is published", || puts(&server).iter().any(is_restored)).await;
+}
+
+#[tokio::test]
+async fn a_rejected_value_does_not_block_rejoining() {
+    let (server, behavior) = start().await;
+    let member = joined(&server).await;
+    {
+        let mut behavior = behavior.lock().unwrap();
+        (behavior.expired, behavior.refusals) = (Some(id(1)), u64::MAX);
+    }
+    until("the session is lost", || member.joined().is_none()).await;
+    member.say("x".repeat(5000));
+    behavior.lock().unwrap().refusals = 0;
+    until("the member rejoins", || member.joined().is_some()).await;
+    assert_eq!(puts(&server).last().unwrap().1, "10.0.0.7");
 }

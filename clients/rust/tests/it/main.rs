@@ -8,6 +8,8 @@ mod contact;
 mod document;
 mod dropped;
 mod fake;
+#[cfg(target_os = "linux")]
+mod fixture;
 mod groups;
 mod locks;
 mod renewals;

@@ -274,3 +274,25 @@ async fn a_watch_that_is_cut_does_not_lead_back_to_the_endpoint_that_was_left() 
     assert!(matches!(watch.next().await, Some(Ok(Update::Reconnecting { .. }))));
     assert_eq!(client.endpoint(), server.url);
 }
+
+#[tokio::test]
+async fn a_proxys_retry_after_does_not_apply_to_other_endpoints() {
+    let proxy = Fake::start(|_| Reply::json(503, "unavailable").header("retry-after", "120")).await;
+    let healthy = Fake::start(|_| Reply::json(201, PUT)).await;
+    client(&[&proxy.url, &healthy.url]).kv().put("a", "1").await.unwrap();
+    client(&[&proxy.url]).kv().put("a", "1").await.unwrap_err();
+    assert_eq!(proxy.seen().len(), 2, "the only endpoint is not retried early");
+}
+
+#[tokio::test]
+async fn later_calls_avoid_an_endpoint_that_returned_html_or_a_redirect() {
+    for status in [200, 302, 404] {
+        let other =
+            Fake::start(move |_| Reply::json(status, "<html>").header("content-type", "text/html")).await;
+        let healthy = Fake::start(|_| Reply::json(201, PUT)).await;
+        let kv = Coracle::builder().endpoints([&other.url, &healthy.url]).build().unwrap().kv();
+        kv.put("a", "1").await.unwrap_err();
+        assert_eq!(healthy.seen().len(), 0, "{status}");
+        kv.put("a", "1").await.unwrap();
+    }
+}

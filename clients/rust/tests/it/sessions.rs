@@ -193,3 +193,14 @@ async fn a_reader_misses_no_loss_and_only_the_latest_are_remembered() {
     assert_eq!(session.losses().take(1500).count().await, 1500);
     assert_eq!(Box::pin(session.losses()).next().await.unwrap().revision, 1500 - 1024);
 }
+
+#[tokio::test]
+async fn a_long_progress_note_is_truncated() {
+    let (server, client) = crate::dropped::start(|_| None).await;
+    let session = client.session().open().await.unwrap();
+    session.report(40, Some("€".repeat(200)));
+    crate::fake::until("the progress is reported", || renewals(&server) > 0).await;
+    let renewal = server.seen().into_iter().find(|request| request.target.contains("/renew")).unwrap();
+    let body: serde_json::Value = serde_json::from_slice(&renewal.body).unwrap();
+    assert_eq!(body["progress"]["note"], "€".repeat(170));
+}

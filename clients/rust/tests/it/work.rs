@@ -181,3 +181,12 @@ async fn a_late_delivery_is_renewed_first_unless_the_server_tells_how_long_it_wa
         assert_eq!((jobs.len(), server.lines().len()), (1, requests));
     }
 }
+
+#[tokio::test]
+async fn a_long_nack_reason_is_truncated() {
+    let server = Fake::start(queue(vec![received("")], || settled(true))).await;
+    let job = one_job(&client(&[&server.url])).await;
+    job.nack(&Nack { reason: Some("€".repeat(200)), ..Nack::default() }).await.unwrap();
+    let nack = server.lines().into_iter().find(|line| line.contains("/nack")).unwrap();
+    assert!(nack.ends_with(&format!("reason={}", "%E2%82%AC".repeat(170))), "{nack}");
+}
