@@ -140,6 +140,119 @@ def test_close_keeps_a_lock_until_its_cancelled_block_has_ended(coracle, monkeyp
     assert not coracle.api.locks_list().items
 
 
+def holders(coracle):
+    return coracle.api.locks_list().items
+
+
+def test_close_leaves_the_lock_of_a_running_thread_to_expire(coracle, monkeypatch, caplog):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", 0.1)
+    client, entered, finish = cc.Coracle(), threading.Event(), threading.Event()
+    client.lock("idle", ttl="10m").acquire()
+
+    def hold():
+        with client.lock("a", ttl="10m") as held:
+            entered.set()
+            finish.wait(DEADLINE)
+            assert held.lost
+
+    with ThreadPoolExecutor(1) as pool:
+        block = pool.submit(hold)
+        try:
+            assert entered.wait(DEADLINE)
+            with pytest.raises(cc.ClosedError, match="still running"):
+                client.close()
+            assert [it.name for it in holders(coracle)] == ["a"]
+            assert "left to expire" in caplog.text
+            client.close()
+        finally:
+            finish.set()
+        with pytest.raises(cc.ClaimLostError):
+            block.result()
+
+
+def test_close_leaves_the_lock_of_a_running_task_to_expire(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", 0.1)
+
+    async def main():
+        client, entered, finish = cc.AsyncCoracle(), asyncio.Event(), asyncio.Event()
+
+        async def hold():
+            async with client.lock("a", ttl="10m"):
+                try:
+                    entered.set()
+                    await asyncio.Event().wait()
+                finally:
+                    await finish.wait()
+
+        task = asyncio.create_task(hold())
+        await entered.wait()
+        with pytest.raises(cc.ClosedError, match="still running"):
+            await client.close()
+        assert holders(coracle)
+        finish.set()
+        with pytest.raises(cc.ClaimLostError):
+            await task
+
+    asyncio.run(main())
+
+
+def test_close_renews_a_lock_while_it_waits_for_the_block(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", DEADLINE)
+    monkeypatch.setattr(engine, "CLOSE_TIMEOUT", DEADLINE)
+    client = cc.Coracle()
+
+    def hold(pool):
+        with client.lock("a", ttl="4s") as held:
+            pool.submit(client.close)
+            assert held.lost.wait(DEADLINE)
+            with pytest.raises(cc.NotAcquiredError):
+                coracle.lock("a", wait="5s").acquire()
+
+    with ThreadPoolExecutor(1) as pool, pytest.raises(cc.ClaimLostError):
+        hold(pool)
+    assert not holders(coracle)
+
+
+def test_close_inside_a_block_returns_and_keeps_the_lock(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", 0.1)
+    client = cc.Coracle()
+    with pytest.raises(cc.ClosedError, match="still running"), client.lock("a", ttl="10m"):
+        client.close()
+    assert holders(coracle)
+
+
+def test_close_inside_an_async_block_cancels_it_and_releases(coracle):
+    async def main():
+        async with cc.AsyncCoracle() as client, client.lock("a", ttl="10m"):
+            await client.close()
+
+    with pytest.raises(cc.ClaimLostError):
+        asyncio.run(main())
+    assert not holders(coracle)
+
+
+def test_a_running_block_does_not_hide_the_error_that_closes_the_client(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", 0.1)
+    client = cc.Coracle()
+    client.lock("a", ttl="10m").acquire().__enter__()
+    with pytest.raises(KeyError), client:
+        raise KeyError
+    assert holders(coracle)
+
+
+def test_a_block_does_not_start_after_close_has_released_its_lock(coracle):
+    held = coracle.lock("a").acquire()
+    coracle.close()
+    with pytest.raises(cc.ClaimLostError):
+        held.__enter__()
+
+
+def test_a_failing_traceparent_function_fails_no_call_or_release(coracle):
+    with cc.Coracle(traceparent=lambda: {}["no request"]) as client:
+        client.lock("a", ttl="10m").acquire()
+    assert not holders(coracle)
+
+
 def test_a_worker_stops_during_an_outage(coracle_server, coracle, monkeypatch):
     monkeypatch.setattr(worker, "_SETTLE_TIMEOUT", 0.1, raising=False)
     queue, stop = coracle.queue("q"), threading.Event()

@@ -149,14 +149,18 @@ class AsyncCoracle:
         return AsyncGroup(self._core, name)
 
     async def close(self) -> None:
-        """Aborts the running calls, and spends up to 5 s on releasing all that the client holds."""
+        """Aborts the running calls, and spends up to 5 s on releasing all that the client holds.
+
+        A claim is released only after its block has ended. If a block is still running after 2 s,
+        its session is left to expire, and this raises `ClosedError`.
+        """
         await self._core.engine.close()
 
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(self, *exc_info: object) -> None:
-        await self.close()
+    async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        await self._core.engine.close(may_raise=error is None)
 
     def __repr__(self) -> str:
         return f"<AsyncCoracle {', '.join(map(repr, self.config.endpoints))}>"

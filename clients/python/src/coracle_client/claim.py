@@ -132,9 +132,12 @@ class Claim(Lease):
         return request
 
     def enter_block(self) -> None:
-        """Makes closing the client wait briefly until the release starts."""
+        """Keeps the client's `close()` from ending the claim before its release starts."""
         if self._release is None:
             self.session.open_blocks.add(self._block_left)
+            if self.engine.closed.is_set:  # Closing may not have seen this block.
+                self.abandon()
+                raise self.error("closed")
 
     def abandon(self) -> None:
         """Starts the release for a caller that cannot wait for it."""

@@ -125,8 +125,7 @@ class Coracle:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(self, *exc_info: object) -> None:
-        self.close()
+    __exit__ = blocking(AsyncCoracle.__aexit__)
 
     def __repr__(self) -> str:
         return f"<Coracle {', '.join(map(repr, self.config.endpoints))}>"

@@ -172,8 +172,9 @@ class AsyncClaimable(_Claimable[A]):
 
     async def __aenter__(self) -> A:
         held = await self.acquire()
+        await held.__aenter__()
         self._entered.setdefault(asyncio.current_task(), []).append(held)
-        return await held.__aenter__()
+        return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         await self._pop(asyncio.current_task()).__aexit__(kind, error, trace)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 from collections.abc import Callable, Mapping, Sequence
 
@@ -10,7 +11,7 @@ from .errors import CoracleError, LossReason, ProblemError, SessionLostError, ha
 from .generated import codes
 from .generated.models import SessionCreated, SessionRenewed
 from .lease import Lease
-from .runtime.background import Task
+from .runtime.background import Task, log
 from .runtime.engine import Engine
 from .runtime.signal import Signal, wait_async
 from .transport.hedge import hedge_delay, send_hedged
@@ -105,8 +106,10 @@ class KeepAlive(Lease):
             self.engine.closed.unsubscribe(self.close)
         # A lost session is left to expire. Closing it would skip its `lock_delay`.
         if self.loss() == "closed":
-            if self.engine.closed.is_set:
-                await self._wait_for_blocks()
+            if self.engine.closed.is_set and not await self._wait_for_blocks():
+                log.warning("session %s is left to expire: a block is still running", self.id)
+                self.engine.expiring_sessions.append(self.id)
+                return
             timeout = min(max(self.valid_until - now(), 1.0), self.engine.config.timeout)
             try:
                 await self.engine.keepalive.send(write("DELETE", self._path), timeout=timeout)
@@ -114,11 +117,18 @@ class KeepAlive(Lease):
                 if error.code not in SESSION_GONE:
                     raise
 
-    async def _wait_for_blocks(self) -> None:
-        """Keeps the next holder out while the notified blocks are still running."""
-        end = min(now() + BLOCK_GRACE, self.valid_until)
+    async def _wait_for_blocks(self) -> bool:
+        """Keeps renewing while the notified blocks run, and returns whether all ended in time."""
+        end, due = now() + BLOCK_GRACE, self._due
         for left in self.open_blocks.copy():
-            await wait_async((left,), end - now())
+            while not left.is_set and now() < end:
+                if now() >= due:
+                    due = now() + self.ttl / 6
+                    request, limit = renewal(f"{self._path}/renew", {}), end - now()
+                    with contextlib.suppress(CoracleError):
+                        await send_hedged(self.engine.keepalive, request, self.ttl, limit, (left,))
+                await wait_async((left,), min(due, end) - now())
+        return not self.open_blocks
 
     async def _keep_renewing(self) -> None:
         backoff, retry_at = Backoff(), None

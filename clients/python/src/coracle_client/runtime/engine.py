@@ -40,6 +40,8 @@ class Engine:
         """Aborts the application's calls. Sessions and other holders subscribe to clean up."""
         self.pending_releases: dict[Signal, frozenset[tuple[str, str]]] = {}
         """The objects that each unfinished release refers to."""
+        self.expiring_sessions: list[str] = []
+        """The sessions that closing left open for a running block, until that is reported."""
         self.loss_polls = 0
         self.successors: dict[int, Engine] = {}
         """Lets the threads of a forked child agree on the engine that replaces this one."""
@@ -75,7 +77,7 @@ class Engine:
         await self.wait(task.done)
         return task.result()
 
-    async def close(self) -> None:
+    async def close(self, *, may_raise: bool = True) -> None:
         if self.is_orphaned:
             await self.caller.wire.close()
             return
@@ -85,6 +87,12 @@ class Engine:
             self.background.join()
         finally:
             await self.caller.wire.close()
+        expiring, self.expiring_sessions = self.expiring_sessions, []
+        if expiring and may_raise:
+            raise ClosedError(
+                "the client is closed, but a block that holds a claim is still running; these "
+                f"sessions and their claims expire with their TTL: {', '.join(expiring)}"
+            )
 
 
 class Core:

@@ -19,6 +19,7 @@ from ..errors import (
     has_code,
 )
 from ..generated import codes
+from ..runtime.background import log
 from ..runtime.signal import Signal, any_set
 from .credentials import Credentials
 from .endpoints import Route, Routes
@@ -202,7 +203,11 @@ class Transport:
         headers = {"Host": route.endpoint.authority, "Coracle-Values": "base64", **request.headers}
         if request.method != "GET":
             headers["Content-Length"] = str(len(request.body or b""))
-        trace = self.traceparent() if self.traceparent else None
+        try:
+            trace = self.traceparent() if self.traceparent else None
+        except Exception:
+            log.debug("the traceparent function failed", exc_info=True)
+            trace = None
         # Like the server, ignore an invalid trace instead of failing the call.
         if isinstance(trace, str) and trace.isascii() and trace.isprintable() and trace:
             headers["traceparent"] = trace

@@ -38,6 +38,7 @@ public final class Claim implements AutoCloseable {
     private final long grantRevision;
     private final Cancellation ended = new Cancellation();
     private final AtomicReference<@Nullable CompletableFuture<Void>> releasing = new AtomicReference<>();
+    private volatile Runnable leaveBlock = () -> {};
 
     Claim(Context context, Acquisition.Target target, Release release, List<Hold> holds, long grantRevision) {
         this.context = context;
@@ -116,6 +117,8 @@ public final class Claim implements AutoCloseable {
         }
         boolean wasHeld = isHeld();
         ended.cancel(new ClaimLostException(target + " was released", null));
+        // A block that releases its claim early no longer runs under it.
+        leaveBlock.run();
         // A lost claim is released too, because its other locks and its own session remain.
         var released = release.send(holds.stream()
                 .map(hold -> target.release(hold.name()).query("token", hold.token()))
@@ -135,7 +138,7 @@ public final class Claim implements AutoCloseable {
 
     /** Runs a short action when the claim is lost, and polls for that, until the returned action runs. */
     Runnable onLoss(Runnable action) {
-        Runnable leaveBlock = session().enterBlock();
+        leaveBlock = session().enterBlock();
         Runnable stopPolling = keepAlive.pollForLosses();
         Runnable detach = ended.onCancel(reason -> {
             if (releasing.get() == null) {

@@ -99,6 +99,8 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
             var interruption = new Interruption();
             Runnable detach = held.onLoss(interruption::interrupt);
             try {
+                // Closing the client may have released the claim before it could see this block.
+                held.check();
                 return block.call(held);
             } catch (InterruptedException | InterruptedCallException interrupt) {
                 held.check();

@@ -21,6 +21,7 @@ import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Set;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicReference;
@@ -140,6 +141,19 @@ final class KeepAlive {
             detach.run();
         });
         return future;
+    }
+
+    /** Keeps a session that was closed locally alive in the cluster, until the returned action runs. */
+    Runnable prolong() {
+        var stop = new Cancellation();
+        new Recurring(scheduler, stop, () -> {
+                    Moment next = scheduler.now().plus(ttl.dividedBy(6));
+                    return context.transport()
+                            .renew(Call.post(path + "/renew"), ttl, stop, response -> response)
+                            .handle((response, error) -> next);
+                })
+                .runBy(scheduler.now());
+        return () -> stop.cancel(new CancellationException("the session is no longer needed"));
     }
 
     private void renewNow() {

@@ -10,6 +10,7 @@ import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
@@ -142,11 +143,14 @@ public final class Session implements AutoCloseable {
         keepAlive.ended().cancel(reason);
         // After a loss on our clock, the cluster may still have the session. Waiting for that is pointless.
         Call delete = Call.delete("/v1/sessions/" + Text.segment(id));
-        // The blocks were just cancelled. Give them time to stop before their claims pass to other clients.
-        var deleted = context.engine()
-                .track(context.scheduler()
-                        .endedWithin(BLOCK_TIMEOUT, Futures.all(List.copyOf(blocks)))
-                        .thenCompose(ignored -> context.cleanUp(delete)));
+        Engine engine = context.engine();
+        var deleted = engine.track(waitForBlocks(!wasLost).thenCompose(haveEnded -> {
+            if (!haveEnded && engine.calls().isCancelled()) {
+                engine.leaveToExpire(id);
+                return completedFuture(null);
+            }
+            return context.cleanUp(delete);
+        }));
         Futures.forward(
                 wasLost
                         ? completedFuture(null)
@@ -156,6 +160,19 @@ public final class Session implements AutoCloseable {
                                 error -> Failures.isSessionGone(error) ? completedFuture(null) : failedFuture(error)),
                 done);
         return done;
+    }
+
+    /** Gives the notified blocks time to stop before their claims pass to other clients. Returns whether all did. */
+    private CompletableFuture<Boolean> waitForBlocks(boolean renews) {
+        var left = Futures.all(List.copyOf(blocks));
+        if (left.isDone()) {
+            return completedFuture(true);
+        }
+        Runnable stopRenewing = renews ? keepAlive.prolong() : () -> {};
+        return context.scheduler().endedWithin(BLOCK_TIMEOUT, left).thenApply(ignored -> {
+            stopRenewing.run();
+            return left.isDone();
+        });
     }
 
     @Override

@@ -17,6 +17,7 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Map;
 import java.util.Optional;
+import java.util.Set;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -31,6 +32,7 @@ public final class Engine {
     private final Cancellation calls = new Cancellation();
     private final Cancellation background = new Cancellation();
     private final Map<CompletableFuture<?>, List<String>> cleanups = new ConcurrentHashMap<>();
+    private final Set<String> expiringSessions = ConcurrentHashMap.newKeySet();
     private final AtomicBoolean isClosing = new AtomicBoolean();
     private final CompletableFuture<Void> closed = new CompletableFuture<>();
 
@@ -76,7 +78,15 @@ public final class Engine {
                 .toList()));
     }
 
-    /** Gives back everything within five seconds, and then stops all threads and connections. */
+    /** Records that closing left a session open, because a block is still running under one of its claims. */
+    public void leaveToExpire(String session) {
+        expiringSessions.add(session);
+    }
+
+    /**
+     * Releases everything within five seconds, and then stops all threads and connections. The first call fails if a
+     * session was left to expire.
+     */
     public CompletableFuture<Void> close() {
         if (isClosing.compareAndSet(false, true)) {
             var reason = new ClosedException("the client is closed", Effect.NONE);
@@ -105,7 +115,17 @@ public final class Engine {
                                 closed.complete(null);
                             },
                             scheduler);
+            return closed.thenRun(this::reportExpiringSessions);
         }
         return closed.copy();
+    }
+
+    private void reportExpiringSessions() {
+        if (!expiringSessions.isEmpty()) {
+            throw new ClosedException(
+                    "the client is closed, but a block that holds a claim is still running; these sessions and their"
+                            + " claims expire with their TTL: " + String.join(", ", expiringSessions),
+                    Effect.NONE);
+        }
     }
 }
