@@ -154,7 +154,7 @@ async fn three_restored_members_keep_their_command_lines() {
     third.start();
     wait::until("it says why it is alone", TIMEOUT, || async {
         anyhow::ensure!(
-            third.log_since_start().contains("restored with different files or --epoch values"),
+            third.log_since_start().contains("from a different file, or with a different --epoch"),
             "{}",
             third.log_since_start()
         );
