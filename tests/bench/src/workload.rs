@@ -274,7 +274,7 @@ impl fmt::Display for Connections {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Shared(1) => f.write_str("1 connection a node"),
-            Self::Shared(per_node) => write!(f, "{per_node} connections a node"),
+            Self::Shared(per_node) => write!(f, "{per_node} connections per node"),
             Self::Each => f.write_str("a connection each"),
             Self::Gateway => f.write_str("JSON gateway"),
         }
