@@ -46,7 +46,7 @@ func (l *Lock) Configure(ctx context.Context, config api.LockConfigRequest) erro
 	return l.client.do(ctx, l.write("PUT", "").JSON(config))
 }
 
-// Break ends every hold of the lock, whoever has it.
+// Break ends every hold of the lock, including those of other clients.
 func (l *Lock) Break(ctx context.Context, reason string) error {
 	return l.client.do(ctx, l.write("DELETE", "").Param("reason", reason))
 }

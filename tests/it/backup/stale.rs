@@ -92,7 +92,8 @@ async fn last_node_serves_stale_reads_exports_and_backups() {
     printed(folder, url, "kv export keys --prefix app/ --stale").await;
     assert_eq!(fs::read(folder.join("keys/color")).unwrap(), b"red");
     for change in ["kv put a b", "kv edit app/color", "lock deploy -- true", "queue receive mail"] {
-        fails(folder, url, &format!("--stale {change}"), 2, "--stale").await;
+        let reason = if change.starts_with("kv edit") { "only to reads" } else { "allows only reads" };
+        fails(folder, url, &format!("--stale {change}"), 2, reason).await;
     }
 
     // This must also work after a restart, as after a power cut that destroyed two disks.
