@@ -1,6 +1,6 @@
 //! Tests queues and barrier queues while leaders are killed. No message is lost, acknowledged twice or reordered.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -18,9 +18,11 @@ const GROUPS: usize = 5;
 struct Seen {
     /// For each value, the times at which it was delivered.
     delivered: BTreeMap<String, Vec<Instant>>,
-    /// For each value, when its acknowledgement was confirmed. `order` has the acknowledgement order of each group.
+    /// For each value, when its acknowledgement was confirmed.
     acked: BTreeMap<String, Instant>,
-    order: BTreeMap<String, Vec<String>>,
+    /// For each group, the values by the time at which their successful acknowledgement was sent. The time of the
+    /// response would not do: a failover can delay it until another consumer has finished the group's next message.
+    order: BTreeMap<String, BTreeSet<(Instant, String)>>,
     twice: Vec<String>,
 }
 
@@ -47,6 +49,7 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
             let value = String::from_utf8(job.bytes().to_vec()).expect("text");
             let group = job.message().group.clone().expect("a group");
             seen.lock().unwrap().delivered.entry(value.clone()).or_default().push(now);
+            let sent = Instant::now();
             // The receipt may be stale if the delivery timed out during an election and went to another consumer.
             let Ok(settled) = queue.ack(vec![job.receipt().to_owned()]).await else { continue };
             if settled.items.first().is_some_and(|item| item.ok) {
@@ -54,7 +57,7 @@ async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
                 if seen.acked.insert(value.clone(), Instant::now()).is_some() {
                     seen.twice.push(value.clone());
                 }
-                seen.order.entry(group).or_default().push(value);
+                seen.order.entry(group).or_default().insert((sent, value));
             }
         }
     }
@@ -108,7 +111,8 @@ async fn nothing_is_lost_or_done_twice_while_leaders_are_killed() {
     for (group, values) in &seen.order {
         for producer in 0..PRODUCERS {
             let prefix = format!("{producer}/");
-            let of_one: Vec<_> = values.iter().filter(|value| value.starts_with(&prefix)).collect();
+            let of_one: Vec<_> =
+                values.iter().map(|(_, value)| value).filter(|value| value.starts_with(&prefix)).collect();
             assert!(of_one.is_sorted(), "{group}: {of_one:?}");
             assert_eq!(of_one.len(), MESSAGES / GROUPS, "{group}");
         }
