@@ -165,6 +165,7 @@ settings! {
         data: PathBuf = "./coracle-data" "DIR" "Data directory, which holds the log, the checkpoint and the node's identity. It is created if it does not exist";
         name: String = "n1" "NAME" "Name of this node, unique in the cluster, 1 to 64 bytes. If unset, an existing data directory supplies it, and a joining node takes the first free name of n1, n2, n3 ..." => LegacySettings::name;
         threads: usize = "0" "N" "Number of threads that serve requests. 0 means half of the CPU cores, at least 1 and at most 8";
+        console_dir: Option<PathBuf> = "" "DIR" "Directory from which to serve the web console while you develop it, such as clients/console/src. Every file in it is served without authentication [default: the console in the binary]";
     }
     "Addresses" {
         listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
@@ -375,6 +376,8 @@ impl Config {
             format!(
                 "etcd_listen needs its own port, or leave it unset: the port of listen already serves etcd's protocols address={etcd}"
             )
+        } else if let Some(folder) = self.console_dir.as_ref().filter(|it| !it.join("index.html").is_file()) {
+            format!("console_dir must be a directory that contains index.html path={}", folder.display())
         } else if self.learner && self.join.is_empty() {
             "--learner requires --join: the initial members of a cluster are always voters".to_owned()
         } else if !initial_members.is_empty()

@@ -1,5 +1,7 @@
 //! Serves the manual in `docs/` from every node, with a search, so that it is available without internet access.
+//! `console` serves the web console.
 
+pub mod console;
 pub mod home;
 pub mod html;
 mod moved;

@@ -10,7 +10,7 @@
 //!
 //! Imports point in the same direction. Below these modules are `state`, which all requests share, `message` with the
 //! request and response types, and `socket`, which detects dead clients. `metrics` renders `/metrics`, and `docs`
-//! serves the manual.
+//! serves the manual and the web console.
 
 mod docs;
 mod handlers;

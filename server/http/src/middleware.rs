@@ -2,6 +2,7 @@
 //! runs these steps in order.
 
 mod auth;
+mod browser;
 mod endpoint;
 pub(crate) mod event_source;
 mod request_log;

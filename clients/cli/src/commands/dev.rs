@@ -45,7 +45,7 @@ pub struct DevArgs {
     ephemeral: bool,
     /// Run one temporary node on free ports for a test suite. Prints {"url":...} when it is ready, and stops when
     /// standard input ends
-    #[arg(long, conflicts_with_all = ["nodes", "ephemeral", "respawn", "tls", "base_port", "data"])]
+    #[arg(long, conflicts_with_all = ["nodes", "ephemeral", "respawn", "tls", "base_port", "data", "console_dir"])]
     pub fixture: bool,
     /// Restart a node one second after it exits
     #[arg(long)]
@@ -59,6 +59,9 @@ pub struct DevArgs {
     /// Directory for the nodes' data [default: ./coracle-dev, or a temporary directory with --ephemeral]
     #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
     data: Option<PathBuf>,
+    /// Directory from which to serve the web console while you develop it, such as clients/console/src
+    #[arg(long, value_name = "DIR", value_parser = PathBufValueParser::new().try_map(config::path))]
+    console_dir: Option<PathBuf>,
 }
 
 struct DevNode {
@@ -175,6 +178,7 @@ async fn start(
         let mut argv = vec![executable::installed().into_os_string()];
         argv.extend(serve_arguments(dev.base_port, dev.nodes, index, data));
         argv.extend(tls.map(|tls| tls.for_node(&name)).transpose()?.unwrap_or_default());
+        argv.extend(dev.console_dir.iter().flat_map(|folder| ["--console-dir".into(), folder.into()]));
         let pid = data.join(format!("{name}.pid"));
         let process = spawn(&argv, &log, &pid).await?;
         let scheme = if tls.is_some() { "https" } else { "http" };
@@ -240,7 +244,7 @@ fn print_hints(nodes: &[DevNode], tls: Option<&DevCertificates>) {
     let variables = tls.map(|tls| format!("\n  export {}", tls.variables())).unwrap_or_default();
     let curl = if tls.is_some() { r#"curl --cacert "$CORACLE_CACERT""# } else { "curl" };
     println!(
-        "\nTry:\n  export C={first} CORACLE_URL={all}{variables}\n  \
+        "\nConsole: {first}/\n\nTry:\n  export C={first} CORACLE_URL={all}{variables}\n  \
          {curl} $C/v1/kv/app/color -X PUT -d blue\n  \
          {curl} {last}/v1/kv/app/color\n  \
          {curl} -N \"$C/v1/kv?prefix=app/&watch=true\"\n  \

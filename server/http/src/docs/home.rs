@@ -1,5 +1,5 @@
-//! Renders the page at `/`: the version, the cluster's status, and links. It shows this node's local view and contacts
-//! no other node.
+//! Serves `/`. A browser gets the console, and any other client gets the version, the cluster's status and links as
+//! text. The text shows this node's local view and contacts no other node.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,6 @@ use coracle_app::cluster::member;
 use coracle_raft::node::MemberStatus;
 use http::{HeaderValue, header};
 
-use super::html::escaped;
 use crate::request::call::HttpCall;
 use crate::response::problem::HandlerResult;
 use crate::response::respond;
@@ -32,7 +31,17 @@ type MemberRow = [String; 3];
 
 /// `GET /`
 pub async fn show(call: HttpCall) -> HandlerResult {
-    call.query.finish()?;
+    let mut response = if super::is_browser(&call) {
+        super::console::page(&call).await?
+    } else {
+        call.query.finish()?;
+        respond::plain(status(&call))
+    };
+    response.headers_mut().insert(header::VARY, HeaderValue::from_static("accept"));
+    Ok(response)
+}
+
+fn status(call: &HttpCall) -> String {
     let credentials =
         RequestCredentials::parse(call.headers.get(header::AUTHORIZATION).map(HeaderValue::as_bytes));
     let is_known = || {
@@ -41,16 +50,12 @@ pub async fn show(call: HttpCall) -> HandlerResult {
             .is_some_and(|auth| !auth.is_anonymous())
     };
     let (state, rows) = if !call.state.requires_authentication() || is_known() {
-        cluster(&call)
+        cluster(call)
     } else {
         (AUTH_REQUIRED.to_owned(), Vec::new())
     };
     let open: Vec<String> = exposure::exposed_ports(&call.state).map(|port| port.to_string()).collect();
-    Ok(if super::is_browser(&call) {
-        super::html_response(&call, &super::with_sidebar("Coracle", &html(&state, &open, &rows)))
-    } else {
-        respond::plain(text(&state, &open, &rows))
-    })
+    text(&state, &open, &rows)
 }
 
 fn cluster(call: &HttpCall) -> (String, Vec<MemberRow>) {
@@ -95,21 +100,4 @@ fn text(state: &str, open: &[String], members: &[MemberRow]) -> String {
         let _ = writeln!(out, "  {path:16} {what}");
     }
     out
-}
-
-fn html(state: &str, open: &[String], members: &[MemberRow]) -> String {
-    let mut out = format!("<h1>{TITLE}</h1><p>{TAGLINE}</p><p>{}</p>", escaped(state));
-    for port in open {
-        let _ = write!(out, "<p><strong>Warning:</strong> {}</p>", escaped(port));
-    }
-    out.push_str(if members.is_empty() { "<table>" } else { "<h2>Members</h2><table>" });
-    // A member's URL is not rendered as a link, because a joining node can advertise any string.
-    for [name, role, url] in members {
-        let _ = write!(out, "<tr><td>{}<td>{role}<td>{}", escaped(name), escaped(url));
-    }
-    out.push_str("</table><h2>More</h2><table>");
-    for (path, what) in LINKS {
-        let _ = write!(out, "<tr><td><a href=\"{path}\">{path}</a><td>{what}");
-    }
-    out + "</table>"
 }

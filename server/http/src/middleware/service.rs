@@ -16,6 +16,7 @@ use crate::message::delegate::{self, DelegatedRequest};
 use crate::message::request_id::RequestId;
 use crate::message::{AmbiguousFraming, Body, Request, Response, is_overwritten};
 use crate::middleware::auth;
+use crate::middleware::browser::{BEARER_CHALLENGE, BrowserRequest};
 use crate::middleware::event_source::EventSource;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
 use crate::middleware::response_guard::AuthorizedRequest;
@@ -58,7 +59,7 @@ impl HttpService {
         let method = request.method().clone();
         let mut record = RequestRecord::open(&state, &request, &client, id);
         let is_last = must_close(&request);
-        let event_source = EventSource::of(&request);
+        let (event_source, browser) = (EventSource::of(&request), BrowserRequest::of(&request));
         // Only POST requests acquire resources that other clients may be waiting for.
         let socket = (method == Method::POST).then(|| client.socket.clone());
         let has_left =
@@ -97,7 +98,7 @@ impl HttpService {
         if is_last || state.is_shutting_down() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
-        headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-store") });
+        headers.entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
         headers.insert(MEMBER, state.member.clone());
         headers.insert(CLUSTER, state.identity.current(&state).1);
         if !headers.contains_key(REVISION) {
@@ -129,6 +130,9 @@ impl HttpService {
         if let Some(event_source) = event_source {
             event_source.make_retryable(&mut response);
         }
+        if let Some(browser) = browser {
+            browser.protect(&mut response);
+        }
         Ok(response)
     }
 }
@@ -142,6 +146,7 @@ async fn delegated(
 ) -> Result<Response, ClientGone> {
     let (started, id, method) = (Instant::now(), RequestId::next(), request.method().clone());
     let mut record = RequestRecord::open(state, &request, client, id);
+    let browser = BrowserRequest::of(&request);
     // HTTP/2 detects dead clients with its own pings.
     let is_alone = request.version() < Version::HTTP_2;
     let closes = is_alone && (must_close(&request) || state.is_shutting_down());
@@ -168,6 +173,9 @@ async fn delegated(
     }
     if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
         response = problem_response(state, *problem, &id, record.as_deref_mut());
+    }
+    if let Some(browser) = browser {
+        browser.protect(&mut response);
     }
     if closes {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
@@ -396,7 +404,7 @@ fn problem_response(
         headers.insert(header::RETRY_AFTER, HeaderValue::from(retry_hint.unwrap_or(after.as_secs())));
     }
     if problem.code == Code::Unauthenticated {
-        for challenge in [r#"Bearer realm="coracle""#, r#"Basic realm="coracle", charset="UTF-8""#] {
+        for challenge in [BEARER_CHALLENGE, r#"Basic realm="coracle", charset="UTF-8""#] {
             headers.append(header::WWW_AUTHENTICATE, HeaderValue::from_static(challenge));
         }
     }

@@ -35,9 +35,11 @@ impl RoutePermission {
         let parts: Vec<_> = path.split('/').skip(1).collect();
         let method = if method == Method::HEAD { "GET" } else { method.as_str() };
         match (method, &parts[..]) {
-            (_, ["" | "version" | "livez" | "readyz" | "openapi.json"] | ["docs" | "problems", ..]) => {
-                Self::Public
-            }
+            (
+                _,
+                ["" | "version" | "livez" | "readyz" | "openapi.json"]
+                | ["console" | "docs" | "problems", ..],
+            ) => Self::Public,
             (_, ["v1", "auth", "login" | "password"]) => Self::Password,
             ("GET", ["v1", "members", ..] | ["v1", "auth", "status"])
             | ("POST", ["v1", "locks"])

@@ -56,6 +56,7 @@ impl MethodRoute {
             || ["/renew", "/hold", "/purge", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
                 .iter()
                 .any(|it| self.path.ends_with(it))
+            || self.path.starts_with("/console/")
             || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
     }
 
