@@ -23,6 +23,7 @@ pub mod schema;
 mod session;
 mod size;
 mod span;
+mod summary;
 pub mod text;
 mod txn;
 mod types;
@@ -69,6 +70,10 @@ pub use session::{
 };
 pub use size::{ByteSize, InvalidByteSize};
 pub use span::{InvalidSpan, Span};
+pub use summary::{
+    ActivitySample, AttentionItem, FamilyCount, MemberSummary, RejectedDeadlock, Severity, StorageUsage,
+    Summary, SummaryFrame, TokenExpiry,
+};
 pub use txn::{
     Compare, Comparison, Condition, Holding, Operation, OperationResult, Outgoing, Txn, TxnResult,
 };
