@@ -9,7 +9,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
-pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2};
+pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2, Rule};
 pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenV2};
 use crate::{Instant, Span};
 

@@ -31,6 +31,11 @@ fn access() {
     golden::<auth::MeV2>(
         r#"{"principal":"token:ci","closed":true,"roles":["r"],"allow":["read backup"],"token_name":"ci","expires":"2026-04-01T00:00:00Z"}"#,
     );
+    golden::<auth::MeV2>(
+        r#"{"principal":"user:ann","closed":true,"roles":["r"],"allow":["admin *"],"rules":[{"verbs":["admin"],"family":"*","prefix":""}],"admin":true}"#,
+    );
+    golden::<auth::Rule>(r#"{"verbs":["read"],"family":"locks","name":"deploy"}"#);
+    golden::<auth::Rule>(r#"{"verbs":["read"],"family":"kv","start":"a","end":"m"}"#);
     golden::<auth::RoleV2>(r#"{"name":"r","allow":[],"limits":{},"bytes":1,"revision":7,"warnings":["w"]}"#);
     golden::<auth::RoleDeleted>(r#"{"deleted":1,"revision":7,"removed_from":["token:ci"]}"#);
     golden::<auth::Rotation>(r#"{"overlap":"10m","token":"cor_a"}"#);

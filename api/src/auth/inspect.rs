@@ -20,12 +20,42 @@ pub struct MeV2 {
     pub roles: Vec<String>,
     /// The permission rules of all those roles.
     pub allow: Vec<String>,
+    /// The rules of `allow` as data. A rule whose name is not valid UTF-8 appears only in `allow`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rules: Option<Vec<Rule>>,
+    /// Whether the principal is an administrator, which means that it has the rule `admin *`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub admin: bool,
     /// The name of the request's token. Absent for a login, a password or a certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_name: Option<String>,
     /// When the request's token or login expires. Absent if the credential does not expire.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<Instant>,
+}
+
+/// A permission rule. It has exactly one of `name`, `prefix` and `start`, none of which is percent-encoded.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "AuthRule"))]
+#[non_exhaustive]
+pub struct Rule {
+    /// Every verb that the rule grants. A rule with `admin` also lists all other verbs.
+    pub verbs: Vec<String>,
+    /// The resource type, such as `locks` or `cluster`, or `auth` for a rule such as `read backup`. `*` stands for all
+    /// types except `auth`, but includes `sessions` and `cluster` only if `prefix` is empty.
+    pub family: String,
+    /// The only name that the rule matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The prefix of the names that the rule matches. It is empty if the rule matches all names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub prefix: Option<String>,
+    /// The first key of the range that the rule matches.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub start: Option<String>,
+    /// The end of that range, which is not included. Absent if the range has no end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub end: Option<String>,
 }
 
 /// A role: a named set of permission rules and limits.

@@ -12,6 +12,7 @@ mod layers;
 mod legacy;
 mod otlp;
 mod paths;
+pub mod proxies;
 mod suggestions;
 mod timing;
 mod validation;
@@ -53,7 +54,9 @@ impl SettingSpec {
         self.name.replace('_', "-")
     }
 
-    fn is_list(&self) -> bool {
+    /// Whether the value is a comma-separated list.
+    #[must_use]
+    pub fn is_list(&self) -> bool {
         self.value_name == "LIST" || self.value_name.ends_with("...")
     }
 
@@ -174,6 +177,8 @@ settings! {
         advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => validation::base_url;
         advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => validation::peer;
         allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
+        trusted_proxy: proxies::TrustedProxies = "" "CIDR,..." "Addresses or networks of reverse proxies that report their clients' addresses, for login throttling and the audit log. The flag can be repeated [default: none]";
+        trusted_proxy_header: proxies::ProxyHeader = "x-forwarded-for" "HEADER" "Header in which the proxies in --trusted-proxy report the client's address: x-forwarded-for or forwarded. The other one is ignored, because clients can forge it";
     }
     "Cluster bootstrap and joining" {
         initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => LegacySettings::initial_members;

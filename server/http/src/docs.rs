@@ -108,7 +108,7 @@ pub fn contents() -> &'static str {
     HTML.get_or_init(|| {
         format!(
             "<form action=\"/docs\"><input type=\"search\" name=\"q\" placeholder=\"Search\" aria-label=\"Search\">\
-             </form>{}<b>API</b><a href=\"/docs\">API reference</a>",
+             </form><a href=\"/\">Console</a>{}<b>API</b><a href=\"/docs\">API reference</a>",
             navigation(find(INDEX).unwrap_or_default().1)
         )
     })

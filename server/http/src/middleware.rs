@@ -5,6 +5,8 @@ mod auth;
 mod browser;
 mod endpoint;
 pub(crate) mod event_source;
+mod forwarded;
+mod origin;
 mod request_log;
 pub(crate) mod response_guard;
 pub(crate) mod service;

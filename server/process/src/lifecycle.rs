@@ -166,6 +166,7 @@ impl Server {
             heartbeat_interval = ?node.timing().heartbeat_interval,
             election_timeout = ?node.timing().election_timeout, "serving"
         );
+        tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
         log_how_to_add_members(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
         let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd);

@@ -54,6 +54,7 @@ impl clap::Args for ServeArgs {
                 default => format!(" [default: {default}]"),
             };
             arg.value_name(setting.value_name)
+                .action(if setting.is_list() { ArgAction::Append } else { ArgAction::Set })
                 .allow_hyphen_values(true)
                 .help(&*format!("{}{default}", setting.help).leak())
         });
@@ -67,10 +68,8 @@ impl clap::Args for ServeArgs {
 
 impl FromArgMatches for ServeArgs {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let flags = SETTINGS
-            .iter()
-            .filter_map(|s| Some((s.name.to_owned(), matches.get_one::<String>(s.name)?.clone())))
-            .collect();
+        let joined = |name| Some(matches.get_many::<String>(name)?.cloned().collect::<Vec<_>>().join(","));
+        let flags = SETTINGS.iter().filter_map(|s| Some((s.name.to_owned(), joined(s.name)?))).collect();
         Ok(Self {
             config: matches.get_one("config").cloned(),
             print_config: matches.get_flag("print_config"),

@@ -55,10 +55,12 @@ fn peer_port(config: &Config) -> PortExposure {
 }
 
 fn client_port(config: &Config, is_auth_enabled: bool) -> PortExposure {
+    // A proxy makes even a loopback port reachable from other machines.
+    let is_proxied = !config.trusted_proxy.is_empty();
     PortExposure {
         name: "clients",
         depends_on_state: true,
-        is_exposed: [config.listen].into_iter().chain(config.etcd_listen).any(is_reachable)
+        is_exposed: (is_proxied || [config.listen].into_iter().chain(config.etcd_listen).any(is_reachable))
             && config.tls_client_auth != ClientAuth::Required
             && !is_auth_enabled,
         danger: "Anyone who can reach the client port can read and change all data",
@@ -83,6 +85,7 @@ mod tests {
         for (flags, is_open) in [
             (&[][..], false),
             (&[wide], true),
+            (&[("trusted_proxy", "127.0.0.1")], true),
             (&[("etcd_listen", "10.0.0.1:2379")], true),
             (&[("metrics_listen", "10.0.0.1:2")], false),
             (&tls("optional"), true),

@@ -5,6 +5,7 @@
 
 use std::fmt::Write as _;
 
+use coracle_api::auth as api;
 use coracle_api::name::{fold, fold_prefix};
 use coracle_recipes::{self as recipes, queue, topic};
 use coracle_store::auth::{NameSet, Privilege, RequiredPermission, Rule, Verb, Verbs};
@@ -202,6 +203,29 @@ pub fn text(rule: &Rule) -> String {
         },
     };
     format!("{} {names}", verbs.join(","))
+}
+
+/// Converts a rule to its JSON type. Returns `None` if one of its names is not valid UTF-8.
+#[must_use]
+pub fn structured(rule: &Rule) -> Option<api::Rule> {
+    let name = |key: &Key| str::from_utf8(key.name()).ok().map(str::to_owned);
+    let (family, first) = (rule.names.first().resource_type(), name(rule.names.first())?);
+    let granted = Verb::ALL.into_iter().filter(|verb| rule.verbs.has(*verb) || rule.verbs.has(Verb::Admin));
+    let mut data = api::Rule::default();
+    data.verbs = granted.map(|verb| VERBS[verb as usize].to_owned()).collect();
+    data.family = if family == ResourceType::ANY { "*" } else { recipes::resource_type_name(family) }.into();
+    match &rule.names {
+        NameSet::One(_) => data.name = Some(first),
+        NameSet::Prefix(_) => data.prefix = Some(first),
+        // etcd clients grant a prefix as a range.
+        NameSet::Range(start, end) if *end == Key::after_prefix(start.as_bytes()) => {
+            data.prefix = Some(first)
+        }
+        NameSet::Range(_, None) if matches!(&*first, "" | "\0") => data.prefix = Some(String::new()),
+        NameSet::Range(_, None) => data.start = Some(first),
+        NameSet::Range(_, Some(end)) => (data.start, data.end) = (Some(first), Some(name(end)?)),
+    }
+    Some(data)
 }
 
 /// Formats the rule that would grant a permission.

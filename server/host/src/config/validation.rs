@@ -67,6 +67,14 @@ pub fn warnings(config: &Config) -> Vec<String> {
         "--peer-allow-plain does nothing without --peer-secret-file or --peer-tls-cert",
     );
     warn(
+        config.is_given("trusted_proxy_header") && config.trusted_proxy.is_empty(),
+        "--trusted-proxy-header does nothing without --trusted-proxy",
+    );
+    warn(
+        config.trusted_proxy.has_every_address(),
+        "--trusted-proxy includes every address, so any client can forge its own and evade login throttling: list only the proxies",
+    );
+    warn(
         config.cluster_token.is_empty(),
         "--cluster-token is empty, which is not the same as the default token",
     );

@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 use coracle_api::{Code, PROBLEM_JSON, Problem, Retry};
 use coracle_app::AdmissionSlot;
 use futures::FutureExt;
-use http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Version, header};
+use http::{HeaderName, HeaderValue, Method, StatusCode, Version, header};
 use http_body::Body as _;
 
 use crate::message::delegate::{self, DelegatedRequest};
 use crate::message::request_id::RequestId;
-use crate::message::{AmbiguousFraming, Body, Request, Response, is_overwritten};
-use crate::middleware::auth;
+use crate::message::{AmbiguousFraming, Body, Request, Response};
 use crate::middleware::browser::{BEARER_CHALLENGE, BrowserRequest};
 use crate::middleware::event_source::EventSource;
 use crate::middleware::request_log::{self, RequestRecord, TRACEPARENT};
 use crate::middleware::response_guard::AuthorizedRequest;
+use crate::middleware::{auth, forwarded, origin};
 use crate::request::body;
 use crate::request::call::{ClientInfo, HandlerFuture, HttpCall};
 use crate::response::problem::{HandlerResult, HttpError, PendingProblem, retry_after};
@@ -28,10 +28,10 @@ use crate::response::{json, respond};
 use crate::routes::router::{self, MethodRoute};
 use crate::socket::{ClientGone, ClientSocket, while_connected};
 use crate::state::HttpState;
-use crate::state::hosts;
 use crate::state::identity::CLUSTER;
 
-const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+/// Tells nginx to pass on a stream's frames at once.
+const ACCEL_BUFFERING: HeaderName = HeaderName::from_static("x-accel-buffering");
 
 /// The whole HTTP service of a node; clones are cheap.
 #[derive(Clone)]
@@ -47,9 +47,10 @@ impl HttpService {
     ///
     /// # Errors
     /// Fails if the client has disconnected.
-    pub async fn handle(self, request: Request, client: Arc<ClientInfo>) -> Result<Response, ClientGone> {
+    pub async fn handle(self, mut request: Request, client: Arc<ClientInfo>) -> Result<Response, ClientGone> {
         let started = Instant::now();
         let Self(state) = self;
+        let client = forwarded::client(&state.config, &mut request, client);
         if !request.uri().path().starts_with("/v1/")
             && let Some(delegation) = (state.delegate)(&request)
         {
@@ -154,7 +155,7 @@ async fn delegated(
         (record.route, record.is_grpc) = (delegation.route, delegation.is_grpc);
     }
     // Browsers do not speak gRPC, and gRPC clients often name a different host than they connect to.
-    let answer = match if delegation.is_grpc { Ok(()) } else { check(state, &request, client) } {
+    let answer = match if delegation.is_grpc { Ok(()) } else { origin::check(state, &request, client) } {
         Ok(()) => Ok((delegation.handle)(state.app.clone(), client.identity.clone(), request)),
         Err(error) if error.0.code == Code::HostNotAllowed => {
             Ok(std::future::ready((delegation.reject_host)(&request, &error.0.detail)).boxed())
@@ -170,6 +171,11 @@ async fn delegated(
     };
     if is_alone && let Body::Delegated(body) = response.body_mut() {
         delegate::keepalive_while_streaming(body, &client.socket, state);
+    }
+    if !delegation.is_grpc
+        && matches!(response.body(), Body::Delegated(it) if it.size_hint().exact().is_none())
+    {
+        response.headers_mut().insert(ACCEL_BUFFERING, HeaderValue::from_static("no"));
     }
     if let Some(PendingProblem(problem)) = response.extensions_mut().remove() {
         response = problem_response(state, *problem, &id, record.as_deref_mut());
@@ -216,7 +222,7 @@ fn start_handler(
     admitted: AdmissionSlot,
 ) -> (&'static str, HandlerFuture, Option<AuthorizedRequest>) {
     if let Err(error) =
-        check(state, &request, &client).and_then(|()| state.identity.check(state, request.headers()))
+        origin::check(state, &request, &client).and_then(|()| state.identity.check(state, request.headers()))
     {
         return ("", Box::pin(std::future::ready(Err(error))), None);
     }
@@ -281,82 +287,6 @@ fn without_body(response: Response) -> Response {
     Response::from_parts(head, Body::Empty)
 }
 
-/// Rejects requests for unknown hosts, cross-origin writes, and requests with ambiguous framing.
-fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> HandlerResult<()> {
-    let headers = request.headers();
-    let host = authority(request.uri(), headers)?;
-    if host.is_none() && request.version() == Version::HTTP_11 {
-        return Err(Problem::invalid("header", "host", "required").into());
-    }
-    if request.extensions().get::<AmbiguousFraming>().is_some() {
-        let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
-        return Err(Problem::invalid("header", "content-length", detail).into());
-    }
-    if let Some(host) = host
-        && client.host.get().is_none_or(|known| **known != *host)
-    {
-        if is_overwritten(host) {
-            return Err(Problem::invalid(
-                "header",
-                "host",
-                "must be a host name or address with an optional port",
-            )
-            .into());
-        }
-        if state.hosts.allows(host) {
-            let _ = client.host.set(host.into());
-        } else if !client.secure && hosts::is_checked(request) && !state.is_auth_enabled() {
-            return Err(state.hosts.reject(host).into());
-        }
-    }
-    if !matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS) {
-        same_origin(headers, host, client)?;
-    }
-    Ok(())
-}
-
-fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&'a str>> {
-    if let Some(authority) = uri.authority() {
-        return Ok(Some(authority.as_str()));
-    }
-    let mut hosts = headers.get_all(header::HOST).iter();
-    let invalid = |detail: &str| HttpError::from(Problem::invalid("header", "host", detail));
-    let host = hosts
-        .next()
-        .map(|host| host.to_str().map_err(|_| invalid("must contain only visible ASCII characters")))
-        .transpose()?;
-    if hosts.next().is_some() {
-        return Err(invalid("must not be repeated"));
-    }
-    Ok(host)
-}
-
-/// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
-fn same_origin(headers: &HeaderMap, host: Option<&str>, client: &ClientInfo) -> HandlerResult<()> {
-    let denied = |name: &str, value: &HeaderValue| {
-        let header_text = String::from_utf8_lossy(value.as_bytes());
-        let problem = Problem::new(
-            Code::CrossOriginDenied,
-            format!("cross-origin writes are not allowed {name}={header_text:?}"),
-        );
-        HttpError::from(problem.with(name, header_text))
-    };
-    if let Some(site) = headers.get(&SEC_FETCH_SITE) {
-        return if matches!(site.as_bytes(), b"same-origin" | b"none") {
-            Ok(())
-        } else {
-            Err(denied("sec-fetch-site", site))
-        };
-    }
-    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
-    let text = origin.to_str().unwrap_or_default();
-    // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a
-    // TLS connection, because anyone on the network path could have written that page.
-    let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !client.secure));
-    let ours = site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host));
-    if ours { Ok(()) } else { Err(denied("origin", origin)) }
-}
-
 /// Serializes a problem, adding the request ID, trace context, revision and response headers.
 fn problem_response(
     state: &HttpState,
@@ -414,37 +344,4 @@ fn problem_response(
         headers.insert(header::ALLOW, allowed);
     }
     response
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn cross_origin_writes_are_rejected() {
-        let check = |site: Option<&str>, origin: Option<&str>, secure: bool| {
-            let mut headers = HeaderMap::new();
-            if let Some(site) = site {
-                headers.insert("sec-fetch-site", site.parse().unwrap());
-            }
-            if let Some(origin) = origin {
-                headers.insert(header::ORIGIN, origin.parse().unwrap());
-            }
-            let client = ClientInfo { secure, ..ClientInfo::anonymous() };
-            same_origin(&headers, Some("localhost:7070"), &client).is_ok()
-        };
-        assert!(check(None, None, false));
-        assert!(check(Some("same-origin"), Some("http://localhost:7070"), false));
-        assert!(check(Some("none"), None, false));
-        assert!(check(None, Some("http://localhost:7070"), false));
-        assert!(check(None, Some("https://LOCALHOST:7070"), true));
-        assert!(check(None, Some("https://localhost:7070"), false), "behind a proxy that terminates TLS");
-        assert!(!check(None, Some("http://localhost:7070"), true));
-        for site in ["cross-site", "same-site", "anything"] {
-            assert!(!check(Some(site), None, false), "{site}");
-        }
-        for origin in ["null", "http://localhost:7071", "https://localhost", "http://evil.example", ""] {
-            assert!(!check(None, Some(origin), false), "{origin}");
-        }
-    }
 }

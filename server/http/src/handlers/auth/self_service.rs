@@ -4,7 +4,8 @@
 use coracle_api::auth as api;
 use coracle_api::{Deleted, Page};
 use coracle_app::auth::{RequestCredentials, admin, denial_index, rules, self_service};
-use coracle_store::auth::{AccessToken, User};
+use coracle_store::ResourceType;
+use coracle_store::auth::{AccessToken, NameSet, User, Verb};
 use http::StatusCode;
 
 use super::resources;
@@ -32,6 +33,9 @@ pub async fn me(mut call: HttpCall) -> HandlerResult {
     let mut me = api::MeV2::default();
     (me.principal, me.closed, me.roles) = (who.0.to_string(), closed, roles);
     me.allow = allow.iter().map(rules::text).collect();
+    me.rules = Some(allow.iter().filter_map(rules::structured).collect());
+    me.admin =
+        allow.iter().any(|rule| rule.verbs.has(Verb::Admin) && rule.names == NameSet::all(ResourceType::ANY));
     me.token_name = self_service::token_of(&call.state, &call.auth).map(|(name, _)| name);
     me.expires = call.auth.expires().map(resources::instant);
     Ok(respond::json(StatusCode::OK, revision, &me))

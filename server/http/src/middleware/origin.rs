@@ -1,0 +1,130 @@
+//! Checks where a request is addressed and which page sent it, against DNS rebinding and cross-site request forgery.
+
+use coracle_api::{Code, Problem};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, Version, header};
+
+use crate::message::{AmbiguousFraming, Request, is_overwritten};
+use crate::middleware::forwarded::ForwardedHost;
+use crate::request::call::ClientInfo;
+use crate::response::problem::{HandlerResult, HttpError};
+use crate::state::{HttpState, hosts};
+
+const SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
+/// Rejects requests for unknown hosts, cross-origin writes and backups, and requests with ambiguous framing.
+pub fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> HandlerResult<()> {
+    let headers = request.headers();
+    let host = authority(request.uri(), headers)?;
+    if host.is_none() && request.version() == Version::HTTP_11 {
+        return Err(Problem::invalid("header", "host", "required").into());
+    }
+    if request.extensions().get::<AmbiguousFraming>().is_some() {
+        let detail = "cannot be combined with transfer-encoding, because the body length would be ambiguous";
+        return Err(Problem::invalid("header", "content-length", detail).into());
+    }
+    let needs_known_host = || !client.secure && hosts::is_checked(request) && !state.is_auth_enabled();
+    if let Some(host) = host
+        && client.host.get().is_none_or(|known| **known != *host)
+    {
+        if is_overwritten(host) {
+            return Err(Problem::invalid(
+                "header",
+                "host",
+                "must be a host name or address with an optional port",
+            )
+            .into());
+        }
+        if state.hosts.allows(host) {
+            let _ = client.host.set(host.into());
+        } else if needs_known_host() {
+            return Err(state.hosts.reject(host).into());
+        }
+    }
+    // A proxy may have replaced `Host` with this node's address, which is always allowed.
+    let forwarded = request.extensions().get().map(|ForwardedHost(host)| host.as_str());
+    if let Some(host) = forwarded.filter(|host| !state.hosts.allows(host) && needs_known_host()) {
+        return Err(state.hosts.reject(host).into());
+    }
+    // Another site cannot read a backup, but could make the node produce one with the browser's client certificate.
+    let is_plain_read = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
+        && request.uri().path() != "/v1/snapshot";
+    if !is_plain_read {
+        same_origin(headers, forwarded.or(host), client)?;
+    }
+    Ok(())
+}
+
+fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&'a str>> {
+    if let Some(authority) = uri.authority() {
+        return Ok(Some(authority.as_str()));
+    }
+    let mut hosts = headers.get_all(header::HOST).iter();
+    let invalid = |detail: &str| HttpError::from(Problem::invalid("header", "host", detail));
+    let host = hosts
+        .next()
+        .map(|host| host.to_str().map_err(|_| invalid("must contain only visible ASCII characters")))
+        .transpose()?;
+    if hosts.next().is_some() {
+        return Err(invalid("must not be repeated"));
+    }
+    Ok(host)
+}
+
+/// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
+fn same_origin(headers: &HeaderMap, host: Option<&str>, client: &ClientInfo) -> HandlerResult<()> {
+    let denied = |name: &str, value: &HeaderValue| {
+        let header_text = String::from_utf8_lossy(value.as_bytes());
+        let problem = Problem::new(
+            Code::CrossOriginDenied,
+            format!("cross-origin writes are not allowed {name}={header_text:?}"),
+        );
+        HttpError::from(problem.with(name, header_text))
+    };
+    if let Some(site) = headers.get(&SEC_FETCH_SITE) {
+        return if matches!(site.as_bytes(), b"same-origin" | b"none") {
+            Ok(())
+        } else {
+            Err(denied("sec-fetch-site", site))
+        };
+    }
+    let Some(origin) = headers.get(header::ORIGIN) else { return Ok(()) };
+    let text = origin.to_str().unwrap_or_default();
+    // Allow an HTTPS origin on a plain connection, because a proxy may have terminated TLS. Reject an HTTP origin on a
+    // TLS connection, because anyone on the network path could have written that page.
+    let site = text.strip_prefix("https://").or(text.strip_prefix("http://").filter(|_| !client.secure));
+    let ours = site.zip(host).is_some_and(|(site, host)| site.eq_ignore_ascii_case(host));
+    if ours { Ok(()) } else { Err(denied("origin", origin)) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cross_origin_writes_are_rejected() {
+        let check = |site: Option<&str>, origin: Option<&str>, secure: bool| {
+            let mut headers = HeaderMap::new();
+            if let Some(site) = site {
+                headers.insert("sec-fetch-site", site.parse().unwrap());
+            }
+            if let Some(origin) = origin {
+                headers.insert(header::ORIGIN, origin.parse().unwrap());
+            }
+            let client = ClientInfo { secure, ..ClientInfo::anonymous() };
+            same_origin(&headers, Some("localhost:7070"), &client).is_ok()
+        };
+        assert!(check(None, None, false));
+        assert!(check(Some("same-origin"), Some("http://localhost:7070"), false));
+        assert!(check(Some("none"), None, false));
+        assert!(check(None, Some("http://localhost:7070"), false));
+        assert!(check(None, Some("https://LOCALHOST:7070"), true));
+        assert!(check(None, Some("https://localhost:7070"), false), "behind a proxy that terminates TLS");
+        assert!(!check(None, Some("http://localhost:7070"), true));
+        for site in ["cross-site", "same-site", "anything"] {
+            assert!(!check(Some(site), None, false), "{site}");
+        }
+        for origin in ["null", "http://localhost:7071", "https://localhost", "http://evil.example", ""] {
+            assert!(!check(None, Some(origin), false), "{origin}");
+        }
+    }
+}
