@@ -316,6 +316,13 @@ pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
     }
 }
 
+/// If the event reports that a generation broke, returns the reason.
+pub(crate) fn break_reason(event: &Event) -> Option<BreakReason> {
+    describe(event).filter(|it| it.op == "broken" && it.item.is_none())?;
+    let state: State = lifecycle::decoded(event.record.as_deref()?);
+    state.broken.last().map(|run| run.reason)
+}
+
 pub(crate) fn selection(name: &str) -> Selection {
     Selection::Prefix(BarrierHandle::new(name).prefix().to_vec())
 }

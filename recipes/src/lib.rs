@@ -22,6 +22,7 @@ pub mod counter;
 pub mod election;
 mod epoch;
 pub mod etcd_v2;
+mod event_detail;
 pub mod exists;
 pub mod fence;
 pub mod group;
@@ -47,6 +48,7 @@ use minicbor::{Decode, Encode};
 
 use wait_queue::WaitQueue;
 
+pub use event_detail::{EventCause, EventDetails, event_details};
 pub use shared::claim_state::ClaimState;
 pub use shared::declared_members::MAX_MEMBERS as MAX_DECLARED_MEMBERS;
 pub use shared::idle_ttl::TTL_RANGE_MS as IDLE_TTL_RANGE_MS;
@@ -191,6 +193,19 @@ recipes! {
 #[must_use]
 pub fn prefix_selection(resource_type: ResourceType, prefix: &str) -> Selection {
     Selection::Prefix([&[resource_type.0], &*shared::names::encode_prefix(prefix)].concat())
+}
+
+/// Returns the name of the object that a recipe's key belongs to, also if the key is internal. Returns `None` for keys
+/// that belong to no object, and for etcd v2 keys, whose path only [`describe`] knows.
+#[must_use]
+pub fn object_name(key: &Key) -> Option<String> {
+    let resource_type = key.resource_type();
+    if resource_type == etcd_v2::RESOURCE_TYPE
+        || resource_type_by_name(resource_type_name(resource_type)).is_none()
+    {
+        return None;
+    }
+    shared::names::split(key.name()).map(|(name, _)| name).filter(|name| !name.is_empty())
 }
 
 /// Returns whether a key was deleted in bulk and still awaits cleanup. Readers must treat such a key as absent.

@@ -257,7 +257,7 @@ impl EntryContext<'_> {
             EtcdCommand::BumpRevision(to) => {
                 let state = &mut *self.txn.state;
                 if to == state.revision.next() {
-                    state.push_revision(Box::default());
+                    state.push_revision(Box::default(), None);
                 } else if to > state.revision {
                     state.clear_history();
                     state.jump_to(to);

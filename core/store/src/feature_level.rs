@@ -219,5 +219,8 @@ rules! {
         /// The state machine limits a transaction's response size and the keys that an etcd transaction scans. Below,
         /// the server checks both before it proposes the transaction.
         limits_transaction_cost,
+        /// A change records the user or token that made it, and the causes that recipes give for its events. Below, it
+        /// records neither.
+        annotates_changes,
     }
 }

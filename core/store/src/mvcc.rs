@@ -2,6 +2,7 @@
 //!
 //! Every write also updates the live bytes, the key count and the sum of the row hashes, so none of them needs a scan.
 
+pub(crate) mod annotations;
 pub mod excerpt;
 pub(crate) mod hash;
 pub(crate) mod history;

@@ -9,6 +9,7 @@ use crate::etcd::LeaseEvents;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::ReplyCache;
 use crate::ids::{Incarnation, Key, ResourceType, Revision, SessionId, Timestamp};
+use crate::mvcc::annotations::{AnnotationPool, Annotations};
 use crate::mvcc::hash;
 use crate::mvcc::history::{History, HistorySize};
 use crate::mvcc::record::{Change, Event, Record};
@@ -56,6 +57,7 @@ pub struct State {
     pub(crate) rejected_bytes: u64,
     /// A reusable buffer for the events of an entry.
     pub(crate) scratch: Vec<Event>,
+    pub(crate) annotations: AnnotationPool,
     /// The trace context of the entry that is being applied. It is only copied into the entry's change.
     pub(crate) trace: Option<Trace>,
     /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
@@ -87,10 +89,10 @@ impl State {
     }
 
     /// Creates the next revision from `events`, which have already been applied to the keys.
-    pub(crate) fn push_revision(&mut self, events: Box<[Event]>) {
+    pub(crate) fn push_revision(&mut self, events: Box<[Event]>, annotations: Option<Arc<Annotations>>) {
         self.revision = self.revision.next();
         let trace = self.trace.map(Box::new);
-        let change = Arc::new(Change { revision: self.revision, time: self.now, events, trace });
+        let change = Arc::new(Change { revision: self.revision, time: self.now, events, trace, annotations });
         self.unsaved.push(change.clone());
         self.history.push(change);
     }

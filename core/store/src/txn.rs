@@ -9,6 +9,7 @@ use crate::command::{Attach, OpenSession, Principal};
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
 use crate::limits::{HOLDS, reserve_bytes};
+use crate::mvcc::annotations::Explanation;
 use crate::mvcc::record::{Cause, ContentType, Event, Record};
 use crate::mvcc::{self, KeyWrite};
 use crate::session::{self, Session};
@@ -27,6 +28,8 @@ pub struct Txn<'a> {
     events: Vec<Event>,
     /// Positions of the first `index.len()` events, once there are many.
     index: BTreeMap<Key, usize>,
+    /// See [`Txn::explain`].
+    explanations: BTreeMap<Key, Explanation>,
     /// Sessions that lost their last key, and new private ones. Commit closes those that are private and empty.
     emptied: Vec<SessionId>,
     /// The next value of [`Txn::next_sequence`].
@@ -53,6 +56,7 @@ impl<'a> Txn<'a> {
             principal,
             events,
             index: BTreeMap::new(),
+            explanations: BTreeMap::new(),
             emptied: Vec::new(),
             sequence: 0,
             token_before,
@@ -126,6 +130,14 @@ impl<'a> Txn<'a> {
         self.record(key.clone(), Some(previous.clone()), None, cause);
         self.forget_waiter(key);
         Some(previous)
+    }
+    /// Records in the history why this entry changes `key`, before or after the write. `cause` is a code of the recipe.
+    /// A later call for the same key replaces an earlier one. Nothing is recorded below feature level 7, or if the key
+    /// has no event when the entry commits.
+    pub fn explain(&mut self, key: &Key, cause: u8, reason: &str) {
+        if self.level().annotates_changes() {
+            self.explanations.insert(key.clone(), Explanation { cause, reason: reason.into() });
+        }
     }
     /// Resolves a request's choice of session to a live session or `None`. Opens a private session if requested.
     ///
@@ -300,13 +312,16 @@ impl<'a> Txn<'a> {
                 self.delete(&session::key(id), Cause::Command);
             }
         }
-        let Self { state, mut events, needs_revision, .. } = self;
+        let author =
+            Some(self.principal).filter(|it| self.level().annotates_changes() && it.is_authenticated());
+        let Self { state, mut events, needs_revision, explanations, .. } = self;
         events.retain(|event| {
             (event.record.is_some() || event.previous.is_some()) && !state.leases.record_if_lease(event)
         });
         if !events.is_empty() || needs_revision {
+            let annotations = state.annotations.annotate(author, by_position(explanations, &events));
             // The history retains the events, so allocate exactly the space that they need.
-            state.push_revision(events.drain(..).collect());
+            state.push_revision(events.drain(..).collect(), annotations);
         }
         state.keep_scratch(events);
     }
@@ -320,6 +335,16 @@ impl<'a> Txn<'a> {
         }
         state.keep_scratch(events);
     }
+}
+
+/// Pairs each explanation with the position of its key's event, and drops those whose key has none.
+fn by_position(mut explanations: BTreeMap<Key, Explanation>, events: &[Event]) -> Vec<(u32, Explanation)> {
+    if explanations.is_empty() {
+        return Vec::new();
+    }
+    let mut paired = Vec::with_capacity(explanations.len());
+    paired.extend((0..).zip(events).filter_map(|(at, event)| Some((at, explanations.remove(&event.key)?))));
+    paired
 }
 
 /// The contents of a write, before it has revisions and a version.

@@ -184,6 +184,20 @@ pub enum BreakReason {
     Forgotten,
 }
 
+impl BreakReason {
+    /// Returns the `reason` that the API reports.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Lost => "lost",
+            Self::GaveUp => "gave_up",
+            Self::Timeout => "timeout",
+            Self::Deleted => "deleted",
+            Self::Forgotten => "forgotten",
+        }
+    }
+}
+
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
 pub enum Rejection {
     #[n(0)]

@@ -2,15 +2,20 @@
 //!
 //! An event's previous record is omitted if the same chunk already has it as the new record of an earlier event. So a
 //! hot key's value is written once per change, and an old chunk can still be deleted as a whole.
+//!
+//! A change's annotations follow its events as an array, if it has any. The next change starts with a number, so the two
+//! cannot be confused, and a chunk without annotations is the same as in versions that do not know them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use minicbor::data::Type;
 use minicbor::decode::Error;
 use minicbor::{Decoder, Encoder};
 
 use crate::command::FORMAT;
 use crate::ids::{Key, Revision, Timestamp};
+use crate::mvcc::annotations::{AnnotationPool, Annotations};
 use crate::mvcc::hash;
 use crate::mvcc::record::{Change, Event, Record};
 
@@ -67,7 +72,7 @@ fn encoded_bytes(change: &Change, first: Revision) -> usize {
         let previous = if here { record(&event.previous) } else { 0 };
         EVENT_OVERHEAD + event.key.as_bytes().len() + record(&event.record) + previous
     };
-    CHANGE_OVERHEAD + change.events.iter().map(event).sum::<usize>()
+    CHANGE_OVERHEAD + change.annotation_bytes() + change.events.iter().map(event).sum::<usize>()
 }
 
 /// Tags that specify how an event's previous record is encoded.
@@ -101,6 +106,9 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, first: Revision, changes: &[Arc<Change>]
                 Some(record) => e.u8(previous::HERE)?.encode(&**record)?,
             };
         }
+        if let Some(annotations) = &change.annotations {
+            e.encode(&**annotations)?;
+        }
     }
     Ok(())
 }
@@ -116,7 +124,7 @@ pub(crate) fn decode(
     };
     let mut d = Decoder::new(bytes);
     let mut latest: BTreeMap<Key, Option<Arc<Record>>> = BTreeMap::new();
-    let mut changes = Vec::new();
+    let (mut changes, mut pool) = (Vec::new(), AnnotationPool::default());
     while d.position() < bytes.len() {
         let (revision, time) = (Revision(d.u64()?), Timestamp(d.u64()?));
         let count = d.array()?.ok_or_else(|| Error::message("the event list has no length"))?;
@@ -144,7 +152,12 @@ pub(crate) fn decode(
             latest.insert(key.clone(), record.clone());
             events.push(Event { key, record, previous, cause });
         }
-        changes.push(Change { revision, time, events: events.into(), trace: None });
+        let mut annotations = None;
+        if d.position() < bytes.len() && d.datatype()? == Type::Array {
+            let Annotations { author, explanations } = d.decode()?;
+            annotations = pool.annotate(author.as_ref(), explanations);
+        }
+        changes.push(Change { revision, time, events: events.into(), trace: None, annotations });
     }
     Ok(changes)
 }

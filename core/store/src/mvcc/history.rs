@@ -16,6 +16,8 @@
 //! Every write adds to the history, but few reads use it. So a write only appends, compaction drops whole blocks, and
 //! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, are scanned.
 
+pub(crate) mod backward;
+
 use std::collections::{BTreeMap, VecDeque, btree_map, vec_deque};
 use std::iter::Peekable;
 use std::ops::{Bound, Range, RangeBounds};
@@ -80,7 +82,7 @@ pub(crate) enum RangeEnd {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
     pub changes: usize,
-    /// The bytes of keys and values, plus a fixed overhead per event.
+    /// The bytes of keys, values and annotations, plus a fixed overhead per event.
     pub bytes: usize,
     pub oldest: Option<Timestamp>,
 }
@@ -121,6 +123,7 @@ impl History {
                 self.detached.entry(id).or_default().push_back(touch);
             }
         }
+        self.bytes += change.annotation_bytes();
         self.unindexed += change.events.len();
         if self.unindexed >= BLOCK_EVENTS {
             let after = self.blocks.back().map_or(self.compacted, |block| block.last);
@@ -144,6 +147,7 @@ impl History {
                     self.forget_detached(id);
                 }
             }
+            self.bytes -= change.annotation_bytes();
             forgotten(&change);
             events += change.events.len();
             self.compacted = change.revision;

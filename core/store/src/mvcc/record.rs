@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
+use crate::command::Principal;
 use crate::ids::{Key, Revision, SessionId, Timestamp, Value};
+use crate::mvcc::annotations::{Annotations, Explanation};
 use crate::trace::Trace;
 
 /// The stored state of one key.
@@ -101,12 +103,31 @@ pub struct Change {
     pub events: Box<[Event]>,
     /// The trace context of the request. It is not stored in any row, so replicas may differ in it.
     pub trace: Option<Box<Trace>>,
+    /// See [`Self::author`] and [`Self::explanation`].
+    pub annotations: Option<Arc<Annotations>>,
 }
 
 impl Change {
     /// Returns the size of the change for the history limits.
     #[must_use]
     pub fn bytes(&self) -> usize {
-        self.events.iter().map(crate::mvcc::history::event_bytes).sum()
+        self.events.iter().map(crate::mvcc::history::event_bytes).sum::<usize>() + self.annotation_bytes()
+    }
+
+    /// Returns the user or token whose request made the change. It is `None` if the cluster made the change by itself,
+    /// if the client was anonymous, and below feature level 7.
+    #[must_use]
+    pub fn author(&self) -> Option<&Principal> {
+        self.annotations.as_ref()?.author.as_ref()
+    }
+
+    /// Returns what a recipe recorded with [`crate::Txn::explain`] about the event at `position`.
+    #[must_use]
+    pub fn explanation(&self, position: usize) -> Option<&Explanation> {
+        self.annotations.as_ref()?.explanation(position)
+    }
+
+    pub(crate) fn annotation_bytes(&self) -> usize {
+        self.annotations.as_ref().map_or(0, |annotations| annotations.bytes())
     }
 }

@@ -392,6 +392,7 @@ mod tests {
                 event("new\n", Some(record(41, "")), None, Cause::Command),
             ]),
             trace: None,
+            annotations: None,
         }
     }
 

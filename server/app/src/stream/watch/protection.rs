@@ -191,7 +191,8 @@ impl ServiceProtection {
             }
         };
         self.scan(app, change.revision, add_event).await?;
-        Ok(Change { events: events.into(), trace: change.trace.clone(), ..*change })
+        let (trace, annotations) = (change.trace.clone(), change.annotations.clone());
+        Ok(Change { events: events.into(), trace, annotations, ..*change })
     }
 
     /// Returns the state after a change, or `None` if the change is to the settings.
