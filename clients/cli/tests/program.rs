@@ -244,3 +244,16 @@ fn a_misspelt_variable_of_the_connection_is_named() {
         assert_eq!(printed(name), "");
     }
 }
+
+#[test]
+fn a_repeated_list_flag_adds_to_the_list() {
+    let output = coracle(&[
+        "serve",
+        "--trusted-proxy",
+        "10.0.0.0/8",
+        "--trusted-proxy=::1,192.0.2.1",
+        "--print-config",
+    ]);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("10.0.0.0/8,::1/128,192.0.2.1/32"), "{output:?}");
+}

@@ -291,8 +291,7 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
         "$0" serve --peer-listen 0.0.0.0:7071 --advertise-peer 127.0.0.1:7071 "$@" 2>log &
         trap "kill $!; wait" EXIT
         curl -sf --retry 60 --retry-delay 1 --retry-all-errors 127.0.0.1:7070/readyz || exit
-        for path in readyz?verbose metrics ''; do curl -sf "127.0.0.1:7070/$path"; done
-        curl -sf -H 'Accept: text/html' 127.0.0.1:7070/"#;
+        for path in readyz?verbose metrics ''; do curl -sf "127.0.0.1:7070/$path"; done"#;
     let folder = tempfile::tempdir().unwrap();
     let apart = || {
         let mut command = Command::new("unshare");
@@ -315,12 +314,9 @@ fn unauthenticated_peer_port_is_reported_in_four_places() {
         assert!(output.status.success() && answers.starts_with("ok\n[+]"), "{output:?} {log}");
         let metric = format!("coracle_open{{door=\"peers\"}} {}", u8::from(remedy.is_some()));
         assert!(answers.contains(&metric), "{answers}");
-        for (text, mark) in [
-            (&*log, "authentication is disabled"),
-            (&answers, "[!]peers open"),
-            (&answers, "WARNING"),
-            (&answers, "Warning:"),
-        ] {
+        for (text, mark) in
+            [(&*log, "authentication is disabled"), (&answers, "[!]peers open"), (&answers, "WARNING")]
+        {
             let line = text.lines().find(|line| line.contains(mark) && line.contains("peer port"));
             assert_eq!(
                 line.map(|line| line.contains(remedy.unwrap_or_default())),

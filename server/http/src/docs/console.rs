@@ -1,4 +1,4 @@
-//! Serves the web console: its page at `/`, and its other files at `/console/`. They are public, and come from the binary
+//! Serves the web console: its page at `/`, and its files at `/console/`. They are public, and come from the binary
 //! or from `--console-dir`.
 
 use std::io::ErrorKind;
@@ -19,6 +19,7 @@ const FILES: &[(&str, &[u8])] = include!(concat!(env!("OUT_DIR"), "/console.rs")
 const PAGE: &str = "index.html";
 
 pub const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
+pub const CSS: &str = "text/css; charset=utf-8";
 
 /// The content security policy of every file, because a worker runs under the policy of its own script. `'self'` is safe
 /// only because `middleware::browser` keeps stored values from being loaded as scripts or style sheets.
@@ -39,8 +40,7 @@ pub async fn page(call: &HttpCall) -> HandlerResult {
 pub async fn file(call: HttpCall) -> HandlerResult {
     call.query.finish()?;
     let name = call.uri.path().strip_prefix("/console/").unwrap_or_default();
-    // The page's relative URLs work only at `/`.
-    if name == PAGE || !is_plain_path(name) {
+    if !is_plain_path(name) {
         return Err(not_found(name));
     }
     serve(&call, name).await
@@ -107,7 +107,7 @@ fn content_type(name: &str) -> &'static str {
     match name.rsplit_once('.').unwrap_or_default().1 {
         "html" => HTML,
         "js" | "mjs" => JAVASCRIPT,
-        "css" => "text/css; charset=utf-8",
+        "css" => CSS,
         "json" => "application/json",
         "svg" => "image/svg+xml",
         "png" => "image/png",

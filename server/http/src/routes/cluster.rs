@@ -33,7 +33,7 @@ const PAGE: ParamSpec = ParamSpec::new("page", ParamKind::Pattern("^[A-Za-z0-9_/
 const CONSOLE_FILE: ParamSpec = ParamSpec::new("file", ParamKind::Pattern("^[A-Za-z0-9_./-]+$"))
     .description("The file's path within the console.")
     .in_path()
-    .example("main.js");
+    .example("index.html");
 const SEARCH: ParamSpec = ParamSpec::text("q")
     .description("Search the manual for sections that contain all of these words.")
     .example("fencing token");
@@ -98,7 +98,8 @@ fn operations_rows() -> Vec<Endpoint> {
         get("/", docs::home::show).operation_id("home").summary("Show the web console to a browser, and a status page as text to other clients.")
             .response_with(200, TEXT).response_with(200, ResponseContent::Text(HTML)),
         get("/console/{*file}", docs::console::file).operation_id("console_file").summary("Get a file of the web console.")
-            .params(&[CONSOLE_FILE]).response_with(200, ResponseContent::Text(docs::console::JAVASCRIPT)).problems(&[RouteNotFound]),
+            .params(&[CONSOLE_FILE]).response_with(200, ResponseContent::Text(HTML)).response_with(200, ResponseContent::Text(docs::console::JAVASCRIPT))
+            .response_with(200, ResponseContent::Text(docs::console::CSS)).problems(&[RouteNotFound]),
         get("/v1/limits", operations::limits).summary("Get the limits that apply to clients.").responses::<LimitsV2>(200),
         get("/version", operations::version).summary("Get the server and API versions.").responses::<Version>(200),
         get("/livez", operations::livez).summary("Check whether the process is alive.")

@@ -1,12 +1,14 @@
 //! Tests of authentication and authorization on a single node, and the helpers that they share.
 
 mod audit;
+mod browsers;
 mod delegation;
 mod dry_run;
 mod identity;
 mod limits;
 mod matrix;
 mod multi_part;
+mod proxies;
 mod revocation;
 mod sessions;
 mod tokens;

@@ -1,7 +1,9 @@
 //! Tests of HTTP itself: connections, framing, HTTP/2, TLS and browsers.
 
+mod active_content;
 mod browsers;
 mod connections;
+mod console;
 mod framing;
 mod host_names;
 mod http2;

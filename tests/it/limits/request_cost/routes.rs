@@ -25,6 +25,7 @@ pub enum Worst {
 /// Methods, path, and worst case.
 const HTTP: &[(&str, &str, Worst)] = &[
     ("GET", "/", Small),
+    ("GET", "/console/{file}", Small),
     ("GET", "/docs", Small),
     ("GET", "/docs/{page}", Small),
     ("GET", "/livez", Small),

@@ -9,7 +9,7 @@ use super::identity::basic;
 use super::{TestPrincipal, eventually, start_with_auth_config};
 
 /// Waits until the audit log has the given number of lines, and returns them.
-async fn lines(path: &Path, count: usize) -> Vec<Value> {
+pub async fn lines(path: &Path, count: usize) -> Vec<Value> {
     let read = || std::fs::read_to_string(path).unwrap_or_default();
     eventually("the lines are written", async || read().matches('\n').count() >= count).await;
     assert!(

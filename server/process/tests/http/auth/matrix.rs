@@ -11,7 +11,7 @@ use crate::support::client::RawResponse;
 /// A marker in the names and values that only the administrator may see.
 const PLANTED: &str = "PLANTED";
 
-const PUBLIC: &str = "home docs.list docs.get livez readyz version openapi problems.get";
+const PUBLIC: &str = "home console_file docs.list docs.get livez readyz version openapi problems.get";
 /// Operations that name no object in their path or query, or that have their own tests.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
     sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \

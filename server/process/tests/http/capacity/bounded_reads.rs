@@ -53,6 +53,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
     ("keys", "/", &["/"]),
     ("keys", "/livez", &["/livez"]),
     ("keys", "/version", &["/version"]),
+    ("keys", "/console/{file}", &["/console/index.html"]),
     ("keys", "/docs", &["/docs", "/docs?q=lock"]),
     ("keys", "/docs/{page}", &["/docs/recipes/locks"]),
     ("keys", "/openapi.json", &["/openapi.json"]),

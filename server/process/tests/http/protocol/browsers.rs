@@ -12,9 +12,10 @@ async fn the_home_page_shows_status_and_working_links() {
     let mut client = Client::connect(running.address).await;
     let text = client.get("/").await.text();
     assert!(text.contains(env!("CARGO_PKG_VERSION")) && text.contains("The leader is <i>n."), "{text}");
-    let page = client.call("GET", "/", &[HTML], b"").await.text();
-    assert!(page.contains("The leader is &lt;i&gt;n.") && !page.contains("<i>"), "{page}");
-    for link in page.split("href=\".").skip(1).filter_map(|rest| rest.split('"').next()) {
+    let links: Vec<_> =
+        text.split_once("More:").unwrap().1.split_whitespace().filter(|it| it.starts_with('/')).collect();
+    assert!(links.contains(&"/docs/quickstart"), "{text}");
+    for link in links {
         let answer = client.get(link).await;
         assert_eq!((answer.status, answer.header("cache-control")), (200, Some("no-store")), "{link}");
     }
@@ -25,7 +26,6 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     for (path, up) in [
-        ("/", ""),
         ("/docs", ""),
         ("/docs?q=a/b", ""),
         ("/problems/lock_held", "../"),
@@ -37,6 +37,7 @@ async fn links_stay_within_the_prefix_of_a_proxy() {
         let page = client.call("GET", path, &[HTML], b"").await.text();
         assert!(!page.contains("href=\"/") && !page.contains("action=\"/"), "{path}");
         assert!(page.contains(&format!("href=\"./{up}docs/quickstart\"")), "{path}");
+        assert!(page.contains(&format!("href=\"./{up}\">Console<")), "{path}");
     }
 }
 

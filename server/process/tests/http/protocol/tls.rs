@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use coracle_server::Config;
 use coracle_server::config::ClientAuth;
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -67,14 +68,14 @@ impl TestCa {
 }
 
 async fn secure(authority: &TestCa, directory: &Path, auth: ClientAuth) -> TestServer {
-    secure_with(authority, directory, auth, false).await
+    secure_with(authority, directory, auth, |_| {}).await
 }
 
 async fn secure_with(
     authority: &TestCa,
     directory: &Path,
     auth: ClientAuth,
-    common_counts: bool,
+    change: impl FnOnce(&mut Config),
 ) -> TestServer {
     let (certificate, key) = authority.sign("server");
     let (cert_file, key_file, ca_file) =
@@ -85,7 +86,8 @@ async fn secure_with(
     start(|config| {
         (config.tls_cert, config.tls_key) = (Some(cert_file), Some(key_file));
         config.tls_client_ca = (auth != ClientAuth::None).then_some(ca_file);
-        (config.tls_client_auth, config.tls_client_cn) = (auth, common_counts);
+        config.tls_client_auth = auth;
+        change(config);
     })
     .await
 }
@@ -99,7 +101,8 @@ async fn connect(address: SocketAddr, connector: &TlsConnector) -> std::io::Resu
 /// certificate, and the other presents that of the user `ann`.
 pub async fn behind_proxies(directory: &Path) -> (TestServer, [SocketAddr; 2]) {
     let authority = TestCa::new();
-    let running = secure_with(&authority, directory, ClientAuth::Optional, true).await;
+    let running =
+        secure_with(&authority, directory, ClientAuth::Optional, |it| it.tls_client_cn = true).await;
     let ((certificate, key), node) = (authority.sign("ann"), running.address);
     let proxy = async |connector: TlsConnector| {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -189,7 +192,10 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
     );
     for common_counts in [false, true] {
         let directory = tempfile::tempdir().unwrap();
-        let running = secure_with(&authority, directory.path(), ClientAuth::Optional, common_counts).await;
+        let running = secure_with(&authority, directory.path(), ClientAuth::Optional, |it| {
+            it.tls_client_cn = common_counts
+        })
+        .await;
         let nobody = authority.connector(None, &[]);
         for user in ["ann", "web.example", "bob@example.org", "spiffe:%2F%2Fa%2Fb", "127.0.0.1", "localhost"]
         {
@@ -218,6 +224,27 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
             let answer = ask(running.address, &connector, "GET", "/v1/auth/me", b"").await;
             assert!(answer.contains(expected_text), "{expected_text}: {answer}");
         }
+    }
+}
+
+#[tokio::test]
+async fn the_certificate_of_a_trusted_proxy_does_not_identify_its_clients() {
+    let (authority, directory) = (TestCa::new(), tempfile::tempdir().unwrap());
+    let running = secure_with(&authority, directory.path(), ClientAuth::Required, |config| {
+        (config.tls_client_cn, config.trusted_proxy) = (true, "127.0.0.1".parse().unwrap());
+    })
+    .await;
+    let (certificate, key) = authority.sign("ann");
+    let proxy = authority.connector(Some((&certificate, &key)), &[]);
+    ask(running.address, &proxy, "PUT", "/v1/auth/users/ann", b"").await;
+    assert!(ask(running.address, &proxy, "GET", "/v1/auth/me", b"").await.contains("\"user:ann\""));
+    for client in ["192.0.2.1", "unknown"] {
+        let (mut stream, mut response) = (connect(running.address, &proxy).await.unwrap(), Vec::new());
+        let headers = [("Connection", "close"), ("X-Forwarded-For", client)];
+        stream.write_all(&request("GET", "/v1/auth/me", &headers, b"")).await.unwrap();
+        let _ = stream.read_to_end(&mut response).await;
+        let response = String::from_utf8(response).unwrap();
+        assert!(response.contains(r#""principal":"anonymous""#), "{response}");
     }
 }
 
