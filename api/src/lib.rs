@@ -7,10 +7,13 @@
 //! - No type depends on the store or on Raft, because this crate is the boundary between the server and its clients.
 
 pub mod auth;
+mod changes;
 mod cluster;
 mod code;
 mod decimal;
+mod event;
 mod frame;
+mod history;
 mod kv;
 mod limits;
 pub mod name;
@@ -28,12 +31,15 @@ pub mod text;
 mod txn;
 mod types;
 
+pub use changes::{ChangedNames, ChangesFrame};
 pub use cluster::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, MemberChange, MemberState,
     Role, SettingsChange, StateHash, Version,
 };
 pub use code::{Code, Effect, Retry, UnknownCode};
-pub use frame::{ByeReason, Event, Frame};
+pub use event::{Event, EventV2};
+pub use frame::{ByeReason, Frame, FrameV2};
+pub use history::{History, HistoryEvent};
 pub use kv::{Deleted, Entry, KvHistory, KvList, KvVersion, Prefix, Put};
 pub use limits::{Limits, LimitsV2};
 pub use page::Page;

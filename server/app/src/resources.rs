@@ -5,6 +5,7 @@ pub mod counter;
 pub mod election;
 pub mod fence;
 pub mod group;
+pub mod history;
 pub mod holder;
 pub mod kv;
 pub mod latch;

@@ -1,6 +1,7 @@
 //! Builds responses: JSON bodies, errors, headers, list cursors and stream frames.
 
 pub mod cursor;
+pub mod event;
 pub mod frame;
 pub mod frame_cache;
 pub mod json;

@@ -50,7 +50,7 @@ pub fn rejection_error(rejection: &Rejection) -> ApiError {
 
 /// The error for a generation that broke, or whose outcome is no longer known.
 pub fn broken(generation: u64, why: BreakReason) -> ApiError {
-    let reason = reason(why);
+    let reason = why.name();
     let what = match why {
         BreakReason::Forgotten => "the outcome of the barrier's generation is no longer known",
         _ => "the barrier broke before all parties arrived",
@@ -65,15 +65,5 @@ fn kind_name(kind: Kind) -> &'static str {
         Kind::Gate => "gate",
         Kind::Cyclic => "cyclic",
         Kind::Double => "double",
-    }
-}
-
-fn reason(why: BreakReason) -> &'static str {
-    match why {
-        BreakReason::Lost => "lost",
-        BreakReason::GaveUp => "gave_up",
-        BreakReason::Timeout => "timeout",
-        BreakReason::Deleted => "deleted",
-        BreakReason::Forgotten => "forgotten",
     }
 }

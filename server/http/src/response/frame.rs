@@ -1,20 +1,17 @@
-//! Serializes stream frames and their events, as newline-delimited JSON or as server-sent events.
+//! Serializes stream frames, as newline-delimited JSON or as server-sent events.
 
 use std::borrow::Cow;
-use std::sync::Arc;
 
 use bytes::Bytes;
-use coracle_api::{Instant, Problem, TraceParent, escape_line_separators};
+use coracle_api::{Instant, Problem, escape_line_separators};
 use coracle_app::request::body_budget::{TooSlow, pack};
-use coracle_recipes::{EventDescription, counter, election, group};
-use coracle_store::{
-    Cause, Change, Event, Record, ResourceType, Revision, Session, SessionId, Timestamp, session,
-};
+use coracle_store::{Change, Event, Revision, Timestamp};
 use futures::{Stream, StreamExt};
 use http::{HeaderName, HeaderValue, header};
 
 use crate::message::{Body, Response};
-use crate::response::{json, wire};
+pub use crate::response::event::{any_event, kv_event, named_event};
+use crate::response::{event, json};
 
 /// A buffer of finished frames in either of the two formats.
 pub struct FrameBuffer {
@@ -127,16 +124,15 @@ impl FrameBuffer {
         json::field(body, "events");
         body.push(b'[');
         let empty = body.len();
-        let trace = change.trace.as_ref().map(|trace| TraceParent::from_bytes(trace.0).to_string());
-        for event in &change.events {
+        for (index, event) in change.events.iter().enumerate() {
             let before = body.len();
             if before > empty {
                 body.push(b',');
             }
-            if !write(body, event) {
+            if write(body, event) {
+                event::add_details(body, change, index);
+            } else {
                 body.truncate(before);
-            } else if let Some(trace) = &trace {
-                json::add_traceparent(body, trace);
             }
             pack(body, before);
         }
@@ -183,154 +179,8 @@ impl FrameBuffer {
     }
 }
 
-fn time(out: &mut Vec<u8>, time: Timestamp) {
+pub fn time(out: &mut Vec<u8>, time: Timestamp) {
     json::to_json(out, &Instant::from_unix_ms(time.0));
-}
-
-/// Appends the event of a plain key.
-pub fn kv_event(out: &mut Vec<u8>, event: &Event) {
-    let op = if event.record.is_some() { "put" } else { "delete" };
-    out.extend_from_slice(b"{\"family\":\"kv\",\"op\":\"");
-    out.extend_from_slice(op.as_bytes());
-    out.extend_from_slice(b"\",");
-    json::bytes_field(out, "key", event.key.name());
-    if let Some(record) = &event.record {
-        json::value_fields(out, record);
-        json::number_field(out, "version", record.version);
-    }
-    if let Some(previous) = &event.previous {
-        json::number_field(out, "previous_revision", previous.mod_revision.0);
-    } else {
-        out.extend_from_slice(b",\"create\":true");
-    }
-    if let Some(cause) = wire::cause(event.cause) {
-        json::field(out, "cause");
-        json::string(out, cause);
-    }
-    json::session_field(out, event.record.as_ref().and_then(|r| r.session));
-    out.push(b'}');
-}
-
-/// Returns the `op` of a session event, given the session before and after it.
-fn session_op(was: Option<&Session>, is: Option<&Session>, cause: Cause) -> &'static str {
-    let turned = |of: fn(&Session) -> bool| match (was, is) {
-        (Some(was), Some(is)) => of(is) && !of(was),
-        _ => false,
-    };
-    match (is, was) {
-        (Some(_), None) => "opened",
-        (Some(_), Some(_)) if turned(|session| session.suspect.is_some()) => "suspect",
-        (Some(_), Some(_)) if turned(|session| session.suspect.is_none()) => "active",
-        (Some(_), Some(_)) if turned(|session| session.stalled.is_some()) => "stalled",
-        (Some(_), Some(_)) if turned(|session| session.stalled.is_none()) => "resumed",
-        (Some(_), Some(_)) => "updated",
-        (None, _) if cause == Cause::SessionExpired => "expired",
-        (None, _) => "closed",
-    }
-}
-
-fn session_event(out: &mut Vec<u8>, event: &Event, id: SessionId) {
-    let session = |record: &Option<Arc<Record>>| Session::decode(&record.as_ref()?.value).ok();
-    let (was, is) = (session(&event.previous), session(&event.record));
-    let op = session_op(was.as_ref(), is.as_ref(), event.cause);
-    let (family, name) = ("sessions", id.to_string());
-    named_event(
-        out,
-        event,
-        &EventDescription { family, op, name, item: None, session: Some(id), token: None },
-    );
-    // Reopen the object to append the fields that are specific to sessions.
-    out.pop();
-    if let Some(session) = is.as_ref().or(was.as_ref()).filter(|session| !session.name.is_empty()) {
-        json::field(out, "owner");
-        json::string(out, &session.name);
-    }
-    if let Some(session) = is {
-        json::field(out, "state");
-        json::to_json(out, &wire::session_state(&session));
-        if let Some(progress) = wire::progress(&session) {
-            json::field(out, "progress");
-            json::to_json(out, &progress);
-        }
-    }
-    out.push(b'}');
-}
-
-/// Appends an event of any resource type. Returns false for internal events, which clients do not see.
-pub fn any_event(out: &mut Vec<u8>, event: &Event) -> bool {
-    match event.key.resource_type() {
-        ResourceType::KV => kv_event(out, event),
-        ResourceType::SESSION => match session::id_of(&event.key) {
-            Some(id) => session_event(out, event, id),
-            None => return false,
-        },
-        _ => match coracle_recipes::describe(event) {
-            Some(described) => {
-                named_event(out, event, &described);
-                append_value(out, event);
-            }
-            None => return false,
-        },
-    }
-    true
-}
-
-/// Adds the value to an event whose object has one: a counter's number, or the value of a group member or election
-/// leader.
-fn append_value(out: &mut Vec<u8>, event: &Event) {
-    let Some(record) = event.record.as_deref() else { return };
-    out.pop();
-    match event.key.resource_type() {
-        counter::RESOURCE_TYPE => {
-            json::field(out, "value");
-            json::to_json(out, &counter::values(event).0);
-        }
-        group::RESOURCE_TYPE => {
-            if let Some(group::Member { payload, content_type, .. }) = group::member_after(event) {
-                json::value_fields(out, &Record { value: payload, content_type, ..record.clone() });
-            }
-        }
-        election::RESOURCE_TYPE => append_leader_fields(out, event),
-        _ => {}
-    }
-    out.push(b'}');
-}
-
-/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
-fn append_leader_fields(out: &mut Vec<u8>, event: &Event) {
-    if let Some(Some(led)) = election::leader_after(event) {
-        let election::Leader { owner, candidacy, .. } = led;
-        if !owner.is_empty() {
-            json::field(out, "owner");
-            json::string(out, &owner);
-        }
-        json::number_field(out, "priority", u64::from(candidacy.priority));
-        json::typed_value_fields(out, &candidacy.value, &candidacy.content_type);
-    }
-}
-
-/// Appends the event of a recipe's object.
-pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescription) {
-    let EventDescription { family, op, name, item, session, token } = described;
-    out.extend_from_slice(b"{\"family\":");
-    json::string(out, family);
-    json::field(out, "op");
-    json::string(out, op);
-    json::field(out, "name");
-    json::string(out, name);
-    if let Some(item) = item {
-        json::field(out, "item");
-        json::string(out, item);
-    }
-    if let Some(cause) = wire::cause(event.cause) {
-        json::field(out, "cause");
-        json::string(out, cause);
-    }
-    json::session_field(out, *session);
-    if let Some(token) = token {
-        json::number_field(out, "token", token.0);
-    }
-    out.push(b'}');
 }
 
 /// Builds a streaming response.
@@ -361,7 +211,7 @@ pub fn interruptible(
 mod tests {
     use std::sync::Arc;
 
-    use coracle_store::{Cause, ContentType, Key, Record};
+    use coracle_store::{Cause, ContentType, Key, Record, ResourceType};
 
     use super::*;
 

@@ -6,6 +6,7 @@ use coracle_app::error::claim::Blocker;
 use coracle_app::wait::wakeup::EvictionReason;
 use coracle_recipes::lock::Mode;
 use coracle_recipes::service::Settings;
+use coracle_recipes::service::Status;
 use coracle_store::{Cause, Millis, Revision, Session, SessionId};
 
 /// # Panics
@@ -41,6 +42,17 @@ pub fn cause(cause: Cause) -> Option<&'static str> {
         Cause::SessionExpired => Some("session_expired"),
         Cause::SessionClosed => Some("session_closed"),
         Cause::Broken => Some("broken"),
+    }
+}
+
+pub fn instance_status(status: Status) -> api::Status {
+    match status {
+        Status::Starting => api::Status::Starting,
+        Status::Passing => api::Status::Passing,
+        Status::Warning => api::Status::Warning,
+        Status::Critical => api::Status::Critical,
+        Status::Draining => api::Status::Draining,
+        Status::Maintenance => api::Status::Maintenance,
     }
 }
 

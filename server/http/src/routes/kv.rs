@@ -1,13 +1,13 @@
-//! The routes for keys, transactions and events.
+//! The routes for keys and transactions.
 
 use coracle_api::Code::{
     Compacted, DuplicateKey, KeyNotFound, MethodNotAllowed, NotHolder, NotLeader, OutOfRange, QueueFull,
     QueueKindMismatch, ReceiptStale, RevisionMismatch, SessionExpired, SubscriptionNotFound, TopicFull,
 };
-use coracle_api::{Deleted, Entry, Event, HoldFrame, KvHistory, KvList, Put, Txn, TxnResult};
+use coracle_api::{Deleted, Entry, HoldFrame, KvHistory, KvList, Put, Txn, TxnResult};
 use schemars::JsonSchema;
 
-use crate::handlers::{events, keys, txn};
+use crate::handlers::{keys, txn};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, head, post, put};
 use crate::routes::params::{
     CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
@@ -57,7 +57,7 @@ pub fn group() -> RouteGroup {
     RouteGroup {
         name: "Keys",
         description: "The key-value store: read, write, list and watch keys, run transactions, and stream all changes.",
-        rows: rows(),
+        rows: rows().into_iter().chain(super::events::rows()).collect(),
     }
 }
 
@@ -100,9 +100,6 @@ fn rows() -> Vec<Endpoint> {
             .description("A failed comparison is not an error: `succeeded` is false, and the `else` operations are applied.")
             .json_required::<Txn>().example_body(r#"{"then":[{"op":"get","key":"a"}]}"#).problems(&[QueueKindMismatch, SubscriptionNotFound]).mutating().responses::<TxnResult>(200)
             .problems(&[DuplicateKey, SessionExpired, NotHolder, NotLeader, OutOfRange, QueueFull, ReceiptStale, TopicFull]),
-        get("/v1/events", events::stream).with_values().summary("Stream the changes of all resource types.")
-            .description("The stream has no snapshot. After a `gap`, it continues with the oldest retained change.")
-            .params(&[FAMILY, NAME_PREFIX]).always_watches::<Event>(),
     ]
 }
 
@@ -129,7 +126,3 @@ const LISTING: &[ParamSpec] = &[
     IF_MATCH.requires("key=a"),
     IF_NONE_MATCH.requires("key=a"),
 ];
-const FAMILY: ParamSpec = ParamSpec::new("family", ParamKind::ResourceType)
-    .description("Include only events of this resource type.");
-const NAME_PREFIX: ParamSpec =
-    ParamSpec::text("prefix").description("Include only names that start with this prefix.").example("app/");

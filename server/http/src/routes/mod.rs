@@ -1,7 +1,7 @@
 //! The route tables, which list every endpoint with its parameters, responses and errors.
 //!
 //! Each row is both a route and its documentation; see [`crate::routes::endpoint`]. Most resource types have their own
-//! file. Semaphores and elections are in `claims`, latches in `counters`, transactions and events in `kv`, and members
+//! file. Semaphores and elections are in `claims`, latches in `counters`, transactions in `kv`, and members
 //! and the operational endpoints such as `/metrics` in `cluster`.
 
 pub mod endpoint;
@@ -15,6 +15,7 @@ mod barriers;
 mod claims;
 mod cluster;
 mod counters;
+mod events;
 mod fences;
 mod groups;
 mod kv;

@@ -16,7 +16,7 @@ use crate::routes::endpoint::{Endpoint, ROUTING_ERRORS, RequestBodyKind, Respons
 use crate::routes::params::{ParamKind, ParamLocation, ParamSpec};
 use crate::routes::permissions::RoutePermission;
 
-mod events;
+pub mod events;
 mod extensible;
 mod headers;
 pub mod page;
@@ -301,7 +301,8 @@ fn parameter(param: &ParamSpec, name: &str) -> Value {
             (json!({ "type": "integer", "format": "int64", "minimum": min, "maximum": max }), "1")
         }
         ParamKind::ResourceType => {
-            (json!({ "type": "string", "enum": watch::resource_types().collect::<Vec<_>>() }), "kv")
+            let one = watch::resource_types().collect::<Vec<_>>().join("|");
+            (json!({ "type": "string", "pattern": format!("^({one})(,({one}))*$") }), "kv")
         }
         ParamKind::Session => (json!({ "type": "string", "pattern": schema::SESSION }), "7587d8aa00000001"),
         ParamKind::Pattern(pattern) => (json!({ "type": "string", "pattern": pattern }), "1"),

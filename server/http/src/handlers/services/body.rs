@@ -4,7 +4,7 @@ use coracle_api::{self as api, Ratio};
 use coracle_app::resources::service::{InstanceSnapshot, MatchingInstances, ServiceOverview};
 use coracle_app::stream::watch::ServiceProtection;
 use coracle_recipes::service::{
-    Instance, InstanceCounts, InstanceDescription, Liveness, Status, changes_settings, instance_change,
+    Instance, InstanceCounts, InstanceDescription, Liveness, changes_settings, instance_change,
 };
 use coracle_store::{Event, Revision, Timestamp};
 use serde::Serialize;
@@ -80,7 +80,7 @@ pub fn instance(id: &str, instance: &Instance) -> api::Instance {
         weight: *weight,
         tags: tags.iter().map(|tag| text(tag)).collect(),
         meta: meta.iter().map(|(name, value)| (text(name), text(value))).collect(),
-        status: status_word(instance.status()),
+        status: wire::instance_status(instance.status()),
         load: instance.load.and_then(Ratio::from_thousandths),
         liveness: match instance.liveness {
             Liveness::Permanent => api::Liveness::Permanent,
@@ -106,7 +106,7 @@ pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> a
     api::InstanceRenewed {
         valid_for: *valid_for,
         generation: instance.generation.0,
-        status: status_word(instance.status()),
+        status: wire::instance_status(instance.status()),
         leaves: instance.remove_at.map(|at| api::Instant::from_unix_ms(at.0)),
     }
 }
@@ -152,15 +152,4 @@ fn add_value(out: &mut Vec<u8>, value: &impl Serialize) {
     json::field(out, "content_type");
     json::string(out, "application/json");
     out.push(b'}');
-}
-
-fn status_word(status: Status) -> api::Status {
-    match status {
-        Status::Starting => api::Status::Starting,
-        Status::Passing => api::Status::Passing,
-        Status::Warning => api::Status::Warning,
-        Status::Critical => api::Status::Critical,
-        Status::Draining => api::Status::Draining,
-        Status::Maintenance => api::Status::Maintenance,
-    }
 }

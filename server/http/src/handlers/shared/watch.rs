@@ -59,16 +59,20 @@ pub fn last_event_id(call: &HttpCall) -> HandlerResult<Option<String>> {
     Ok(call.header(&LAST_EVENT_ID)?.filter(|id| !id.is_empty()).map(str::to_owned))
 }
 
-/// Parses the watch parameters of an endpoint that always streams.
-pub fn parse(call: &mut HttpCall) -> HandlerResult<WatchParams> {
-    let seen = last_event_id(call)?;
-    let is_back = seen.is_some();
-    let after = seen.or(call.query.text("after")?);
+/// Parses the revision after which a stream starts.
+pub fn parse_after(call: &mut HttpCall) -> HandlerResult<Option<Revision>> {
+    let after = last_event_id(call)?.or(call.query.text("after")?);
     let after = after.map(|text| {
         crate::request::query::number(text.as_bytes(), &(0..=u64::MAX))
             .ok_or_else(|| bad_query("after", "must be a revision number"))
     });
-    let (after, snapshot) = (after.transpose()?.map(Revision), call.query.flag("initial")?.unwrap_or(true));
+    Ok(after.transpose()?.map(Revision))
+}
+
+/// Parses the watch parameters of an endpoint that always streams.
+pub fn parse(call: &mut HttpCall) -> HandlerResult<WatchParams> {
+    let is_back = last_event_id(call)?.is_some();
+    let (after, snapshot) = (parse_after(call)?, call.query.flag("initial")?.unwrap_or(true));
     // A reconnecting browser gives up permanently on an error, so it gets a `gap` frame instead.
     let unsaid = if is_back { OnGap::Report } else { OnGap::ReportWithinEpoch };
     let begin = WatchStart {

@@ -2,6 +2,7 @@
 //!
 //! The HTTP tests fail on an event whose operation is not listed here.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
@@ -41,6 +42,12 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("fences", "raised deleted", ""),
     ("v2", "set create update delete compareAndSwap compareAndDelete expire", ""),
 ];
+
+/// Returns the operations of all resource types, in alphabetical order.
+pub fn operations() -> Vec<&'static str> {
+    let all: BTreeSet<_> = FAMILIES.iter().flat_map(|(_, ops, _)| ops.split(' ')).collect();
+    all.into_iter().collect()
+}
 
 /// Adds the operations and values to the schema of `Event`. `x-ops` lists the operations by resource type.
 pub fn document(event: &mut Value) {

@@ -1,0 +1,73 @@
+//! Handler for `/v1/changes`, which streams the names of the objects that change.
+
+use coracle_api::{ChangedNames, Span};
+use coracle_app::stream::changes::{ChangesFrame, ChangesRequest};
+use coracle_store::Revision;
+
+use super::FilterParams;
+use crate::handlers::shared::watch::{self, StreamParams};
+use crate::request::call::HttpCall;
+use crate::response::frame::{self, FrameBuffer};
+use crate::response::problem::HandlerResult;
+use crate::response::{json, wire};
+
+pub const INTERVAL_MIN: Span = Span::from_millis_saturating(50);
+pub const INTERVAL_MAX: Span = Span::from_millis_saturating(60_000);
+const INTERVAL_DEFAULT: Span = Span::from_millis_saturating(500);
+
+/// `GET /v1/changes`
+pub async fn stream(mut call: HttpCall) -> HandlerResult {
+    let filter = FilterParams::parse(&mut call)?;
+    let interval = call.query.span("interval", INTERVAL_MIN..=INTERVAL_MAX)?.unwrap_or(INTERVAL_DEFAULT);
+    // The response is always a stream, so `watch` is accepted and ignored.
+    call.query.flag("watch")?;
+    let after = watch::parse_after(&mut call)?;
+    let StreamParams { heartbeat, limit, sse, freshness } = StreamParams::parse(&mut call)?;
+    call.query.finish()?;
+    let filter = filter.authorize(&mut call).await?;
+    let request = ChangesRequest { filter, after, interval: interval.as_duration(), heartbeat, freshness };
+    let (revision, stream) = call.state.watch_changes(&call.plain_caller(), request).await?;
+    let feed = (call.state.clone(), stream, FrameBuffer::new(sse), limit);
+    let pieces = futures::stream::unfold(Some(feed), |feed| async move {
+        let (state, mut stream, mut frames, left) = feed?;
+        let frame = stream.next().await?;
+        let is_last = matches!(frame, ChangesFrame::Bye(..));
+        let after = write(&mut frames, frame);
+        let left = left.map(|left| left - 1);
+        if left == Some(0) && !is_last {
+            frames.bye("limit", Some(after));
+        }
+        state.metrics.frames_sent(1);
+        Some((frames.take(), (left != Some(0)).then_some((state, stream, frames, left))))
+    });
+    Ok(frame::response(sse, revision, pieces))
+}
+
+/// Appends a frame, and returns the revision after which a client resumes once it has read the frame.
+fn write(frames: &mut FrameBuffer, frame: ChangesFrame) -> Revision {
+    let (ChangesFrame::Synced(after)
+    | ChangesFrame::Changed(after, _)
+    | ChangesFrame::Progress(after)
+    | ChangesFrame::Gap { to: after, .. }
+    | ChangesFrame::Bye(_, after)) = frame;
+    match frame {
+        ChangesFrame::Synced(_) => frames.mark("synced", after),
+        ChangesFrame::Progress(_) => frames.mark("progress", after),
+        ChangesFrame::Gap { from, to } => frames.gap(from, to),
+        ChangesFrame::Bye(why, _) => frames.bye(wire::bye_reason(why), Some(after)),
+        ChangesFrame::Changed(_, changes) => {
+            let body = frames.begin("changed", Some(after));
+            json::number_field(body, "revision", after.0);
+            json::list_field(body, "changes", changes.into_iter().map(changed_names));
+            frames.end();
+        }
+    }
+    after
+}
+
+fn changed_names((family, names): (&str, Option<Vec<String>>)) -> ChangedNames {
+    let mut changed = ChangedNames::default();
+    (changed.family, changed.many) = (family.to_owned(), names.is_none());
+    changed.names = names.unwrap_or_default();
+    changed
+}
