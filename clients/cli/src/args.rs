@@ -16,7 +16,7 @@ use crate::commands::recipes::{
     barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
 };
 use crate::commands::snapshot::{self, restore};
-use crate::commands::{auth, bench, cert, dev, events, import_etcd, kv, serve, session, txn};
+use crate::commands::{auth, bench, cert, dev, events, history, import_etcd, kv, serve, session, txn};
 use crate::support::connection::Connection;
 use crate::support::dash_values;
 
@@ -117,6 +117,8 @@ pub enum Command {
     Txn(txn::TxnArgs),
     /// Stream the changes of all resource types
     Events(events::EventsArgs),
+    /// List past events, newest first
+    History(history::HistoryArgs),
     /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

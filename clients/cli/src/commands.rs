@@ -6,6 +6,7 @@ pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod dev;
 pub(crate) mod events;
+pub(crate) mod history;
 pub(crate) mod import_etcd;
 pub(crate) mod kv;
 pub(crate) mod recipes;

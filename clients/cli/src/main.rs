@@ -80,6 +80,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::Session(session) => commands::session::run(connection, session).await,
         Command::Txn(txn) => commands::txn::run(connection, txn).await,
         Command::Events(events) => commands::events::run(connection, events).await,
+        Command::History(history) => commands::history::run(connection, history).await,
         Command::Cluster(cluster) => commands::cluster::run(connection, cluster).await,
         Command::Init(init) => commands::auth::init(connection, init).await,
         Command::Role(role) => commands::auth::role::run(connection, role).await,

@@ -282,7 +282,7 @@ impl Coracle {
         All::new(self.clone(), "/v1/topics")
     }
 
-    /// Watches all changes to one resource type, such as `locks`, or with `None` to all types.
+    /// Watches all changes to some resource types, such as `locks` or `locks,queues`, or with `None` to all types.
     pub fn events(&self, family: Option<&str>) -> WatchBuilder<serde_json::Value> {
         let call = ApiCall::get("/v1/events").query_some("family", family);
         WatchBuilder::new(self.clone(), call)

@@ -1,42 +1,20 @@
 //! Watches: streams of changes that resume after a disconnect and report any gaps.
 
+mod update;
+
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use coracle_api::{ByeReason, Frame};
-use futures::stream::{BoxStream, Stream, StreamExt};
+use coracle_api::{ByeReason, FrameV2};
+use futures::stream::{BoxStream, Stream, StreamExt, TryStreamExt};
 use serde::de::DeserializeOwned;
 
+pub use self::update::{Update, UpdateV2};
 use crate::call::ApiCall;
-use crate::client::Events;
 use crate::resumable_stream::{FrameHandler, FrameOutcome, open_resumable};
 use crate::{Coracle, Error};
-
-/// An update from a watch. Each change appears exactly once and in order, unless an [`Update::Gap`] reports it as
-/// missing.
-#[derive(Debug, Clone, PartialEq)]
-#[non_exhaustive]
-pub enum Update<I> {
-    /// One chunk of the state at `revision`. If `first` is set, a new snapshot starts: discard all earlier state.
-    Snapshot { revision: u64, items: Vec<I>, first: bool, more: bool },
-    /// The watch has caught up. Later updates are live changes.
-    Synced { revision: u64 },
-    /// All changes of one revision.
-    Change { revision: u64, time: coracle_api::Instant, events: Events },
-    /// There are no further changes up to `revision`.
-    Progress { revision: u64 },
-    /// The changes after `from`, up to and including `to`, are no longer retained, and a snapshot follows. If `from` is
-    /// greater than `to`, the cluster was recreated and never had that revision.
-    Gap { from: u64, to: u64 },
-    /// The client read too slowly and was disconnected. The watch resumes automatically without losing changes.
-    Lagged { revision: u64 },
-    /// The node ended the connection. The watch resumes automatically without losing changes.
-    Bye { reason: ByeReason },
-    /// The connection failed. The watch resumes automatically without losing changes.
-    Reconnecting { detail: String },
-}
 
 /// A builder for a watch. Open it with [`WatchBuilder::from_now`], [`WatchBuilder::after`] or
 /// [`WatchBuilder::from_snapshot`].
@@ -53,6 +31,11 @@ pub struct WatchBuilder<I> {
 /// An open watch. It runs until it yields an error or is dropped.
 pub struct Watch<I> {
     updates: BoxStream<'static, Result<Update<I>, Error>>,
+}
+
+/// Like [`Watch`], with events that have all fields, such as the author of a change.
+pub struct WatchV2<I> {
+    updates: BoxStream<'static, Result<UpdateV2<I>, Error>>,
 }
 
 impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
@@ -98,14 +81,36 @@ impl<I: DeserializeOwned + Send + 'static> WatchBuilder<I> {
         self.start(ResumePosition::Snapshot)
     }
 
+    /// Like [`Self::from_now`], with events that have all fields.
+    #[must_use]
+    pub fn from_now_v2(self) -> WatchV2<I> {
+        self.start_v2(ResumePosition::Now)
+    }
+
+    /// Like [`Self::after`], with events that have all fields.
+    #[must_use]
+    pub fn after_v2(self, revision: u64) -> WatchV2<I> {
+        self.start_v2(ResumePosition::After(revision))
+    }
+
+    /// Like [`Self::from_snapshot`], with events that have all fields.
+    #[must_use]
+    pub fn from_snapshot_v2(self) -> WatchV2<I> {
+        self.start_v2(ResumePosition::Snapshot)
+    }
+
     fn start(self, position: ResumePosition) -> Watch<I> {
+        Watch { updates: self.start_v2(position).map_ok(Update::from).boxed() }
+    }
+
+    fn start_v2(self, position: ResumePosition) -> WatchV2<I> {
         let Self { client, mut call, heartbeat, on_gap_error, .. } = self;
         if on_gap_error {
             call = call.query("on_gap", "error");
         }
         let restore = if on_gap_error { RestoreHandling::EndWatch } else { RestoreHandling::NotDetected };
         let frames = WatchFrameHandler { position, restore, new_snapshot: true, items: PhantomData };
-        Watch { updates: open_resumable(client, call, heartbeat, frames) }
+        WatchV2 { updates: open_resumable(client, call, heartbeat, frames) }
     }
 }
 
@@ -120,6 +125,20 @@ impl<I> Stream for Watch<I> {
 impl<I> std::fmt::Debug for Watch<I> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.write_str("Watch")
+    }
+}
+
+impl<I> Stream for WatchV2<I> {
+    type Item = Result<UpdateV2<I>, Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.updates.poll_next_unpin(context)
+    }
+}
+
+impl<I> std::fmt::Debug for WatchV2<I> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("WatchV2")
     }
 }
 
@@ -150,8 +169,8 @@ struct WatchFrameHandler<I> {
 }
 
 impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I> {
-    type Frame = Frame<I>;
-    type Update = Update<I>;
+    type Frame = FrameV2<I>;
+    type Update = UpdateV2<I>;
 
     fn resume(&self, call: ApiCall) -> ApiCall {
         let call =
@@ -175,13 +194,13 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
         self.new_snapshot = true;
     }
 
-    fn handle_frame(&mut self, frame: Frame<I>) -> Result<FrameOutcome<Update<I>>, Error> {
+    fn handle_frame(&mut self, frame: FrameV2<I>) -> Result<FrameOutcome<UpdateV2<I>>, Error> {
         let seen = match self.position {
             ResumePosition::After(revision) => Some(revision),
             ResumePosition::Now | ResumePosition::Snapshot => None,
         };
         // A repeated change would be a server bug. Do not pass it on to the application.
-        if let Frame::Change { revision, .. } = &frame
+        if let FrameV2::Change { revision, .. } = &frame
             && seen.is_some_and(|seen| *revision <= seen)
         {
             return Ok(FrameOutcome::Nothing);
@@ -190,35 +209,35 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
             self.position = ResumePosition::After(revision.max(seen.unwrap_or(0)));
         }
         Ok(FrameOutcome::Update(match frame {
-            Frame::Snapshot { revision, items, more } => {
+            FrameV2::Snapshot { revision, items, more, .. } => {
                 let first = std::mem::replace(&mut self.new_snapshot, !more);
                 // A partial snapshot cannot be resumed, so restart it after a disconnect.
                 if first && more {
                     self.position = ResumePosition::Snapshot;
                 }
-                Update::Snapshot { revision, items, first, more }
+                UpdateV2::Snapshot { revision, items, first, more }
             }
-            Frame::Synced { revision } => Update::Synced { revision },
-            Frame::Change { revision, time, events } => Update::Change { revision, time, events },
-            Frame::Progress { revision } => Update::Progress { revision },
-            Frame::Gap { from, to } => {
+            FrameV2::Synced { revision, .. } => UpdateV2::Synced { revision },
+            FrameV2::Change { revision, time, events, .. } => UpdateV2::Change { revision, time, events },
+            FrameV2::Progress { revision, .. } => UpdateV2::Progress { revision },
+            FrameV2::Gap { from, to, .. } => {
                 self.new_snapshot = true;
                 self.position = ResumePosition::Snapshot;
-                Update::Gap { from, to }
+                UpdateV2::Gap { from, to }
             }
-            Frame::Lagged { revision } => {
-                return Ok(FrameOutcome::Last { update: Update::Lagged { revision }, leave: false });
+            FrameV2::Lagged { revision, .. } => {
+                return Ok(FrameOutcome::Last { update: UpdateV2::Lagged { revision }, leave: false });
             }
-            Frame::Bye { reason, .. } => {
+            FrameV2::Bye { reason, .. } => {
                 let leave = reason != ByeReason::Limit;
-                return Ok(FrameOutcome::Last { update: Update::Bye { reason }, leave });
+                return Ok(FrameOutcome::Last { update: UpdateV2::Bye { reason }, leave });
             }
-            Frame::Error { problem } => return FrameOutcome::problem(problem, Self::reconnecting),
-            Frame::Other { .. } => return Ok(FrameOutcome::Nothing),
+            FrameV2::Error { problem, .. } => return FrameOutcome::problem(problem, Self::reconnecting),
+            FrameV2::Other { .. } => return Ok(FrameOutcome::Nothing),
         }))
     }
 
-    fn reconnecting(detail: String) -> Update<I> {
-        Update::Reconnecting { detail }
+    fn reconnecting(detail: String) -> UpdateV2<I> {
+        UpdateV2::Reconnecting { detail }
     }
 }

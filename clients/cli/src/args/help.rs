@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 /// The headings of `coracle --help` and of the CLI reference, each with its commands.
 pub(super) const HEADINGS: &[(&str, &[&str])] = &[
     ("Server", &["serve", "dev"]),
-    ("Keys and sessions", &["kv", "txn", "events", "session"]),
+    ("Keys and sessions", &["kv", "txn", "events", "history", "session"]),
     (
         "Recipes",
         &[

@@ -4,11 +4,12 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use coracle_client::Update;
-use coracle_client::api::{Entry, Event, Frame};
+use coracle_client::api::{Entry, EventV2, Frame, Instant};
+use coracle_client::{Update, UpdateV2};
 use futures::{Stream, StreamExt};
 use serde::Serialize;
 
+use crate::commands::events::{event_details, event_subject};
 use crate::commands::kv::list::truncate_value;
 use crate::commands::kv::watch_exec;
 use crate::support::bytes_arg::readable;
@@ -66,59 +67,71 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
             return Err(Failure::Usage("no key given: specify a key, or --prefix to watch all keys".into()));
         }
     };
+    if args.command.is_empty() {
+        let watch = match (args.after, args.from_now) {
+            (Some(revision), _) => watch.after_v2(revision),
+            (None, true) => watch.from_now_v2(),
+            (None, false) => watch.from_snapshot_v2(),
+        };
+        return print_updates(connection, watch, entry_lines).await;
+    }
     let watch = match (args.after, args.from_now) {
         (Some(revision), _) => watch.after(revision),
         (None, true) => watch.from_now(),
         (None, false) => watch.from_snapshot(),
     };
-    if args.command.is_empty() {
-        print_updates(connection, watch, entry_lines).await
-    } else {
-        watch_exec::run_on_each_change(&kv, key, is_prefix, watch, &args.command).await
-    }
+    watch_exec::run_on_each_change(&kv, key, is_prefix, watch, &args.command).await
 }
 
 /// Prints updates until the stream ends or the process is interrupted.
 pub async fn print_updates<I: Serialize + Clone>(
     connection: &Connection,
-    mut updates: impl Stream<Item = Result<Update<I>, coracle_client::Error>> + Unpin,
+    mut updates: impl Stream<Item = Result<UpdateV2<I>, coracle_client::Error>> + Unpin,
     lines: impl Fn(&I) -> String,
 ) -> Result<(), Failure> {
     let json = matches!(connection.output().format(), OutputFormat::Json | OutputFormat::Ndjson);
     while let Some(update) = updates.next().await {
-        let update = update?;
-        output::report_stream_status(&update);
         let mut out = std::io::stdout().lock();
-        if json {
-            if let Some(frame) = as_frame(update) {
-                output::line(&mut out, &frame)?;
+        match update? {
+            UpdateV2::Change { revision, time, events, .. } if json => {
+                output::line(&mut out, &ChangeFrame { revision, time, events })?;
             }
-            continue;
-        }
-        match update {
-            Update::Snapshot { items, .. } => {
-                for item in &items {
-                    writeln!(out, "{}", lines(item))?;
-                }
-            }
-            Update::Change { revision, events, .. } => {
+            UpdateV2::Change { revision, events, .. } => {
                 for event in &events {
                     writeln!(out, "{revision}  {}", event_line(event))?;
                 }
             }
-            _ => {}
+            UpdateV2::Snapshot { items, .. } if !json => {
+                for item in &items {
+                    writeln!(out, "{}", lines(item))?;
+                }
+            }
+            other => {
+                let update = Update::from(other);
+                output::report_stream_status(&update);
+                if let Some(frame) = as_frame(update).filter(|_| json) {
+                    output::line(&mut out, &frame)?;
+                }
+            }
         }
         out.flush()?;
     }
     Ok(())
 }
 
-/// Converts an update back to its stream frame. Returns `None` for updates about the connection.
+#[derive(Serialize)]
+#[serde(tag = "type", rename = "change")]
+struct ChangeFrame {
+    revision: u64,
+    time: Instant,
+    events: Vec<EventV2>,
+}
+
+/// Converts an update other than a change back to its stream frame. Returns `None` for updates about the connection.
 fn as_frame<I>(update: Update<I>) -> Option<Frame<I>> {
     Some(match update {
         Update::Snapshot { revision, items, more, .. } => Frame::Snapshot { revision, items, more },
         Update::Synced { revision } => Frame::Synced { revision },
-        Update::Change { revision, time, events } => Frame::Change { revision, time, events },
         Update::Progress { revision } => Frame::Progress { revision },
         Update::Gap { from, to } => Frame::Gap { from, to },
         _ => return None,
@@ -130,24 +143,13 @@ fn entry_lines(entry: &Entry) -> String {
     format!("{}  {} = {value}", entry.mod_revision, readable(entry.key.as_bytes()))
 }
 
-fn event_line(event: &Event) -> String {
-    let what = match (&event.key, &event.name) {
-        (Some(key), _) => readable(key.as_bytes()),
-        (None, Some(name)) => format!("{}/{}", event.family, readable(name.as_bytes())),
-        (None, None) => event.family.clone(),
-    };
-    let mut line = format!("{} {what}", event.op);
+fn event_line(event: &EventV2) -> String {
+    let mut line = format!("{} {}", event.op, event_subject(event));
     if let Some(value) = &event.value {
         let _ = write!(line, " = {}", truncate_value(&value.bytes));
     }
-    if let Some(session) = event.session {
-        let _ = write!(line, "  session={session}");
-    }
-    if let Some(token) = event.token {
-        let _ = write!(line, "  token={token}");
-    }
-    if let Some(cause) = &event.cause {
-        let _ = write!(line, "  cause={}", readable(cause.as_bytes()));
+    for detail in event_details(event) {
+        let _ = write!(line, "  {detail}");
     }
     line
 }

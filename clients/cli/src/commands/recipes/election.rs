@@ -126,7 +126,7 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
             }
         }
         ElectionCommand::Observe { name } => {
-            let updates = client.election(name).observe().from_snapshot();
+            let updates = client.election(name).observe().from_snapshot_v2();
             print_updates(connection, updates.boxed(), |seen| {
                 fields(seen)
                     .iter()
