@@ -75,6 +75,11 @@ def _calls(schemas: Schemas, method: str, path: str, node: Json) -> Iterator[Ope
     elif call.name == "kv_delete_range":
         ranged = _without(call, "key", "return", "if_match", "if_none_match")
         yield replace(ranged, doc="Delete a range of keys.")
+    elif call.name == "sessions_list":
+        yield _without(call, "brief")
+        doc = "List sessions, with counts of what is attached to them."
+        brief = _with_flag(call, "brief", "sessions_list_brief", doc)
+        yield replace(brief, result=schemas.named("SessionBriefPage"))
     elif call.name == "counters_put":
         yield replace(call, body=Body(Type("int"), required=True))
     elif any(param.name == "batch" for param in call.query):

@@ -40,9 +40,9 @@ pub use code::{Code, Effect, Retry, UnknownCode};
 pub use event::{Event, EventV2};
 pub use frame::{ByeReason, Frame, FrameV2};
 pub use history::{History, HistoryEvent};
-pub use kv::{Deleted, Entry, KvHistory, KvList, KvVersion, Prefix, Put};
+pub use kv::{Deleted, Entry, EntryV2, KvHistory, KvList, KvListV2, KvVersion, Prefix, Put};
 pub use limits::{Limits, LimitsV2};
-pub use page::Page;
+pub use page::{Page, PageV2};
 pub use problem::{InvalidField, PROBLEM_JSON, Problem};
 pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,
@@ -71,8 +71,8 @@ pub use recipes::topic::{
     TopicMessage, TopicMessages, TopicReceived, TopicReceivedV2,
 };
 pub use session::{
-    Attached, Claim, Hold, Lost, OnExpire, Progress, Session, SessionClosed, SessionCreate, SessionCreated,
-    SessionRenew, SessionRenewed, SessionState, Wait,
+    Attached, AttachmentCounts, Claim, Hold, Lost, OnExpire, Progress, Session, SessionBrief, SessionClosed,
+    SessionCreate, SessionCreated, SessionRenew, SessionRenewed, SessionState, Wait,
 };
 pub use size::{ByteSize, InvalidByteSize};
 pub use span::{InvalidSpan, Span};

@@ -260,6 +260,93 @@ pub struct Session {
     pub keys: Vec<String>,
 }
 
+/// A session in a list with `brief=true`, which counts what is attached to it instead of listing it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SessionBrief {
+    /// The session's ID.
+    pub id: SessionId,
+    /// A descriptive name for the session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub name: Option<String>,
+    /// The principal that opened the session, such as the name in a client certificate, or `anonymous`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+    /// The session's liveness state.
+    pub state: SessionState,
+    /// The session's time to live.
+    pub ttl: Span,
+    /// Time until the session expires, according to the Raft leader. Absent if unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub valid_for: Option<Span>,
+    /// What happens to the session's keys when it ends. The default is `delete`.
+    #[serde(default)]
+    pub on_expire: OnExpire,
+    /// How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lock_delay: Option<Span>,
+    /// The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent, it never
+    /// stalls.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall_after: Option<Span>,
+    /// Since when the progress has not changed. Only present for a stalled session.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stalled_since: Option<Instant>,
+    /// Application-defined metadata.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub meta: BTreeMap<String, String>,
+    /// The progress that the session last reported, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<Progress>,
+    /// When the session was created.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub created: Option<Instant>,
+    /// The revision at which the session was created.
+    pub create_revision: u64,
+    /// How much is attached to the session.
+    pub counts: AttachmentCounts,
+}
+
+/// The lengths of the lists in a full session.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "SessionCounts"))]
+#[non_exhaustive]
+pub struct AttachmentCounts {
+    /// The number of claims that the session holds.
+    pub holds: u64,
+    /// The number of claims with which the session is waiting.
+    pub waits: u64,
+    /// The number of service instances, group memberships and other items.
+    pub items: u64,
+    /// The number of keys.
+    pub keys: u64,
+}
+
+impl SessionBrief {
+    /// Replaces the lists of `session` with `counts`.
+    #[must_use]
+    pub fn new(session: Session, counts: AttachmentCounts) -> Self {
+        Self {
+            id: session.id,
+            name: session.name,
+            owner: session.owner,
+            state: session.state,
+            ttl: session.ttl,
+            valid_for: session.valid_for,
+            on_expire: session.on_expire,
+            lock_delay: session.lock_delay,
+            stall_after: session.stall_after,
+            stalled_since: session.stalled_since,
+            meta: session.meta,
+            progress: session.progress,
+            created: session.created,
+            create_revision: session.create_revision,
+            counts,
+        }
+    }
+}
+
 /// Response of `DELETE /v1/sessions/{id}`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -32,6 +32,7 @@ pub mod queue;
 pub mod semaphore;
 pub mod service;
 mod shared;
+pub mod survey;
 pub mod topic;
 mod wait_queue;
 

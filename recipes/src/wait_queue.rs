@@ -43,7 +43,8 @@ pub const MAX_LISTED_HOLDERS: usize = 1_000;
 pub(crate) const HOLD: u8 = b'h';
 /// The tag of waiter keys, and of the timer that continues granting.
 pub(crate) const WAIT: u8 = b'w';
-const COUNT: u8 = b'c';
+/// The tag of the key that holds the [`ClaimCounts`].
+pub(crate) const COUNT: u8 = b'c';
 /// The tag of a break reason's key, and of the timer that deletes it.
 pub(crate) const BROKEN: u8 = b'b';
 

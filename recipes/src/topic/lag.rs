@@ -147,6 +147,12 @@ impl LagCounter {
         false
     }
 
+    /// Returns whether any subscription is already known to lag, or could not be counted to the end.
+    #[must_use]
+    pub fn has_found_lag(&self) -> bool {
+        self.of.iter().any(|(.., lag)| lag.messages > 0 || lag.more)
+    }
+
     /// Returns the results in request order.
     pub fn finish(self) -> impl Iterator<Item = (SubscriptionName, Subscription, Lag)> {
         self.of.into_iter()

@@ -11,6 +11,8 @@ pub mod legacy_aliases;
 mod name_resolution;
 pub mod objects;
 pub mod read;
+pub mod scan;
+pub mod text_filter;
 pub(crate) mod undo;
 pub(crate) mod visibility;
 pub mod write;

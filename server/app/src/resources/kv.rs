@@ -2,6 +2,7 @@
 
 mod cursor;
 mod list;
+mod page;
 
 use std::sync::Arc;
 
@@ -14,7 +15,8 @@ use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
 pub use cursor::{cursor_name, resolve_cursor_name};
-pub use list::{KeyListPage, KeyListQuery, KeyListRow, KeySelector, count, list, successor};
+pub use list::{KeySelector, count, successor};
+pub use page::{KeyListPage, KeyListQuery, KeyListRow, list};
 
 /// Reads a key at a revision, or at the current one. Also returns the revision that was read.
 ///

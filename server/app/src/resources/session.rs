@@ -4,10 +4,11 @@
 mod attached;
 mod keep_alive;
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_api::{Code, Span};
+use coracle_api::{AttachmentCounts, Code, Span};
 use coracle_raft::node::RenewError;
 use coracle_recipes::EventDescription;
 use coracle_store::command::{OpenSession, UpdateSession};
@@ -240,8 +241,21 @@ pub async fn fill_in(app: &App, sessions: &mut [SessionSnapshot], at: Revision) 
     }
 }
 
-/// Lists up to `limit` visible session IDs that start with `prefix` and sort after `after`. IDs sort the same as text
-/// and as numbers.
+/// Returns the sessions whose IDs start with `prefix` and sort after `after`. IDs sort the same as text and as numbers.
+pub(crate) fn with_prefix<'a>(
+    view: View<'a>,
+    prefix: &str,
+    after: Option<&str>,
+) -> impl Iterator<Item = Cow<'a, Arc<Session>>> + use<'a> {
+    let is_valid = prefix.len() <= 16 && prefix.bytes().all(|digit| digit.is_ascii_hexdigit());
+    let bound = |padded: String| u64::from_str_radix(&padded, 16).ok().filter(|_| is_valid);
+    let (first, last) = (bound(format!("{prefix:0<16}")), bound(format!("{prefix:f<16}")));
+    let before = first.and_then(|first| first.checked_sub(1)).map(SessionId);
+    let start = after.and_then(|after| after.parse().ok()).max(before);
+    view.sessions(start).take_while(move |it| last.is_some_and(|last| it.id.0 <= last))
+}
+
+/// Lists up to `limit` visible session IDs that start with `prefix` and sort after `after`.
 #[must_use]
 pub fn ids(
     view: View<'_>,
@@ -250,23 +264,28 @@ pub fn ids(
     after: Option<&str>,
     limit: usize,
 ) -> Vec<String> {
-    let least = u64::from_str_radix(&format!("{prefix:0<16}"), 16);
-    let Some(before) = least.ok().filter(|_| prefix.len() <= 16) else { return Vec::new() };
-    let after = after.and_then(|after| after.parse().ok());
-    let start = after.max(before.checked_sub(1).map(SessionId));
-    let Ok(end) = u64::from_str_radix(&format!("{prefix:f<16}"), 16) else { return Vec::new() };
-    let found =
-        view.sessions(start).take_while(|it| it.id.0 <= end).filter(|it| filter.allows_session(view, it));
-    found.map(|it| it.id.to_string()).take_while(|id| id.starts_with(prefix)).take(limit).collect()
+    let visible = with_prefix(view, prefix, after).filter(|it| filter.allows_session(view, it));
+    visible.map(|it| it.id.to_string()).take(limit).collect()
+}
+
+/// Returns whether two thirds of a session's TTL have passed without a renewal. It prefers the leader's `valid_for`,
+/// because the log records a missed renewal late, and the next renewal later still.
+#[must_use]
+pub fn is_suspect(session: &Session, valid_for: Option<Duration>) -> bool {
+    valid_for.map_or(session.suspect.is_some(), |left| left < Duration::from_millis(session.ttl.0) / 3)
 }
 
 impl SessionSnapshot {
     fn of(view: View<'_>, session: &Arc<Session>) -> Self {
+        Self { attached: attached::attached(view, session.id), ..Self::without_attachments(view, session) }
+    }
+
+    fn without_attachments(view: View<'_>, session: &Arc<Session>) -> Self {
         let record = view.get(&session::key(session.id));
         Self {
             session: session.clone(),
             create_revision: record.map_or(Revision(0), |record| record.create_revision),
-            attached: attached::attached(view, session.id),
+            attached: SessionAttachments::default(),
             valid_for: None,
         }
     }
@@ -275,5 +294,12 @@ impl SessionSnapshot {
     #[must_use]
     pub fn by_id(view: View<'_>, id: &str) -> Option<Self> {
         Some(Self::of(view, &*view.session(SessionId(u64::from_str_radix(id, 16).ok()?))?))
+    }
+
+    /// Like [`Self::by_id`], but counts what is attached to the session instead of listing it.
+    #[must_use]
+    pub fn brief_by_id(view: View<'_>, id: &str) -> Option<(Self, AttachmentCounts)> {
+        let session = view.session(id.parse().ok()?)?;
+        Some((Self::without_attachments(view, &session), attached::counts(view, session.id)))
     }
 }

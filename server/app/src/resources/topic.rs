@@ -1,5 +1,6 @@
 //! Topics: logs of messages that every reader can follow, and their durable subscriptions.
 
+mod attention;
 mod consume;
 mod messages;
 mod receive;
@@ -14,6 +15,7 @@ use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
+pub(crate) use attention::needs_attention;
 pub use consume::{SubscriptionConsumer, SubscriptionDelivered, hold};
 pub use messages::{TopicMessagePage, TopicReadRequest, TopicStart, message, position, read};
 pub use receive::{SubscriptionReceived, receive};

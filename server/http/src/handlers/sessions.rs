@@ -9,6 +9,7 @@ use coracle_api::{self as api, Span};
 use coracle_app::auth::AuthRequirement;
 use coracle_app::error::rejection::session_not_found;
 use coracle_app::request::objects::{self, ObjectLister};
+use coracle_app::request::scan::SESSIONS;
 use coracle_app::resources::session::{self as app, HeldSession, SessionSnapshot, TTL_DEFAULT};
 use coracle_app::stream::hold::{HoldOptions, HoldSession, HoldStream};
 use coracle_app::{AppReply, generate_session_id};
@@ -17,8 +18,8 @@ use coracle_store::command::{OnExpire, OpenSession, UpdateSession};
 use coracle_store::{Millis, ResourceType, Revision, Selection, SessionId, View, limits, session};
 use http::{StatusCode, header};
 
+use crate::handlers::shared::filter::{self, FILTER_PARAMS, ListFilter};
 use crate::handlers::shared::holds::{self, PreparedHold};
-use crate::handlers::shared::list::Pagination;
 use crate::handlers::shared::watch;
 use crate::request::call::{HttpCall, check_name};
 use crate::request::lifetime::ttl_range;
@@ -240,6 +241,7 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     let selection = Selection::Prefix(vec![ResourceType::SESSION.0]);
     let read_filter = call.auth.read_filter();
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
+        filter::reject_with_watch(&call, &[FILTER_PARAMS, &["brief"]].concat())?;
         let (start, auth) = (prefix.clone(), call.auth.clone());
         let names = move |view: View<'_>, after: Option<&str>, limit| {
             app::ids(view, &read_filter, &start, after, limit)
@@ -261,19 +263,26 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     if call.query.has(&["wait"]) || call.preferred_wait().is_some() {
         call.require(|| Verb::Read.on(NameSet::all(ResourceType::SESSION))).await?;
     }
-    let pagination = Pagination::parse(&mut call, &[b"sessions", prefix.as_bytes()])?;
+    let is_brief = call.query.flag("brief")?.unwrap_or(false);
+    let (filter, pagination) = ListFilter::parse(&mut call, SESSIONS, &prefix)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, selection).await? {
         return Ok(unchanged);
     }
+    if let Some(count) = filter.count(&call, &pagination).await? {
+        return Ok(count);
+    }
     let names =
         |view: View<'_>, after: Option<&str>, limit| app::ids(view, &read_filter, &prefix, after, limit);
-    let mut page = pagination
-        .page_sized(
-            &call,
-            &ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None },
-            body::size,
-        )
-        .await?;
+    if is_brief {
+        let all = ObjectLister { names, read: SessionSnapshot::brief_by_id, scanned_recipe: None };
+        let mut page = filter.page(&call, pagination, all, |(snapshot, _)| body::size(snapshot)).await?;
+        let (mut snapshots, counts): (Vec<_>, Vec<_>) = std::mem::take(&mut page.items).into_iter().unzip();
+        app::fill_in(&call.state, &mut snapshots, page.revision).await;
+        let brief = |(snapshot, counts)| api::SessionBrief::new(body::session(snapshot), counts);
+        return Ok(page.with_items(snapshots.into_iter().zip(counts).map(brief).collect()).into_response());
+    }
+    let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
+    let mut page = filter.page(&call, pagination, all, body::size).await?;
     app::fill_in(&call.state, &mut page.items, page.revision).await;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
     Ok(page.with_items::<api::Session>(sessions).into_response())

@@ -4,7 +4,7 @@ use coracle_api::Code::{
     AlreadyExists, BarrierBroken, BarrierNotFound, BarrierWaiting, CursorExpired, MemberNotFound, NotHolder,
     SessionExpired, TooManyWaiters,
 };
-use coracle_api::{Barrier, Deleted, Entered, Entering, Gate, HoldFrame, Leaving, NewBarrier, Page};
+use coracle_api::{Barrier, Deleted, Entered, Entering, Gate, HoldFrame, Leaving, NewBarrier, PageV2};
 
 use crate::handlers::barriers;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
@@ -33,7 +33,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/barriers", barriers::list).summary("List barriers.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Barrier>().responses::<Page<Barrier>>(200).problems(&[CursorExpired]),
+            .filtered().paginated().with_long_poll().with_watch::<Barrier>().responses::<PageV2<Barrier>>(200).problems(&[CursorExpired]),
         delete("/v1/barriers", barriers::delete_by_prefix).operation_id("barriers.delete_many").summary("Delete all barriers whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
         get("/v1/barriers/{name}", barriers::show).summary("Get a barrier with its present and missing parties.")

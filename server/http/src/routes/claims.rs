@@ -5,16 +5,14 @@ use coracle_api::Code::{
     SessionExpired, TooManyWaiters, WouldDeadlock,
 };
 use coracle_api::{
-    Elected, Election, HoldFrame, Page, PermitsAcquired, PermitsBroken, Released, Renewed, Resigned,
+    Elected, Election, HoldFrame, PageV2, PermitsAcquired, PermitsBroken, Released, Renewed, Resigned,
     Semaphore, SemaphoreConfig, Waiting,
 };
 use coracle_recipes::semaphore::MAX_PERMITS;
 
 use crate::handlers::{elections, semaphores};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
-use crate::routes::params::{
-    CLAIM, KEEP, NOTE, OWNER, PREFIX, ParamKind, ParamSpec, REASON, SESSION, TO, WAIT,
-};
+use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, ParamKind, ParamSpec, REASON, SESSION, TO, WAIT};
 
 const PERMIT: &[ParamSpec] = &[
     ParamSpec::new("permits", ParamKind::Number(1, MAX_PERMITS))
@@ -54,7 +52,8 @@ pub fn election_group() -> RouteGroup {
 fn semaphore_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/semaphores", semaphores::list).summary("List semaphores.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Semaphore>().responses::<Page<Semaphore>>(200),
+            .filtered().with_attention("Include only semaphores that have waiters.")
+            .paginated().with_long_poll().with_watch::<Semaphore>().responses::<PageV2<Semaphore>>(200),
         get("/v1/semaphores/{name}", semaphores::show).summary("Get a semaphore with its limit, holders and wait queue.")
             .with_long_poll().with_watch::<Semaphore>().responses::<Semaphore>(200).problems(&[SemaphoreNotFound]),
         put("/v1/semaphores/{name}", semaphores::configure).summary("Set a semaphore's limit permanently.")
@@ -80,7 +79,8 @@ fn semaphore_rows() -> Vec<Endpoint> {
 fn election_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/elections", elections::list).with_values().summary("List elections that have a leader.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Election>().responses::<Page<Election>>(200),
+            .filtered().with_attention("Include only elections that have no leader.")
+            .paginated().with_long_poll().with_watch::<Election>().responses::<PageV2<Election>>(200),
         get("/v1/elections/{name}", elections::show).with_values().summary("Get an election with its leader, the leader's value and the waiting candidates.")
             .description("`leader` is null if there is no leader. With `format=raw`, the response is only the leader's value.")
             .with_long_poll().formats(&["raw"]).with_watch::<Election>()

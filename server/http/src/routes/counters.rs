@@ -3,7 +3,7 @@
 use coracle_api::Code::{
     AlreadyExists, LatchClosed, LatchNotFound, MemberNotFound, OutOfRange, RevisionMismatch,
 };
-use coracle_api::{Counted, CountedDown, Counter, Deleted, Latch, LatchConfig, Page};
+use coracle_api::{Counted, CountedDown, Counter, Deleted, Latch, LatchConfig, PageV2};
 use coracle_recipes::counter::{MAX, MIN};
 
 use crate::handlers::{counters, latches};
@@ -44,7 +44,7 @@ pub fn latches() -> RouteGroup {
 fn counter_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/counters", counters::list).summary("List counters.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Counter>().responses::<Page<Counter>>(200),
+            .filtered().paginated().with_long_poll().with_watch::<Counter>().responses::<PageV2<Counter>>(200),
         delete("/v1/counters", counters::delete_by_prefix).operation_id("counters.delete_many").summary("Delete all counters whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
         get("/v1/counters/{name}", counters::show).summary("Read a counter, which is 0 if it was never written.")
@@ -64,7 +64,7 @@ fn counter_rows() -> Vec<Endpoint> {
 fn latch_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/latches", latches::list).summary("List latches.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Latch>().responses::<Page<Latch>>(200),
+            .filtered().paginated().with_long_poll().with_watch::<Latch>().responses::<PageV2<Latch>>(200),
         delete("/v1/latches", latches::delete_by_prefix).operation_id("latches.delete_many").summary("Delete all latches whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
         get("/v1/latches/{name}", latches::show).summary("Get a latch and the members that have not counted down.")

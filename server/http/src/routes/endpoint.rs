@@ -214,6 +214,16 @@ impl Endpoint {
             .problems(&[Code::Compacted, Code::CursorExpired])
     }
 
+    /// Adds the parameters that select or count the objects of a recipe: `prefix`, `contains` and `count_only`.
+    pub fn filtered(self) -> Self {
+        self.params(&[params::PREFIX, params::CONTAINS, params::COUNT_ONLY])
+    }
+
+    /// Adds `attention`, with a description of the objects that it selects.
+    pub fn with_attention(self, description: &'static str) -> Self {
+        self.params(&[ParamSpec::flag("attention").description(description)])
+    }
+
     /// Adds the lifetime parameters: `session`, `ttl`, `hold` and `on_disconnect`.
     pub fn with_lifetime(self) -> Self {
         self.params(params::LIFETIME).problems(&[Code::SessionExpired, Code::TooLarge])

@@ -1,7 +1,7 @@
 //! The routes for fences.
 
 use coracle_api::Code::{CursorExpired, FenceStale};
-use coracle_api::{Deleted, Fence, FencePassed, Page};
+use coracle_api::{Deleted, Fence, FencePassed, PageV2};
 
 use crate::handlers::fences::{self, TOKEN_MAX};
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post};
@@ -23,7 +23,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/fences", fences::list).summary("List resources whose tokens have been checked.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Fence>().responses::<Page<Fence>>(200).problems(&[CursorExpired]),
+            .filtered().paginated().with_long_poll().with_watch::<Fence>().responses::<PageV2<Fence>>(200).problems(&[CursorExpired]),
         delete("/v1/fences", fences::delete_by_prefix).operation_id("fences.delete_many").summary("Delete all fences whose names start with a prefix.")
             .params(&[PREFIX, ALL]).example_query("prefix=app/").mutating().responses::<Deleted>(200),
         get("/v1/fences/{name}", fences::show).summary("Get the highest token that a resource has seen, or 0.")

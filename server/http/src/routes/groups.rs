@@ -1,12 +1,12 @@
 //! The routes for groups.
 
 use coracle_api::Code::MemberNotFound;
-use coracle_api::{Group, GroupMember, HoldFrame, Joined, Left, Page};
+use coracle_api::{Group, GroupMember, HoldFrame, Joined, Left, PageV2};
 use coracle_recipes::group::{MAX_MEMBERS, MAX_SLOTS};
 
 use crate::handlers::groups;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, put};
-use crate::routes::params::{PREFIX, ParamKind, ParamSpec};
+use crate::routes::params::{ParamKind, ParamSpec};
 
 const ID: ParamSpec = ParamSpec::name("id").description("The member's ID.").in_path();
 const MIN: ParamSpec = ParamSpec::new("min", ParamKind::Number(1, MAX_MEMBERS))
@@ -33,7 +33,7 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/groups", groups::list).with_values().summary("List groups that have members.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Group>().responses::<Page<Group>>(200),
+            .filtered().paginated().with_long_poll().with_watch::<Group>().responses::<PageV2<Group>>(200),
         get("/v1/groups/{name}", groups::show).with_values().summary("Get a group's members, even if it has none.")
             .params(&[MIN, SLOTS_PARAM]).with_long_poll().with_watch::<Group>().responses::<Group>(200),
         get("/v1/groups/{name}/members/{id}", groups::member).with_values().summary("Get a member and its slots.")

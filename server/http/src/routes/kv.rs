@@ -4,13 +4,13 @@ use coracle_api::Code::{
     Compacted, DuplicateKey, KeyNotFound, MethodNotAllowed, NotHolder, NotLeader, OutOfRange, QueueFull,
     QueueKindMismatch, ReceiptStale, RevisionMismatch, SessionExpired, SubscriptionNotFound, TopicFull,
 };
-use coracle_api::{Deleted, Entry, HoldFrame, KvHistory, KvList, Put, Txn, TxnResult};
+use coracle_api::{Deleted, Entry, HoldFrame, KvHistory, KvListV2, Put, Txn, TxnResult};
 use schemars::JsonSchema;
 
 use crate::handlers::{keys, txn};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, head, post, put};
 use crate::routes::params::{
-    CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
+    CONTAINS, CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
 };
 
 const KEY: ParamSpec = ParamSpec::new("key", ParamKind::Text(1, 512))
@@ -38,7 +38,7 @@ const RANGE: &[ParamSpec] = &[
 #[schemars(inline)]
 #[allow(dead_code, reason = "for its schema only")]
 enum Listed {
-    List(KvList),
+    List(KvListV2),
     History(KvHistory),
     Entry(Entry),
 }
@@ -115,8 +115,12 @@ const HISTORY_LIMIT: ParamSpec =
 const ALL: ParamSpec =
     ParamSpec::flag("all").description("Confirms that an empty prefix should delete every key.");
 const LISTING: &[ParamSpec] = &[
-    ParamSpec::flag("keys_only").description("Omit the values."),
-    ParamSpec::flag("count_only").description("Return only the number of keys."),
+    ParamSpec::flag("keys_only").description("Omit the values, and return their `size`."),
+    CONTAINS.description(
+        "Include only keys that contain this text, ignoring case. A filtered page can be short or empty, so follow \
+            `next_cursor` until it is null. Not for a watch.",
+    ),
+    ParamSpec::flag("count_only").description("Return only the number of keys. With `contains`, a count that has a `next_cursor` is partial."),
     ParamSpec::text("delimiter")
         .description("Group keys that are equal up to the next delimiter into one folder in `prefixes`.")
         .example("/"),

@@ -2,13 +2,13 @@
 
 use coracle_api::Code::{LockHeld, LockNotFound, NotHolder, SessionExpired, TooManyWaiters, WouldDeadlock};
 use coracle_api::{
-    AcquireMany, Acquired, AcquiredMany, Broken, HoldFrame, Lock, LockConfig, Page, Released, Renewed,
+    AcquireMany, Acquired, AcquiredMany, Broken, HoldFrame, Lock, LockConfig, PageV2, Released, Renewed,
     Waiting,
 };
 
 use crate::handlers::locks;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
-use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, PREFIX, ParamSpec, REASON, TO, WAIT};
+use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, ParamSpec, REASON, TO, WAIT};
 
 const MODE: ParamSpec = ParamSpec::word("mode", &["exclusive", "shared"])
     .description("`exclusive` allows one holder. `shared` allows several, if all of them use it.");
@@ -31,7 +31,8 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/locks", locks::list).summary("List locks that are held or waited for.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Lock>().responses::<Page<Lock>>(200),
+            .filtered().with_attention("Include only locks that have waiters or an overdue holder.")
+            .paginated().with_long_poll().with_watch::<Lock>().responses::<PageV2<Lock>>(200),
         post("/v1/locks", locks::acquire_many).acquiring().summary("Acquire several locks atomically.")
             .description("The request joins the wait queue of every lock, and is granted when it is at the head of all of them.")
             .params(&[WAIT, KEEP, OWNER]).with_lifetime().example_query("ttl=1m").json_required::<AcquireMany>().example_body(r#"{"items":[{"name":"a"},{"name":"b","mode":"shared"}]}"#).with_claim_name().mutating()

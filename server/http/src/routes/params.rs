@@ -250,6 +250,16 @@ pub const VALUES: ParamSpec = ParamSpec::word("values", &["base64"])
     .header("Coracle-Values", "base64");
 pub const PREFIX: ParamSpec =
     ParamSpec::text("prefix").description("Include only names that start with this prefix.").example("app/");
+pub const CONTAINS: ParamSpec = ParamSpec::new("contains", ParamKind::Text(0, limits::NAME_BYTES))
+    .description(
+        "Include only names that contain this text, ignoring case. A filtered page can be short or empty, so follow \
+            `next_cursor` until it is null. Not for a watch.",
+    )
+    .example("deploy");
+pub const COUNT_ONLY: ParamSpec = ParamSpec::flag("count_only").description(
+    "Return `count` instead of the items. If there is a `next_cursor`, the count is partial: add the counts of the \
+        following pages. Not for a watch.",
+);
 /// Confirms a bulk delete with an empty prefix.
 pub const ALL: ParamSpec =
     ParamSpec::flag("all").description("Confirms that an empty prefix should delete all objects.");

@@ -4,15 +4,15 @@ use coracle_api::Code::{
     InstanceNotFound, InstanceReplaced, NoHealthyInstance, ServiceNotFound, SessionExpired, TooManyWaiters,
 };
 use coracle_api::{
-    Deleted, HoldFrame, Instance, InstanceRenewed, Page, Picked, PrometheusGroup, Registration, Service,
-    ServiceConfig, ServiceInstances, Span,
+    Deleted, HoldFrame, Instance, InstanceRenewed, Page, PageV2, Picked, PrometheusGroup, Registration,
+    Service, ServiceConfig, ServiceInstances, Span,
 };
 use coracle_recipes::service::{MAX_DURATION_MS, MAX_INSTANCES, SCALE};
 use schemars::JsonSchema;
 
 use crate::handlers::services::{self, pick, read};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
-use crate::routes::params::{MERGE, PREFIX, ParamKind, ParamSpec, READ, WAIT};
+use crate::routes::params::{MERGE, ParamKind, ParamSpec, READ, WAIT};
 
 const ID: ParamSpec = ParamSpec::name("id").description("The instance's ID.").in_path();
 const CLAIM_SESSION: ParamSpec =
@@ -86,7 +86,7 @@ const PICK_PARAMS: &[ParamSpec] = &[
 #[schemars(inline)]
 #[allow(dead_code, reason = "for its schema only")]
 enum Listed {
-    Services(Page<Service>),
+    Services(PageV2<Service>),
     Prometheus(Vec<PrometheusGroup>),
 }
 
@@ -114,7 +114,8 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/services", read::list).summary("List services.")
             .description("`format=prometheus` returns the instances of all services for Prometheus HTTP service discovery, and \
                 accepts the instance filters.")
-            .params(&[PREFIX]).params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<Service>().responses::<Listed>(200),
+            .filtered().with_attention("Include only services that have no instances, or an instance that is not healthy or is ejected.")
+            .params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<Service>().responses::<Listed>(200),
         get("/v1/services/{name}", read::show).summary("Get the instances of a service.")
             .description("`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown service then gives an empty list.")
             .params(FILTERS).params(&[ZONE, MIN]).with_long_poll().formats(&["prometheus"]).with_watch::<Instance>()

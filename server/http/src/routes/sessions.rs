@@ -2,12 +2,16 @@
 
 use coracle_api::Code::{SessionExpired, SessionNotFound};
 use coracle_api::{
-    HoldFrame, Page, Session, SessionClosed, SessionCreate, SessionCreated, SessionRenew, SessionRenewed,
+    HoldFrame, PageV2, Session, SessionBrief, SessionClosed, SessionCreate, SessionCreated, SessionRenew,
+    SessionRenewed,
 };
+use schemars::JsonSchema;
 
 use crate::handlers::sessions;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post};
-use crate::routes::params::{HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, SESSION_ID, TTL};
+use crate::routes::params::{
+    CONTAINS, COUNT_ONLY, HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, SESSION_ID, TTL,
+};
 
 const SESSION_TTL: ParamSpec = TTL.description(
     "How long the session lives without a renewal. Defaults to 15 s. Can be sent in the body instead.",
@@ -17,6 +21,27 @@ const NAME: ParamSpec = ParamSpec::new("name", ParamKind::Text(0, 512))
 
 const AFTER: ParamSpec = ParamSpec::number("after", 0)
     .description("The last revision seen. Only what the session lost after it is reported.");
+
+const LISTING: &[ParamSpec] = &[
+    PREFIX.description("Include only IDs that start with this prefix.").example("75"),
+    CONTAINS.description(
+        "Include only sessions whose name or ID contains this text, ignoring case. A filtered page can be short or \
+            empty, so follow `next_cursor` until it is null. Not for a watch.",
+    ),
+    COUNT_ONLY,
+    ParamSpec::flag("brief")
+        .description("Return `counts` instead of `holds`, `waits`, `items` and `keys`. Not for a watch."),
+];
+
+/// A page of sessions, which are brief with `brief=true`.
+#[derive(JsonSchema)]
+#[serde(untagged)]
+#[schemars(inline)]
+#[allow(dead_code, reason = "for its schema only")]
+enum Listed {
+    Full(PageV2<Session>),
+    Brief(PageV2<SessionBrief>),
+}
 
 pub fn group() -> RouteGroup {
     RouteGroup {
@@ -30,7 +55,8 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/sessions", sessions::list).summary("List sessions.")
-            .params(&[PREFIX.description("Include only IDs that start with this prefix.").example("75")]).paginated().with_long_poll().with_watch::<Session>().responses::<Page<Session>>(200),
+            .params(LISTING).with_attention("Include only sessions that are suspect or stalled.")
+            .paginated().with_long_poll().with_watch::<Session>().responses::<Listed>(200),
         post("/v1/sessions", sessions::open).summary("Open a session.")
             .description("With `hold=true`, the response is a stream that keeps the session alive while the connection is open.")
             .params(&[SESSION_TTL, NAME, HOLD, ON_DISCONNECT]).mutating().json::<SessionCreate>()

@@ -6,8 +6,9 @@ use coracle_api::Code::{
     TopicNotFound, UnsupportedMediaType,
 };
 use coracle_api::{
-    Deleted, HoldFrame, Page, Published, Receipts, SettledManyV2, Span, Subscription, SubscriptionConfig,
-    Topic, TopicConfig, TopicDeleted, TopicFrame, TopicMessage, TopicMessages, TopicReceivedV2,
+    Deleted, HoldFrame, Page, PageV2, Published, Receipts, SettledManyV2, Span, Subscription,
+    SubscriptionConfig, Topic, TopicConfig, TopicDeleted, TopicFrame, TopicMessage, TopicMessages,
+    TopicReceivedV2,
 };
 
 use crate::handlers::topics::publish::{TTL_MAX, TTL_MIN, publish};
@@ -15,7 +16,7 @@ use crate::handlers::topics::subscriptions::{VISIBILITY_MAX, VISIBILITY_MIN};
 use crate::handlers::topics::{self, messages, receive, subscriptions};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
 use crate::routes::params::{
-    MERGE, PAGE_OR_WATCH_LIMIT, PREFIX, ParamKind, ParamSpec, REASON, RECEIVER, WAIT, WATCH,
+    MERGE, PAGE_OR_WATCH_LIMIT, ParamKind, ParamSpec, REASON, RECEIVER, WAIT, WATCH,
 };
 
 const SECOND: Span = Span::from_millis_saturating(1_000);
@@ -97,7 +98,8 @@ pub fn group() -> RouteGroup {
 fn topic_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/topics", topics::list).summary("List topics, and patterns that have subscriptions.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Topic>().responses::<Page<Topic>>(200).problems(&[CursorExpired]),
+            .filtered().with_attention("Include only topics with a subscription that lags, or whose dead letters are still retained.")
+            .paginated().with_long_poll().with_watch::<Topic>().responses::<PageV2<Topic>>(200).problems(&[CursorExpired]),
         get("/v1/topics/{topic}", topics::show).summary("Get a topic's message counts and retention limits.")
             .params(&[SUBJECT]).with_long_poll().with_watch::<Topic>().responses::<Topic>(200).problems(&[TopicNotFound]),
         put("/v1/topics/{topic}", topics::configure).summary("Set a topic's retention limits.")

@@ -1,6 +1,7 @@
 //! Lists what is attached to a session, across all resource types, and what the session has lost. The recipes describe
 //! their own keys, so this module does not depend on their layout.
 
+use coracle_api::AttachmentCounts;
 use coracle_recipes::{self as recipes, EventDescription, PositionScanner, lock, lock::Mode};
 use coracle_store::{Cause, Event, Key, Principal, ResourceType, Revision, SessionId, Store, View};
 
@@ -75,6 +76,24 @@ pub fn attached(view: View<'_>, id: SessionId) -> SessionAttachments {
         }
     }
     found
+}
+
+/// Counts what [`attached`] lists.
+pub fn counts(view: View<'_>, id: SessionId) -> AttachmentCounts {
+    let mut counts = AttachmentCounts::default();
+    for key in view.attached(id) {
+        if key.resource_type() == ResourceType::KV {
+            counts.keys += 1;
+            continue;
+        }
+        match described(view, key) {
+            None => {}
+            Some(it) if is_hold(&it) => counts.holds += 1,
+            Some(it) if it.op == "waiting" => counts.waits += 1,
+            Some(_) => counts.items += 1,
+        }
+    }
+    counts
 }
 
 impl SessionAttachments {

@@ -63,18 +63,28 @@ fn comma(out: &mut Vec<u8>) {
 }
 
 /// Builds a page of keys and folders, which ends early once it exceeds [`PAGE_BYTES`].
-pub fn listed(pagination: &Pagination, listed: &KeyListPage, keys_only: bool) -> Response {
-    let (mut more, revision) = (listed.more, listed.revision);
+pub fn listed(
+    pagination: &Pagination,
+    listed: &KeyListPage,
+    keys_only: bool,
+    scanned: Option<u64>,
+) -> Response {
+    let (mut resume_after, revision) = (listed.last_examined().filter(|_| listed.more), listed.revision);
     let (mut items, mut folders, mut last) = (Vec::with_capacity(512), Vec::new(), None);
     for row in &listed.rows {
         if items.len() + folders.len() > PAGE_BYTES {
-            more = true;
+            resume_after = last;
             break;
         }
         match row {
             KeyListRow::Key(key, record) => {
                 comma(&mut items);
                 json::entry(&mut items, key, record, !keys_only);
+                if keys_only {
+                    items.pop();
+                    json::number_field(&mut items, "size", record.value.len() as u64);
+                    items.push(b'}');
+                }
             }
             KeyListRow::Folder(name) => {
                 comma(&mut folders);
@@ -83,9 +93,9 @@ pub fn listed(pagination: &Pagination, listed: &KeyListPage, keys_only: bool) ->
                 folders.push(b'}');
             }
         }
-        last = Some(row);
+        last = Some(row.name());
     }
-    let cursor = pagination.next_cursor(revision, last.filter(|_| more).map(|row| cursor_name(row.name())));
+    let cursor = pagination.next_cursor(revision, resume_after.map(cursor_name));
     let mut out = Vec::with_capacity(items.len() + folders.len() + 128);
     out.extend_from_slice(b"{\"items\":[");
     out.append(&mut items);
@@ -96,6 +106,9 @@ pub fn listed(pagination: &Pagination, listed: &KeyListPage, keys_only: bool) ->
         out.append(&mut folders);
         out.push(b']');
     }
+    if let Some(scanned) = scanned {
+        json::number_field(&mut out, "scanned", scanned);
+    }
     json::field(&mut out, "next_cursor");
     json::to_json(&mut out, &cursor);
     json::number_field(&mut out, "revision", revision.0);
@@ -104,12 +117,13 @@ pub fn listed(pagination: &Pagination, listed: &KeyListPage, keys_only: bool) ->
 }
 
 /// Builds the response to `count_only=true`.
-pub fn counted(count: u64, revision: Revision) -> Response {
+pub fn counted(count: u64, scanned: u64, cursor: Option<&str>, revision: Revision) -> Response {
     let mut out = Vec::with_capacity(96);
     out.extend_from_slice(b"{\"items\":[]");
     json::number_field(&mut out, "count", count);
+    json::number_field(&mut out, "scanned", scanned);
     json::field(&mut out, "next_cursor");
-    out.extend_from_slice(b"null");
+    json::to_json(&mut out, &cursor);
     json::number_field(&mut out, "revision", revision.0);
     out.push(b'}');
     respond::json_bytes(StatusCode::OK, revision, out)

@@ -8,7 +8,7 @@ use http::{Method, StatusCode};
 
 use super::{body, method_not_allowed};
 use crate::handlers::shared::list::{ITEMS_DEFAULT, ITEMS_MAX, Pagination};
-use crate::handlers::shared::watch;
+use crate::handlers::shared::{filter, watch};
 use crate::request::call::HttpCall;
 use crate::request::read::ResponseFormat;
 use crate::response::cursor::{self, ListCursor};
@@ -47,10 +47,12 @@ async fn list(mut call: HttpCall) -> HandlerResult {
     let keys = parse_range(&mut call)?.unwrap_or(KeySelector::Prefix(Vec::new()));
     call.require(|| Verb::Read.on(keys.names())).await?;
     if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
+        filter::reject_with_watch(&call, &["contains", "count_only"])?;
         return watch::open(call, watch_params, watch::HttpWatchScope::kv(keys.selection())).await;
     }
     let keys_only = call.query.flag("keys_only")?.unwrap_or(false);
     let count_only = call.query.flag("count_only")?.unwrap_or(false);
+    let contains = filter::contains(&mut call)?;
     let order = call.query.one_of("order", &[("asc", Order::Ascending), ("desc", Order::Descending)])?;
     let order = order.unwrap_or(Order::Ascending);
     let delimiter = call.query.bytes("delimiter");
@@ -59,20 +61,22 @@ async fn list(mut call: HttpCall) -> HandlerResult {
     }
     let direction: &[u8] = if order == Order::Ascending { b"asc" } else { b"desc" };
     let end = keys.end_name();
-    let parts = [
+    let mut parts = vec![
         keys.start(),
         end.as_deref().unwrap_or(b"\xff\xff"),
         direction,
         delimiter.as_deref().unwrap_or_default(),
     ];
+    let mode = [u8::from(count_only)];
+    parts.extend(contains.iter().flat_map(|text| [text.as_bytes(), &mode]));
     let pagination = Pagination::parse(&mut call, &parts)?;
     if let Some(unchanged) = pagination.prepare_read(&mut call, keys.selection()).await? {
         return Ok(unchanged);
     }
-    if count_only {
+    if count_only && contains.is_none() {
         let counted = app::count(&call.state, &keys, pagination.pinned_revision()).await;
         let (count, revision) = counted.map_err(|error| pagination.history_error(error))?;
-        return Ok(body::counted(count, revision));
+        return Ok(body::counted(count, count, None, revision));
     }
     let after = pagination
         .after()
@@ -84,13 +88,25 @@ async fn list(mut call: HttpCall) -> HandlerResult {
     let list = KeyListQuery {
         keys: &keys,
         order,
-        delimiter: delimiter.as_deref(),
+        // A count is of keys, not of folders.
+        delimiter: delimiter.as_deref().filter(|_| !count_only),
+        contains: contains.as_ref(),
         after: after.as_deref(),
-        limit: pagination.limit,
+        limit: if count_only { usize::MAX } else { pagination.limit },
         at: pagination.pinned_revision(),
     };
-    let listed = app::list(&call.state, &list).map_err(|error| pagination.history_error(error))?;
-    Ok(body::listed(&pagination, &listed, keys_only))
+    let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
+    if count_only {
+        let last = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
+        let cursor = pagination.next_cursor(listed.revision, last);
+        return Ok(body::counted(
+            listed.rows.len() as u64,
+            listed.scanned,
+            cursor.as_deref(),
+            listed.revision,
+        ));
+    }
+    Ok(body::listed(&pagination, &listed, keys_only, contains.is_some().then_some(listed.scanned)))
 }
 
 /// `DELETE /v1/kv?prefix=`

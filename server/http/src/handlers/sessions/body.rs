@@ -7,7 +7,7 @@ use coracle_app::error::rejection::key_text;
 use coracle_app::request::legacy_aliases::LegacyAliases;
 use coracle_app::resources::session::{
     AttachedHold, AttachedWait, RenewedSession, SessionAttachments, SessionLoss, SessionLosses,
-    SessionSnapshot,
+    SessionSnapshot, is_suspect,
 };
 use coracle_recipes::EventDescription;
 use coracle_store::Session;
@@ -55,14 +55,13 @@ pub fn size(SessionSnapshot { session, attached, .. }: &SessionSnapshot) -> usiz
     session.meta.len() + objects.chain(keys.iter().map(|key| key.as_bytes().len() + 2)).sum::<usize>()
 }
 
-/// Determines a session's state, preferably from the leader's `valid_for`. The log records a missed renewal late, and
-/// the next renewal later still.
 fn state(session: &Session, valid_for: Option<Duration>) -> SessionState {
-    match valid_for {
-        Some(left) if left < Duration::from_millis(session.ttl.0) / 3 => SessionState::Suspect,
-        Some(_) if session.stalled.is_some() => SessionState::Stalled,
-        Some(_) => SessionState::Active,
-        None => wire::session_state(session),
+    if is_suspect(session, valid_for) {
+        SessionState::Suspect
+    } else if session.stalled.is_some() {
+        SessionState::Stalled
+    } else {
+        SessionState::Active
     }
 }
 

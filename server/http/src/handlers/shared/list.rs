@@ -34,8 +34,10 @@ pub struct Pagination {
 /// One page of a list.
 pub struct ListPage<T> {
     pub items: Vec<T>,
-    next_cursor: Option<String>,
+    pub next_cursor: Option<String>,
     pub revision: Revision,
+    /// The number of objects that a filter examined.
+    pub scanned: Option<u64>,
 }
 
 impl Pagination {
@@ -120,10 +122,7 @@ impl Pagination {
         N: objects::ListNames,
         S: objects::ReadObject<T>,
     {
-        let after = self.after().map(std::str::from_utf8).transpose();
-        let mut after = after
-            .map_err(|_| bad_query("cursor", "the cursor does not belong to this list"))?
-            .map(str::to_owned);
+        let mut after = self.after_name()?.map(str::to_owned);
         let (mut items, mut at, mut left) = (Vec::new(), self.pinned_revision(), self.limit);
         let mut bytes = 0;
         loop {
@@ -142,7 +141,8 @@ impl Pagination {
             }
             if !more || left == 0 || bytes > PAGE_BYTES {
                 let last = after.filter(|_| more).map(String::into_bytes);
-                return Ok(ListPage { items, next_cursor: self.next_cursor(revision, last), revision });
+                let next_cursor = self.next_cursor(revision, last);
+                return Ok(ListPage { items, next_cursor, revision, scanned: None });
             }
             at = Some(revision);
             tokio::task::yield_now().await;
@@ -167,6 +167,17 @@ impl Pagination {
         self.cursor.as_ref().map(|cursor| &*cursor.last)
     }
 
+    /// Like [`Self::after`], for a list whose names are text.
+    pub fn after_name(&self) -> HandlerResult<Option<&str>> {
+        let after = self.after().map(std::str::from_utf8).transpose();
+        after.map_err(|_| bad_query("cursor", "the cursor does not belong to this list"))
+    }
+
+    /// Makes a first page read at the revision at which its objects were selected.
+    pub fn pin(&mut self, revision: Revision) {
+        self.at = Some(revision);
+    }
+
     /// Returns the cursor for the page after `last`, or `None` if there is no further page.
     pub fn next_cursor(&self, revision: Revision, last: Option<Vec<u8>>) -> Option<String> {
         last.map(|last| ListCursor { revision, list: self.hash, last }.encode())
@@ -176,14 +187,15 @@ impl Pagination {
 impl<T> ListPage<T> {
     /// Replaces the page's items, keeping its cursor and revision.
     pub fn with_items<U>(self, items: Vec<U>) -> ListPage<U> {
-        let Self { next_cursor, revision, .. } = self;
-        ListPage { items, next_cursor, revision }
+        let Self { next_cursor, revision, scanned, .. } = self;
+        ListPage { items, next_cursor, revision, scanned }
     }
 }
 
 impl<T: Serialize> ListPage<T> {
     pub fn into_response(self) -> Response {
-        let Self { items, next_cursor, revision } = self;
-        respond::json(StatusCode::OK, revision, &api::Page { items, next_cursor, revision: revision.0 })
+        let mut page = api::PageV2::new(self.items, self.next_cursor, self.revision.0);
+        page.scanned = self.scanned;
+        respond::json(StatusCode::OK, self.revision, &page)
     }
 }

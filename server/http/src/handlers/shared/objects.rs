@@ -7,12 +7,12 @@ use coracle_store::SessionId;
 use http::StatusCode;
 use serde::Serialize;
 
-use crate::handlers::shared::list::Pagination;
+use crate::handlers::shared::filter::{self, FILTER_PARAMS, ListFilter};
 use crate::handlers::shared::watch;
 use crate::request::call::HttpCall;
 use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
-use crate::response::{respond, values};
+use crate::response::{json, respond, values};
 
 /// Describes how to read the objects of one resource type and convert them from `T` to the JSON body `B`.
 pub struct ResourceReader<T: 'static, B> {
@@ -65,15 +65,20 @@ impl<T: Send + 'static, B: Serialize + Send + 'static> ResourceReader<T, B> {
     pub async fn list(&'static self, mut call: HttpCall) -> HandlerResult {
         let prefix = call.prefix()?.unwrap_or_default();
         if let Some(watch_params) = watch::parse_if_requested(&mut call)? {
+            filter::reject_with_watch(&call, FILTER_PARAMS)?;
             return watch::open(call, watch_params, self.watch_scope(None, prefix)?).await;
         }
-        let pagination = Pagination::parse(&mut call, &[self.resource.recipe.as_bytes(), prefix.as_bytes()])?;
+        let (filter, pagination) = ListFilter::parse(&mut call, self.resource.recipe, &prefix)?;
         if let Some(unchanged) =
             pagination.prepare_read(&mut call, self.resource.selection_under(&prefix)?).await?
         {
             return Ok(unchanged);
         }
-        let mut page = pagination.page(&call, &self.resource.lister(None, prefix, self.to_json)).await?;
+        if let Some(count) = filter.count(&call, &pagination).await? {
+            return Ok(count);
+        }
+        let all = self.resource.lister(None, prefix, self.to_json);
+        let mut page = filter.page(&call, pagination, all, json::size).await?;
         self.fill_in_validity(&call, &mut page.items).await;
         Ok(page.into_response())
     }

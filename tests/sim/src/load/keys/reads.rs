@@ -64,8 +64,9 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
         let what = format!("list {limit} after {last:?}");
         let read_fn = async move |app: &App| {
             let after = last.as_ref().map(Key::name);
-            let page =
-                kv::list(app, &KeyListQuery { keys: &requested, order, delimiter: None, after, limit, at })?;
+            let (delimiter, contains) = (None, None);
+            let query = KeyListQuery { keys: &requested, order, delimiter, contains, after, limit, at };
+            let page = kv::list(app, &query).await?;
             Ok(((page.rows, page.more), page.revision))
         };
         let Some(((rows, more), revision)) = as_of(reader, at, what, read_fn).await? else { return Ok(()) };

@@ -1,0 +1,166 @@
+//! Filters and counts sessions and the objects of any recipe, in short reads of the state at one revision.
+//!
+//! A scan finds names only, and its caller reads the few objects that it returns. One scan examines a bounded number of
+//! objects, so it may stop before it has found any. [`ScanResult::resume_after`] tells where the next one starts.
+
+mod slice;
+
+use std::time::Duration;
+
+use coracle_recipes as recipes;
+use coracle_store::{HistoryError, Revision};
+
+use self::slice::{Examined, Verdict};
+use crate::App;
+use crate::auth::ReadFilter;
+use crate::request::text_filter::TextFilter;
+use crate::resources::{session, topic};
+
+/// The maximum number of objects or keys that one request examines.
+pub const MAX_SCANNED: u64 = 20_000;
+/// A scan releases the state lock and yields after this time.
+pub(crate) const SLICE_TIME: Duration = Duration::from_micros(250);
+/// A scan also stops after this many reads of the state, because some objects cost far more than others.
+pub(crate) const MAX_SLICES: usize = 4_000;
+/// The number of names in [`FamilyCount::examples`].
+const EXAMPLES: usize = 20;
+
+/// The name of the sessions' resource type.
+pub const SESSIONS: &str = "sessions";
+
+/// Returns whether objects of this resource type can need attention.
+#[must_use]
+pub fn has_attention_filter(family: &str) -> bool {
+    use recipes::{election, lock, queue, semaphore, service, topic};
+    [lock::NAME, semaphore::NAME, election::NAME, queue::NAME, service::NAME, topic::NAME, SESSIONS]
+        .contains(&family)
+}
+
+/// The conditions that an object must meet, in addition to its prefix.
+#[derive(Debug, Clone, Default)]
+pub struct ObjectFilter {
+    /// Text in the name. For a session, in its name or ID.
+    pub contains: Option<TextFilter>,
+    /// Only objects that an operator should look at, such as locks with waiters.
+    pub attention: bool,
+}
+
+/// The parameters of one scan.
+#[derive(Clone, Copy)]
+pub struct ObjectScan<'a> {
+    /// A recipe's name, or [`SESSIONS`].
+    pub family: &'a str,
+    pub prefix: &'a str,
+    pub filter: &'a ObjectFilter,
+    /// Hides other principals' sessions. They are not counted as scanned, and a scan never stops at one, because that
+    /// would reveal its ID. For a recipe, the caller has authorized the whole prefix.
+    pub read_filter: Option<&'a ReadFilter>,
+    /// Start after this name.
+    pub after: Option<&'a str>,
+    /// Read as of this revision.
+    pub at: Option<Revision>,
+    /// Stop after this many matches.
+    pub limit: usize,
+}
+
+/// What one scan found.
+#[derive(Debug, Default)]
+pub struct ScanResult {
+    /// The matching names or session IDs, in order.
+    pub names: Vec<String>,
+    /// The number of objects that were examined.
+    pub scanned: u64,
+    /// The number of those that would match without [`ObjectFilter::attention`].
+    total: u64,
+    /// The last name that was examined, if there are more.
+    pub resume_after: Option<String>,
+    pub revision: Revision,
+}
+
+impl ObjectScan<'_> {
+    /// Scans until it has `limit` matches, or reaches [`MAX_SCANNED`] or the end.
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future.
+    pub async fn run(self, app: &App) -> Result<ScanResult, HistoryError> {
+        let mut found = ScanResult::default();
+        let (mut after, mut at, mut slices) = (self.after.map(str::to_owned), self.at, 0);
+        loop {
+            let mut slice = app.node.read(|store| {
+                let view = at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?;
+                Ok(self.read_slice(view, after.as_deref()))
+            })?;
+            slice.judge_sessions(app).await;
+            (found.revision, slices) = (slice.revision, slices + 1);
+            for Examined { name, verdict } in slice.objects {
+                let is_spent = found.scanned == MAX_SCANNED || (slices > MAX_SLICES && found.scanned > 0);
+                if is_spent || found.names.len() == self.limit {
+                    return Ok(found);
+                }
+                found.scanned += 1;
+                found.total += u64::from(!matches!(verdict, Verdict::Excluded));
+                let is_match = match verdict {
+                    Verdict::Match => true,
+                    Verdict::Topic => topic::needs_attention(app, &name, slice.revision, &mut slices).await?,
+                    Verdict::Excluded | Verdict::NoAttention | Verdict::Session(_) => false,
+                };
+                if is_match {
+                    found.names.push(name.clone());
+                }
+                found.resume_after = Some(name);
+            }
+            if slice.resume_after.is_none() {
+                return Ok(ScanResult { resume_after: None, ..found });
+            }
+            (after, at) = (slice.resume_after, Some(slice.revision));
+            tokio::task::yield_now().await;
+        }
+    }
+}
+
+impl slice::ScanSlice {
+    /// Decides which sessions need attention. Only the leader knows how long ago a session was renewed.
+    async fn judge_sessions(&mut self, app: &App) {
+        let undecided = self.objects.iter_mut().filter_map(|object| match &object.verdict {
+            Verdict::Session(session) => Some((session.clone(), &mut object.verdict)),
+            _ => None,
+        });
+        let undecided: Vec<_> = undecided.collect();
+        let ids: Vec<_> = undecided.iter().map(|(session, _)| session.id).collect();
+        for ((it, verdict), valid_for) in undecided.into_iter().zip(app.remaining_ttls(&ids).await) {
+            *verdict = Verdict::of(session::is_suspect(&it, valid_for) || it.stalled.is_some());
+        }
+    }
+}
+
+/// The numbers of objects of one resource type.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct FamilyCount {
+    pub total: u64,
+    /// The number that need attention. `None` if the resource type has no such filter.
+    pub attention: Option<u64>,
+    /// The first few names, or session IDs, that need attention.
+    pub examples: Vec<String>,
+}
+
+/// Counts all sessions, or all objects of a recipe, in this node's state and regardless of permissions.
+///
+/// # Errors
+/// The revision was compacted before the count finished.
+pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, HistoryError> {
+    let filter = ObjectFilter { contains: None, attention: true };
+    let (mut count, mut attention, mut after, mut at) = (FamilyCount::default(), 0, None::<String>, None);
+    loop {
+        let (prefix, filter, limit) = ("", &filter, usize::MAX);
+        let scan =
+            ObjectScan { family, prefix, filter, read_filter: None, after: after.as_deref(), at, limit };
+        let found = scan.run(app).await?;
+        count.total += found.total;
+        attention += found.names.len() as u64;
+        count.examples.extend(found.names.into_iter().take(EXAMPLES - count.examples.len()));
+        (after, at) = (found.resume_after, Some(found.revision));
+        if after.is_none() {
+            return Ok(FamilyCount { attention: has_attention_filter(family).then_some(attention), ..count });
+        }
+    }
+}
