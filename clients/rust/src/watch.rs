@@ -233,7 +233,7 @@ impl<I: DeserializeOwned + Send + 'static> FrameHandler for WatchFrameHandler<I>
                 return Ok(FrameOutcome::Last { update: UpdateV2::Bye { reason }, leave });
             }
             FrameV2::Error { problem, .. } => return FrameOutcome::problem(problem, Self::reconnecting),
-            FrameV2::Other { .. } => return Ok(FrameOutcome::Nothing),
+            _ => return Ok(FrameOutcome::Nothing),
         }))
     }
 
