@@ -454,6 +454,16 @@ fn frames() {
 }
 
 #[test]
+fn history_and_changed_names() {
+    golden::<History>(
+        r#"{"items":[{"family":"services","op":"updated","name":"web","principal":"user:ann","reason":"x","status":"critical","size":3,"revision":43,"time":"2026-11-22T05:40:11Z"}],"next_cursor":"AQ","revision":50,"compact_revision":7,"since":"2026-11-22T05:40:11Z","scanned":9}"#,
+    );
+    golden::<ChangesFrame>(
+        r#"{"type":"changed","revision":43,"changes":[{"family":"locks","names":["deploy"]},{"family":"kv","many":true}]}"#,
+    );
+}
+
+#[test]
 fn hold_frames() {
     golden::<HoldFrame>(r#"{"type":"opened","session":"7587d8aa00000001","ttl":"15s","valid_for":"15s"}"#);
     golden::<HoldFrame>(r#"{"type":"waiting","position":2}"#);

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use coracle_client::api::{ByeReason, Code, Entry};
-use coracle_client::{Coracle, Error, Update, Watch};
+use coracle_client::{ChangesUpdate, Coracle, Error, Update, UpdateV2, Watch};
 use futures::StreamExt;
 
 use crate::fake::{Fake, Reply, Request, Then};
@@ -191,4 +191,46 @@ async fn a_watch_that_never_stood_gives_up() {
             other => panic!("{other:?}"),
         }
     }
+}
+
+#[tokio::test]
+async fn a_v2_watch_has_the_author_of_a_change() {
+    let frame = change(3).replace(r#""op":"put""#, r#""op":"put","principal":"user:ann""#);
+    let server = Fake::start(in_turn(vec![stream(&[&frame], Then::Silence)])).await;
+    let update = client(&[&server.url]).events(Some("kv,locks")).after_v2(2).next().await.unwrap().unwrap();
+    let UpdateV2::Change { events, .. } = update else { panic!("{update:?}") };
+    assert_eq!(events[0].principal.as_deref(), Some("user:ann"));
+}
+
+#[tokio::test]
+async fn changed_names_resume_after_a_gap() {
+    let changed = r#"{"type":"changed","revision":12,"changes":[{"family":"locks","names":["deploy"]}]}"#;
+    let server = Fake::start(in_turn(vec![
+        stream(
+            &["{\"type\":\"synced\",\"revision\":50}\n{\"type\":\"gap\",\"from\":50,\"to\":9}\n"],
+            Then::Cut,
+        ),
+        stream(&[changed, "\n"], Then::Silence),
+    ]))
+    .await;
+    let stream =
+        client(&[&server.url]).changes().families(&["locks"]).interval(Duration::from_secs(2)).after(50);
+    let updates: Vec<_> = stream.take(4).map(Result::unwrap).collect().await;
+    assert!(matches!(updates[1], ChangesUpdate::Gap { from: 50, to: 9, .. }), "{updates:?}");
+    assert!(matches!(&updates[3], ChangesUpdate::Changed { changes, .. } if changes[0].names == ["deploy"]));
+    let lines = server.lines();
+    assert!(lines[0].ends_with("after=50") && lines[1].ends_with("after=9"), "{lines:?}");
+}
+
+#[tokio::test]
+async fn a_history_search_continues_past_empty_pages_up_to_its_limit() {
+    let page = |items: &str, cursor: &str| {
+        let rest = r#""revision":9,"compact_revision":0,"scanned":5"#;
+        Reply::json(200, format!(r#"{{"items":[{items}],"next_cursor":"{cursor}",{rest}}}"#))
+    };
+    let event = r#"{"family":"locks","op":"broken","name":"a","revision":7,"time":"2026-11-22T05:40:11Z"}"#;
+    let server = Fake::start(in_turn(vec![page(event, "A"), page("", "B"), page(event, "C")])).await;
+    let history = client(&[&server.url]).history().name("a").limit(2).await.unwrap();
+    assert_eq!((history.items.len(), history.scanned, history.next_cursor.as_deref()), (2, 15, Some("C")));
+    assert!(server.lines()[2].ends_with("/v1/history?name=a&limit=1&cursor=B"), "{:?}", server.lines());
 }

@@ -3,6 +3,7 @@
 use coracle_store::{Delta, Row, RowSource};
 
 mod access;
+mod annotations;
 mod commands;
 mod cost;
 mod etcd;

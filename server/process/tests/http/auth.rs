@@ -1,6 +1,7 @@
 //! Tests of authentication and authorization on a single node, and the helpers that they share.
 
 mod audit;
+mod authors;
 mod browsers;
 mod delegation;
 mod dry_run;

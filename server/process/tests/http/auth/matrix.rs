@@ -14,7 +14,7 @@ const PLANTED: &str = "PLANTED";
 const PUBLIC: &str = "home console_file docs.list docs.get livez readyz version openapi problems.get";
 /// Operations that name no object in their path or query, or that have their own tests.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
-    sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
+    changes history sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
     auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
 const BREAK: &str = "locks.delete semaphores.delete queues.break";
 const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counters.delete_many fences.delete \
@@ -313,7 +313,7 @@ async fn unfiltered_streams_and_list_waits_reveal_no_other_objects() {
         }
         assert!(!seen.contains(PLANTED) && seen.matches(r#""type":"change""#).count() == 1, "{seen}");
     }
-    team.expect_denied("read locks/*", "GET /v1/events?family=locks", "").await;
+    team.expect_denied("read locks/b.*", "GET /v1/events?family=locks&prefix=b.", "").await;
     team.expect_denied("read sessions/*", "GET /v1/sessions?wait=1s", "").await;
     team.expect_denied("read topics/*", "GET /v1/topics/*.x/messages", "").await;
     team.expect_ok("GET /v1/topics/a.%3E/messages", "").await;

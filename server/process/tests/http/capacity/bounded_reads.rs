@@ -48,6 +48,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &["/v1/kv/small/000001", "/v1/kv/heavy/000001", "/v1/kv/small/000001?revision={old}"],
     ),
     ("keys", "/v1/events", &["/v1/events?after={old}", "/v1/events?after={old}&family=locks"]),
+    ("keys", "/v1/changes", &["/v1/changes?after={old}&heartbeat=1s&limit=2"]),
+    ("keys", "/v1/history", &["/v1/history?limit=1000", "/v1/history?name=none", "/v1/history?op=broken"]),
     ("keys", "/metrics", &["/metrics"]),
     ("keys", "/readyz", &["/readyz?verbose"]),
     ("keys", "/", &["/"]),
@@ -340,6 +342,11 @@ async fn look(running: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
 
 /// Sends a request and reads the whole response. A stream is read until it waits for new changes.
 async fn read_response(address: std::net::SocketAddr, url: &str) -> u16 {
+    if url.starts_with("/v1/changes") {
+        let mut frames = Frames::open(address, "GET", url, &[]).await;
+        while frames.line().await.is_some() {}
+        return frames.head.status;
+    }
     if url.contains("watch=true") || url.starts_with("/v1/events") {
         let mut frames = Frames::open(address, "GET", url, &[]).await;
         while frames.line().await.is_some_and(|line| !line.starts_with("{\"type\":\"synced\"")) {}

@@ -1,0 +1,63 @@
+//! Tests that events name their author, and that a client learns nothing from the events of objects it may not read.
+
+use serde_json::{Value, json};
+
+use super::start_with_auth;
+
+fn authors(events: &Value) -> Value {
+    events.as_array().unwrap().iter().map(|event| json!([event["op"], event["principal"]])).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_author_is_visible_only_with_the_change() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["admin */a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["admin */b.*"]).await;
+    let mut events = ann.stream("GET /v1/events?family=locks").await;
+    bob.expect_ok("PUT /v1/kv/b.key", "x").await;
+    bob.expect_ok("POST /v1/locks/b.lock/acquire?ttl=1h", "").await;
+    ann.expect_ok("POST /v1/locks/a.lock/acquire?ttl=1h", "").await;
+
+    assert_eq!(events.frame().await["type"], "synced");
+    assert_eq!(authors(&events.next_non_progress().await["events"]), json!([["acquired", "token:ann"]]));
+    let own = ann.expect_ok("GET /v1/history", "").await;
+    assert_eq!(authors(&own["items"]), json!([["acquired", "token:ann"], ["opened", "token:ann"]]));
+    let of_bob = admin.expect_ok("GET /v1/history?family=kv,locks&principal=token:bob", "").await;
+    assert_eq!(authors(&of_bob["items"]), json!([["acquired", "token:bob"], ["put", "token:bob"]]));
+
+    for (existing, missing) in
+        [("principal=token:bob", "principal=token:eve"), ("name=b.lock", "name=b.none")]
+    {
+        let page = ann.expect_ok(&format!("GET /v1/history?{existing}"), "").await;
+        assert_eq!(page["items"], json!([]));
+        assert_eq!(page, ann.expect_ok(&format!("GET /v1/history?{missing}"), "").await);
+    }
+    for route in ["events", "changes", "history"] {
+        ann.expect_denied("read locks/b.lock", &format!("GET /v1/{route}?family=locks&name=b.lock"), "")
+            .await;
+        ann.expect_denied("read locks/b.*", &format!("GET /v1/{route}?family=locks&prefix=b."), "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_names_follow_the_current_permissions() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["read kv/a.*", "read kv/shared.*"]).await;
+    // More hidden names than a frame lists must not turn into `many`.
+    let puts: Vec<_> =
+        (0..101).map(|number| json!({ "op": "put", "key": format!("b.{number}"), "value": "" })).collect();
+    admin.expect_ok("POST /v1/txn", &json!({ "then": puts }).to_string()).await;
+    admin.expect_ok("POST /v1/locks/a.lock/acquire?ttl=1h", "").await;
+    admin.expect_ok("PUT /v1/kv/shared.1", "x").await;
+    let mut frames = ann.stream("GET /v1/changes?after=0&interval=50ms").await;
+    assert_eq!(frames.frame().await["type"], "synced");
+    assert_eq!(
+        frames.next_non_progress().await["changes"],
+        json!([{ "family": "kv", "names": ["shared.1"] }])
+    );
+
+    admin.allow("ann", &["read kv/a.*"]).await;
+    admin.expect_ok("PUT /v1/kv/shared.2", "x").await;
+    admin.expect_ok("PUT /v1/kv/a.1", "x").await;
+    assert_eq!(frames.next_non_progress().await["changes"], json!([{ "family": "kv", "names": ["a.1"] }]));
+}
