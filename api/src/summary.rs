@@ -179,8 +179,8 @@ pub enum Severity {
 #[non_exhaustive]
 pub struct AttentionItem {
     /// What it is about: `no_leader`, `member_down`, `member_lagging`, `member_unhealthy`, `quota`, `disk`,
-    /// `certificate`, `token`, `waiters`, `dead_letters`, `no_healthy_instance`, or `objects` for any other objects that
-    /// a list returns with `attention=true`. Newer servers may add kinds.
+    /// `certificate`, `exposed_port`, `token`, `waiters`, `dead_letters`, `no_healthy_instance`, or `objects` for any
+    /// other objects that a list returns with `attention=true`. Newer servers may add kinds.
     pub kind: String,
     /// How urgent it is.
     pub severity: Severity,

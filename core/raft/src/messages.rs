@@ -4,6 +4,7 @@
 //! They are the bodies of forward frames and their responses. A write is one tag byte followed by the encoded command.
 
 pub(crate) mod gossip;
+pub(crate) mod health;
 pub(crate) mod notice;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use minicbor::{Decode, Encode};
 
 use crate::errors::{MemberError, Unavailable};
 use crate::messages::gossip::Gossip;
+use crate::messages::health::HealthReport;
 use crate::options::{PartialSettings, SettingsChange};
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::types::{Member, NodeId};
@@ -66,6 +68,9 @@ pub enum PeerQuery {
     /// Sends what this node knows about the members. The response has what the peer knows.
     #[n(13)]
     Gossip(#[n(0)] Gossip),
+    /// Gets the peer's report about its own health.
+    #[n(14)]
+    Health,
 }
 
 /// The response to a [`PeerRequest`].
@@ -102,6 +107,8 @@ pub enum PeerResponse {
     Settings(#[n(0)] PartialSettings),
     #[n(13)]
     Gossip(#[n(0)] Gossip),
+    #[n(14)]
+    Health(#[n(0)] Box<HealthReport>),
 }
 
 /// State hash at a revision.
@@ -298,6 +305,7 @@ mod tests {
             PeerResponse::MemberRejected(MemberRejection::NotCaughtUp(1, 2)),
             PeerResponse::Failed(PeerFailure::Unknown),
             PeerResponse::WallClock(Timestamp(5)),
+            PeerResponse::Health(Box::new(HealthReport { lags: vec![(2, 7)], ..HealthReport::default() })),
             PeerResponse::Settings(PartialSettings {
                 history_age: Some(Millis(5)),
                 ..PartialSettings::default()

@@ -1,5 +1,6 @@
 //! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
+mod health;
 mod heartbeat;
 mod housekeeping;
 mod lifecycle;
@@ -8,6 +9,7 @@ mod peer_service;
 mod snapshot_transfer;
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_store::{Command, Program, Reply, Revision, Selection, SessionId, Store, Timestamp};
@@ -17,7 +19,10 @@ use tokio::sync::futures::OwnedNotified;
 use tokio::time::Instant;
 
 pub use crate::errors::{MemberError, RenewError, SettingsError, StartError, Unavailable};
+pub use crate::membership::MAX_LAG_ENTRIES;
+pub use crate::messages::health::HealthReport;
 use crate::messages::{PeerQuery, PeerResponse};
+pub use crate::node::health::MemberHealth;
 pub use crate::options::{Options, PartialSettings, SettingsChange, StartMode};
 use crate::state::inner::NodeInner;
 pub use crate::state::wake::Watch;
@@ -228,6 +233,21 @@ impl Node {
     #[must_use]
     pub fn metrics(&self) -> NodeMetrics {
         self.0.metrics()
+    }
+
+    /// Queries all members, including this node, for their health. It takes about 1.5 seconds if one does not respond.
+    pub async fn gather_health(&self) -> Vec<(NodeId, MemberHealth)> {
+        self.0.gather_health().await
+    }
+
+    /// Makes this node report from now on that it is shutting down.
+    pub fn mark_shutting_down(&self) {
+        self.0.host.is_shutting_down.store(true, Ordering::Relaxed);
+    }
+
+    /// Records when the certificate that is loaded for `setting` expires, for this node's health reports.
+    pub fn set_certificate_expiry(&self, setting: &'static str, expires: Timestamp) {
+        self.0.host.certificates().insert(setting, expires);
     }
 
     /// Adds a member as a learner and returns its new ID. Can be called on any node.

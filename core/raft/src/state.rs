@@ -4,6 +4,7 @@
 pub(crate) mod addresses;
 pub(crate) mod connectivity;
 pub(crate) mod foreign_cluster;
+pub(crate) mod host;
 pub(crate) mod inner;
 pub(crate) mod log_clock;
 pub(crate) mod peer_tracker;

@@ -18,6 +18,7 @@ use crate::auth::AuthState;
 use crate::cache::assignments::AssignmentCache;
 use crate::cache::pools::PoolCache;
 use crate::cluster::backup::Backups;
+use crate::cluster::summary::SummaryState;
 use crate::error::ApiError;
 use crate::etcd::EtcdState;
 use crate::etcd_v2::V2Counters;
@@ -58,6 +59,7 @@ pub struct AppState {
     pub etcd: EtcdState,
     pub auth: AuthState,
     pub rejections: CapacityRejections,
+    pub(crate) summary: SummaryState,
     /// Counters for etcd's v2 API.
     pub(crate) v2: V2Counters,
     /// Limits repeated log lines about rejected membership changes.
@@ -98,6 +100,7 @@ impl App {
             etcd: EtcdState::default(),
             auth: AuthState::default(),
             rejections: CapacityRejections::default(),
+            summary: SummaryState::default(),
             v2: V2Counters::default(),
             membership_warnings: LogReminder::default(),
             spans: Arc::default(),
@@ -205,6 +208,7 @@ impl App {
     /// Makes the readiness check fail from now on. Requests are still served.
     pub fn mark_unready(&self) {
         self.shutting_down.store(true, Ordering::Relaxed);
+        self.node.mark_shutting_down();
     }
 
     /// Starts draining: the readiness check fails, streams send `bye`, and waits end.

@@ -1,8 +1,10 @@
-//! Cluster-wide operations: status, settings and history compaction. Submodules cover membership, backups and health.
+//! Cluster-wide operations: status, settings and history compaction. Submodules cover membership, backups, health
+//! and the summary.
 
 pub mod backup;
 pub mod health;
 pub mod member;
+pub mod summary;
 
 use coracle_api::{ByteSize, Code, Span};
 use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
@@ -16,6 +18,12 @@ use crate::{ApiError, App, Caller};
 #[must_use]
 pub fn status(app: &App) -> NodeStatus {
     app.node.status()
+}
+
+/// Formats a cluster ID as 32 hex digits.
+#[must_use]
+pub fn format_id(id: u128) -> String {
+    format!("{id:032x}")
 }
 
 /// The epoch and the incarnation, as far as this node knows them. Cheap enough for every response.

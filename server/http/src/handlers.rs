@@ -19,5 +19,6 @@ pub(crate) mod services;
 pub(crate) mod sessions;
 pub(crate) mod shared;
 pub(crate) mod snapshot;
+pub(crate) mod summary;
 pub(crate) mod topics;
 pub(crate) mod txn;

@@ -9,10 +9,12 @@ mod prometheus_text;
 mod samples;
 
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use coracle_app::App;
 use coracle_app::auth::ReadFilter;
+use coracle_app::cluster::summary::samples::ResponseTotals;
 use coracle_app::metrics::object_counts::ObjectCounts;
 use http::{Method, StatusCode};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -62,6 +64,9 @@ pub struct HttpMetrics {
     registry: Registry,
     object_counts: ObjectCounts,
     requests: Family<ResponseLabels, Counter>,
+    /// The sum of `requests`, and its part with a 5xx status. A [`Family`] cannot be summed.
+    responses: AtomicU64,
+    server_errors: AtomicU64,
     durations: Family<RouteLabels, Histogram, fn() -> Histogram>,
     pub waits: Histogram,
     frames: Counter,
@@ -122,6 +127,8 @@ impl Default for HttpMetrics {
             registry,
             object_counts: ObjectCounts::default(),
             requests,
+            responses: AtomicU64::default(),
+            server_errors: AtomicU64::default(),
             durations,
             waits,
             frames,
@@ -150,6 +157,14 @@ impl HttpMetrics {
         };
         self.requests.get_or_create(&ResponseLabels { route, method, status: status.as_u16() }).inc();
         self.durations.get_or_create(&RouteLabels { route }).observe(took.as_secs_f64());
+        self.responses.fetch_add(1, Relaxed);
+        if status.is_server_error() {
+            self.server_errors.fetch_add(1, Relaxed);
+        }
+    }
+
+    pub fn response_totals(&self) -> ResponseTotals {
+        ResponseTotals { all: self.responses.load(Relaxed), errors: self.server_errors.load(Relaxed) }
     }
 
     pub fn certificate_expires(&self, setting: &'static str, unix_seconds: u64) {

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_app::App;
+use coracle_app::cluster::summary::samples;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
 use coracle_host::config::Config;
@@ -176,6 +177,9 @@ impl Server {
         let mut tasks = JoinSet::new();
         let reload = CredentialReloader::start(&edge, [clients, peers], &mut tasks);
         auth::start(&edge.app, &node, &mut tasks);
+        let sampled = edge.clone();
+        tasks
+            .spawn(samples::record_periodically(edge.app.clone(), move || sampled.metrics.response_totals()));
         tokio::spawn(edge.app.clone().discover_own_address());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());

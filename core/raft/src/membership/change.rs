@@ -25,7 +25,7 @@ use crate::status::MemberStatus;
 use crate::types::{MAX_INITIAL_MEMBERS, Member, NodeId, Payload, RaftTypes};
 
 /// A member that lags by at most this many entries counts as caught up.
-const MAX_LAG_ENTRIES: u64 = 1000;
+pub const MAX_LAG_ENTRIES: u64 = 1000;
 /// How long a member may take to respond to a probe. Longer than the dial backoff for a member that was down.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long a change waits for a responsive member to catch up.

@@ -22,7 +22,7 @@ use crate::messages::{PeerQuery, PeerResponse};
 use crate::state::inner::NodeInner;
 use crate::status::{MemberStatus, PendingMemberChange};
 use crate::types::NodeId;
-pub use change::finish_joint_consensus;
+pub use change::{MAX_LAG_ENTRIES, finish_joint_consensus};
 pub use promotion::request_promotion as ask_for_a_vote;
 
 /// A peer that has acknowledged nothing for this long is reported as unreachable.

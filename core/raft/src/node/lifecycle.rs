@@ -21,6 +21,7 @@ use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
 use crate::state::connectivity::Connectivity;
+use crate::state::host::HostHealth;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
 use crate::state::queues::RenewalQueue;
@@ -94,6 +95,7 @@ impl NodeInner {
             key,
             notices: AddressNotices::default(),
             rejoin: RejoinState::default(),
+            host: HostHealth::default(),
             live_when_full: AtomicU64::default(),
             membership_lock: tokio::sync::Mutex::default(),
             blocked_changes: crate::transport::KeyedLogThrottle::default(),

@@ -42,7 +42,7 @@ impl NodeInner {
     }
 
     /// `last` is the last log index, if this node is the leader.
-    fn member_metrics(&self, last: Option<u64>) -> Vec<MemberMetrics> {
+    pub(super) fn member_metrics(&self, last: Option<u64>) -> Vec<MemberMetrics> {
         // For a member that is down, a new leader knows only the index that its predecessor gossiped.
         let told = BTreeMap::from_iter(self.peer_tracker.all_acknowledged());
         let figures = self.members().into_iter().map(|one| {

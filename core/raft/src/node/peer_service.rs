@@ -188,6 +188,7 @@ impl NodeInner {
             PeerQuery::VotedTerm => return PeerResponse::VotedTerm(self.voted_term()),
             PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
             PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
+            PeerQuery::Health => return PeerResponse::Health(Box::new(self.health_report().await)),
             PeerQuery::Settings(None) => return PeerResponse::Settings(self.settings_flags.clone()),
             _ => {}
         }
@@ -221,6 +222,7 @@ impl NodeInner {
             | PeerQuery::FeatureLevel
             | PeerQuery::VotedTerm
             | PeerQuery::WallClock
+            | PeerQuery::Health
             | PeerQuery::Settings(None)
             | PeerQuery::Gossip(_) => {
                 unreachable!("these queries are handled above")

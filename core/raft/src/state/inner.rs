@@ -14,6 +14,7 @@ use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
 use crate::state::connectivity::Connectivity;
+use crate::state::host::HostHealth;
 use crate::state::peer_tracker::PeerTracker;
 use crate::state::queues::{CompletedProposals, Proposal, RenewalQueue};
 use crate::state::read_barrier::ReadBarrier;
@@ -46,6 +47,7 @@ pub struct NodeInner {
     /// The addresses that members have announced.
     pub notices: AddressNotices,
     pub rejoin: RejoinState,
+    pub host: HostHealth,
     /// The store's live bytes when the disk was found full; 0 while it is not.
     pub live_when_full: AtomicU64,
     /// Held on the leader for the duration of a membership change.

@@ -185,6 +185,13 @@ impl StateStorage {
         }
     }
 
+    /// Returns whether the disk, which has this `space`, is nearly full or cannot hold a checkpoint of `state_bytes`.
+    /// Unlike [`Self::measure_space`], it does not affect which writes are accepted. Blocks.
+    pub(crate) fn lacks_space_for(&self, state_bytes: u64, space: Option<files::DiskSpace>) -> bool {
+        space.is_some_and(|space| space.free < self.reserve)
+            || self.checkpoint.available_bytes() < new_file_bytes(state_bytes)
+    }
+
     /// Installs a received snapshot as a new database file and a new store. On a full disk it retries until
     /// `stopping` returns `true`, because openraft treats any error here as fatal.
     ///

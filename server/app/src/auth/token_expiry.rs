@@ -1,4 +1,4 @@
-//! Tokens that are about to expire, for metrics and the log. Logins and tokens that have already expired do not count.
+//! Tokens that are about to expire, for metrics, the summary and the log. Logins and expired tokens do not count.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const NAMES: usize = 20;
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct TokenExpiries {
-    pub earliest: Option<Timestamp>,
+    /// The next token to expire.
+    pub earliest: Option<(Timestamp, String)>,
     /// The tokens that need an operator's attention, the earliest first.
     pub soon: Vec<(Timestamp, String)>,
 }
@@ -35,7 +36,9 @@ impl TokenExpiries {
         let mut found = Self::default();
         for (name, token) in tokens {
             let Some(end) = token.expires.filter(|end| now < *end) else { continue };
-            found.earliest = Some(found.earliest.map_or(end, |earliest| earliest.min(end)));
+            if found.earliest.as_ref().is_none_or(|(earliest, _)| end < *earliest) {
+                found.earliest = Some((end, name.clone()));
+            }
             // Short-lived and personal tokens expire all the time, and would keep an alert firing.
             let is_routine = end.since(token.created_at) < WEEK || token.issuer.is_some();
             if !is_routine && token.warn_from() <= Some(now) {
@@ -92,7 +95,10 @@ mod tests {
         let found = TokenExpiries::at(day(100), tokens.map(|(name, it)| (name.to_owned(), it)).into());
         assert_eq!(
             found,
-            TokenExpiries { earliest: Some(day(101)), soon: vec![(day(106), "last week".into())] }
+            TokenExpiries {
+                earliest: Some((day(101), "short-lived".into())),
+                soon: vec![(day(106), "last week".into())]
+            }
         );
     }
 }

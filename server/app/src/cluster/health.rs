@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_raft::node::{NodeMetrics, Unavailable};
 use coracle_raft::runtime;
 use coracle_raft::runtime::files::{self, DiskSpace};
-use coracle_store::{HistorySize, ResourceType, Store};
+use coracle_store::{HistorySize, ResourceType, Store, Timestamp};
 use tokio::time::Instant;
 
 use crate::App;
@@ -102,6 +102,11 @@ pub async fn disk(app: &App) -> Option<DiskSpace> {
     let data = app.config.data.clone();
     let space_query = runtime::spawn_blocking(move || files::current().space(&data));
     tokio::time::timeout(TIMEOUT, space_query).await.ok()?.ok()?
+}
+
+/// Records when the certificate that is loaded for `setting` expires, for the summaries of all members.
+pub fn set_certificate_expiry(app: &App, setting: &'static str, unix_seconds: u64) {
+    app.node.set_certificate_expiry(setting, Timestamp(unix_seconds.saturating_mul(1000)));
 }
 
 /// This node's counters since it started.

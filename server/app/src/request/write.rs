@@ -109,7 +109,7 @@ impl App {
                 Err(Unavailable::Overloaded) if Box::pin(backoff.pause(deadline)).await => continue,
                 decided => {
                     self.rejections.count_proposal(&decided);
-                    decided?
+                    decided.inspect(|reply| self.summary.deadlocks.observe(reply))?
                 }
             };
             // The first request with this key may have been applied before the feature level increased.

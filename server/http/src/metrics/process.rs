@@ -111,7 +111,7 @@ pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
         dry_run,
     )?;
     let tokens = coracle_app::auth::token_expiry::TokenExpiries::of(app);
-    let earliest = tokens.earliest.map(|end| end.0 / 1000);
+    let earliest = tokens.earliest.map(|(end, _)| end.0 / 1000);
     page.optional_gauge("token_expiry_timestamp_seconds", "When the next access token expires", earliest)?;
     page.gauge("tokens_expiring", "Long-lived access tokens that expire within a week", tokens.soon.len())?;
     page.counter("audit_left_out", "Entries omitted from the audit log", app.auth.audit.dropped())

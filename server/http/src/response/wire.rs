@@ -140,5 +140,5 @@ pub fn settled_many(
 /// Formats a cluster ID as 32 hex digits.
 #[must_use]
 pub fn cluster_id(id: u128) -> String {
-    format!("{id:032x}")
+    coracle_app::cluster::format_id(id)
 }

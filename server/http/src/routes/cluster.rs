@@ -5,16 +5,17 @@ use coracle_api::Code::{
     TooManyStreams, WouldLoseQuorum,
 };
 use coracle_api::{
-    Cluster, ClusterSettings, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChange,
-    StateHash, Version,
+    Cluster, ClusterSettings, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChange, Span,
+    StateHash, Summary, SummaryFrame, Version,
 };
 
 use crate::docs;
-use crate::handlers::{cluster, members, operations, snapshot};
+use crate::handlers::{cluster, members, operations, snapshot, summary};
+use crate::request::call::WAIT_MAX;
 use crate::response::respond::HTML;
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post};
 use crate::routes::openapi;
-use crate::routes::params::{ParamKind, ParamSpec};
+use crate::routes::params::{self, ParamKind, ParamSpec};
 
 const ID: ParamSpec =
     ParamSpec::new("id", ParamKind::Pattern("^[0-9]{1,20}$")).description("The member's ID.").in_path();
@@ -22,6 +23,15 @@ const REVISION: ParamSpec =
     ParamSpec::number("revision", 0).description("Discard the history up to this revision.");
 const KEEP: ParamSpec =
     ParamSpec::number("keep", 0).description("Discard all history except this many recent revisions.");
+const SUMMARY_WATCH: &[ParamSpec] = &[
+    params::WATCH,
+    ParamSpec::duration("heartbeat", Span::from_millis_saturating(1000), WAIT_MAX)
+        .description("The longest pause between two summaries. The pause is never longer than 2 seconds.")
+        .requires("watch=true"),
+    ParamSpec::number("limit", 1)
+        .description("End the stream after this many frames.")
+        .requires("watch=true"),
+];
 const CHECKS: &[ParamSpec] = &[
     ParamSpec::flag("verbose").description("Return one line for each check."),
     ParamSpec::text("exclude").description("Comma-separated names of checks to ignore.").example("read"),
@@ -64,6 +74,10 @@ fn cluster_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/cluster", cluster::show).summary("Get this node's view of the cluster, even without a leader.")
             .with_consistency().responses::<Cluster>(200),
+        get("/v1/summary", summary::show).operation_id("summary").summary("Get how many voters may fail and what needs attention, even without a leader.")
+            .description("The node queries all members for each request. The consistency parameters have no effect. \
+                With `watch=true`, it sends a summary at once and then about every 2 seconds.")
+            .with_consistency().params(SUMMARY_WATCH).formats(&["json"]).responses::<Summary>(200).streams::<SummaryFrame>("watch=true"),
         get("/v1/members", members::list).summary("List members.")
             .responses::<Page<Member>>(200),
         post("/v1/members", members::add).summary("Add a node as a learner.")

@@ -58,7 +58,9 @@ impl RoutePermission {
             ("POST", ["v1", "members"]) => Self::Privilege(Privilege::Join),
             ("GET", ["v1", "sessions", _]) => Self::Session(SessionAccess::Read),
             (_, ["v1", "sessions", _, "renew" | "hold"]) => Self::Session(SessionAccess::Renew),
-            (_, ["metrics"] | ["v1", "cluster"] | ["v1", "maintenance", "hash"]) => Self::Cluster(Verb::Read),
+            (_, ["metrics"] | ["v1", "cluster" | "summary"] | ["v1", "maintenance", "hash"]) => {
+                Self::Cluster(Verb::Read)
+            }
             (_, ["v1", "settings"] | ["v1", "maintenance", "compact"]) => Self::Cluster(Verb::Configure),
             (_, ["v1", word, rest @ ..]) => recipes::resource_type_by_name(word)
                 .map_or(Self::Admin, |it| Self::in_recipe(method, it, rest)),

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
+use coracle_app::cluster::health;
 use coracle_host::config::{self, Config};
 use coracle_http::HttpState;
 use coracle_raft::transport::tls::{ClientAuth, ClientPortTls, PeerTls, TlsCredentials};
@@ -156,6 +157,7 @@ impl CertificateStatus {
     pub fn update_metrics(&self, edge: &HttpState) {
         for term in self.validity_periods() {
             edge.metrics.certificate_expires(term.setting, *term.valid.end());
+            health::set_certificate_expiry(&edge.app, term.setting, *term.valid.end());
         }
         if let Some((setting, next)) = self.crl {
             edge.metrics.crl_next_update(setting, next);

@@ -80,10 +80,15 @@ impl Checkpoint {
         self.allocated_bytes().unwrap_or(0) + allocated_bytes(&newest).unwrap_or(0)
     }
 
+    /// Returns the size and the free space of the disk, if its file system reports them.
+    pub(crate) fn space(&self) -> Option<files::DiskSpace> {
+        files::current().space(&self.dir)
+    }
+
     /// Returns the disk space that will be available after the write in progress, or 0 if that write may run out of it.
     pub(crate) fn available_bytes(&self) -> u64 {
         // Some file systems do not report their free space.
-        let Some(disk) = files::current().space(&self.dir) else { return u64::MAX / 2 };
+        let Some(disk) = self.space() else { return u64::MAX / 2 };
         let (free, files) = (disk.free, self.total_allocated_bytes());
         let aim = lock(&self.planned_usage).unwrap_or(PlannedUsage { peak: 0, after: files });
         if free + files < aim.peak {

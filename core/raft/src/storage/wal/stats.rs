@@ -56,6 +56,8 @@ pub struct WalStats {
     /// Records (entries, votes, truncations, purges, commits) per fsync.
     pub batch_records: Histogram,
     pub(crate) appends: RecentAppends,
+    /// Zero before the first fsync.
+    last_sync_micros: AtomicU64,
     entries: AtomicU64,
     bytes: AtomicU64,
     segments: AtomicU64,
@@ -76,6 +78,12 @@ impl WalStats {
 
     pub(super) fn synced(&self, took: Duration) {
         self.sync_micros.time(took);
+        self.last_sync_micros.store(u64::try_from(took.as_micros()).unwrap_or(u64::MAX).max(1), Relaxed);
+    }
+
+    /// The duration of the last fsync, in microseconds.
+    pub(crate) fn last_sync_micros(&self) -> Option<u64> {
+        Some(self.last_sync_micros.load(Relaxed)).filter(|micros| *micros > 0)
     }
 
     pub(super) fn wrote(&self, records: u64, entries: u64, bytes: u64) {

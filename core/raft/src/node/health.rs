@@ -1,0 +1,139 @@
+//! Builds this node's health report, and gathers the reports of all members.
+//!
+//! A report is measured when it is requested. In particular, a member reports no problem only if it has just completed
+//! a linearizable read, which shows that a quorum confirms its leader and that it has applied every acknowledged write.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use futures::future::join_all;
+use openraft::async_runtime::WatchReceiver;
+use tokio::time::{Instant, timeout_at};
+
+use crate::errors::Unavailable;
+use crate::messages::health::HealthReport;
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::runtime::files::DiskSpace;
+use crate::runtime::{self, wall_clock};
+use crate::state::inner::NodeInner;
+use crate::status::MemberStatus;
+use crate::types::NodeId;
+
+/// How long a member may take for the read and the disk measurement of its report.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long to wait for a peer's report.
+const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
+/// A member that has not responded to gossip for this long is unreachable, even if the connection is still open.
+const SILENT_AFTER: Duration = Duration::from_secs(4);
+/// A disk that has worked on one write of the log for this long is stalled.
+const STALLED_AFTER: Duration = Duration::from_secs(2);
+
+/// The outcome of querying one member for its health.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum MemberHealth {
+    Reported(HealthReport),
+    /// The member responded, but runs a version without health reports.
+    OlderVersion,
+    /// The member did not respond, for this reason.
+    Unreachable(String),
+}
+
+struct DiskHealth {
+    /// `None` if the file system does not report it.
+    space: Option<DiskSpace>,
+    lacks_space: bool,
+}
+
+impl NodeInner {
+    pub async fn gather_health(&self) -> Vec<(NodeId, MemberHealth)> {
+        let deadline = Instant::now() + self.timing.with_round_trips(REPORT_TIMEOUT, 6);
+        let query =
+            |member: MemberStatus| async move { (member.id, self.health_of(member.id, deadline).await) };
+        join_all(self.members().into_iter().map(query)).await
+    }
+
+    async fn health_of(&self, member: NodeId, deadline: Instant) -> MemberHealth {
+        if member == self.id {
+            return MemberHealth::Reported(self.health_report().await);
+        }
+        match self.call_peer(member, &PeerRequest::Query(PeerQuery::Health), deadline).await {
+            Ok(PeerResponse::Health(report)) => MemberHealth::Reported(*report),
+            // This is how every version responds to a query that it does not know.
+            Ok(PeerResponse::Failed(PeerFailure::Unknown)) => MemberHealth::OlderVersion,
+            _ => MemberHealth::Unreachable(
+                self.peers.connection_error(member).unwrap_or_else(|| "no response".to_owned()),
+            ),
+        }
+    }
+
+    pub async fn health_report(&self) -> HealthReport {
+        let deadline = Instant::now() + self.timing.with_round_trips(CHECK_TIMEOUT, 4);
+        let read = async {
+            self.leader().ok_or(Unavailable::NoLeader)?;
+            self.read_barrier(deadline).await
+        };
+        let (read, disk) = tokio::join!(read, self.measure_disk(deadline));
+        let space = disk.as_ref().and_then(|disk| disk.space);
+        let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
+        let is_disk_stalled = disk.is_none() || self.wal.stats().busy_for() > STALLED_AFTER;
+        let certificate_expires = self.host.certificates().values().min().copied();
+        let problems = [
+            (self.shared.failure().is_some(), "has stopped itself"),
+            (self.host.is_shutting_down.load(Ordering::Relaxed), "is shutting down"),
+            (is_disk_full, "has no disk space left"),
+            (is_disk_stalled, "has a disk that does not respond"),
+            (
+                self.shared.lacks_hash_majority.load(Ordering::Acquire),
+                "has a state that differs from other replicas",
+            ),
+            // Its open connections still work, but it could not connect to a member that restarts.
+            (certificate_expires.is_some_and(|end| end <= wall_clock()), "has an expired certificate"),
+            (self.disk.is_installing(), "is installing a snapshot"),
+            (matches!(read, Err(Unavailable::Behind)), "has not caught up with the leader"),
+            (read.is_err(), "has no contact with a leader"),
+        ];
+        let problem = problems.into_iter().find_map(|(applies, text)| applies.then(|| text.to_owned()));
+        let metrics = self.raft.metrics().borrow_watched().clone();
+        let voter_sets = metrics.membership_config.get_joint_config().iter();
+        let last_log = metrics.last_log_index.filter(|_| self.leader() == Some(self.id));
+        HealthReport {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            problem: problem.or_else(|| Some(format!("is still starting ({})", self.why_not_rejoined()?))),
+            is_disk_full,
+            voter_sets: voter_sets.map(|set| set.iter().copied().collect()).collect(),
+            unreachable: self.unreachable_members(),
+            lags: self.member_metrics(last_log).iter().filter_map(|it| Some((it.id, it.lag?))).collect(),
+            disk_free_bytes: space.map(|space| space.free),
+            disk_total_bytes: space.map(|space| space.size),
+            fsync_micros: self.wal.stats().last_sync_micros(),
+            certificate_expires,
+        }
+    }
+
+    fn unreachable_members(&self) -> Vec<NodeId> {
+        let silent_after = self.timing.with_round_trips(SILENT_AFTER, 8);
+        let is_unreachable = |member: &MemberStatus| {
+            member.reachable != Some(true)
+                || self.peers.connected_address(member.id).is_none()
+                || self.shared.baseline.silence(member.id) > silent_after
+        };
+        let others = self.members().into_iter().filter(|member| member.id != self.id);
+        others.filter(is_unreachable).map(|member| member.id).collect()
+    }
+
+    /// Measures the disk, because the disk monitor of an idle node does not notice when another program fills it.
+    /// Returns `None` if the disk does not respond by the deadline.
+    async fn measure_disk(&self, deadline: Instant) -> Option<DiskHealth> {
+        let (disk, state_bytes) = (self.disk.clone(), self.shared.read().bytes());
+        let measure = async {
+            let turn = self.host.disk_measurement.clone().lock_owned().await;
+            let measured = runtime::spawn_blocking(move || {
+                let _turn = turn;
+                let space = disk.checkpoint().space();
+                DiskHealth { space, lacks_space: disk.lacks_space_for(state_bytes, space) }
+            });
+            measured.await.ok()
+        };
+        timeout_at(deadline, measure).await.ok()?
+    }
+}

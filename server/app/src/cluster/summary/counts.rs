@@ -1,0 +1,109 @@
+//! Counts the objects of each resource type for the summary, and shares the counts between callers.
+//!
+//! A count scans all objects of its resource type, so it is reused for a time that grows with their number. This keeps
+//! the cost at a fixed share of a core, and the counts of a small cluster current. A count runs in a task of its own,
+//! so that a request waits only briefly for it, and gets the previous count otherwise.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use coracle_api::{self as api, Summary};
+use coracle_raft::runtime;
+use coracle_store::Store;
+use tokio::time::{Instant, timeout};
+
+use super::objects::ObjectProblems;
+use crate::App;
+use crate::auth::ReadFilter;
+use crate::request::scan;
+
+/// How long a count is reused, for each object that it includes. Counting one takes about a microsecond.
+const REUSE_PER_OBJECT: Duration = Duration::from_micros(500);
+/// How long a request waits for new counts.
+const WAIT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct SharedCounts {
+    /// Held by the task that counts.
+    turn: Arc<tokio::sync::Mutex<()>>,
+    finished: Mutex<Counts>,
+}
+
+/// The last finished count of each resource type.
+#[derive(Clone, Default)]
+pub(super) struct Counts(BTreeMap<&'static str, Arc<Count>>);
+
+struct Count {
+    began: Instant,
+    time: api::Instant,
+    total: u64,
+    attention: Option<u64>,
+    problems: ObjectProblems,
+}
+
+/// The resource types that need a scan. Sessions come last, because their count may wait for the leader.
+fn scanned_families() -> impl Iterator<Item = &'static str> {
+    // The keys of etcd's v2 API have no list in the native API.
+    let recipes = coracle_recipes::RECIPE_NAMES.iter().copied().filter(|name| *name != "v2");
+    recipes.chain(["sessions"])
+}
+
+impl SharedCounts {
+    pub async fn current(&self, app: &App) -> Counts {
+        let requested = Instant::now();
+        let refresh = async {
+            let turn = self.turn.clone().lock_owned().await;
+            let due: Vec<_> = scanned_families().filter(|family| self.is_due(family, requested)).collect();
+            if !due.is_empty() {
+                let app = app.clone();
+                let counting = runtime::spawn(async move {
+                    app.summary.counts.recount(&app, due).await;
+                    drop(turn);
+                });
+                let _ = counting.await;
+            }
+        };
+        let _ = timeout(WAIT, refresh).await;
+        self.finished().clone()
+    }
+
+    fn finished(&self) -> MutexGuard<'_, Counts> {
+        self.finished.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_due(&self, family: &str, at: Instant) -> bool {
+        self.finished().0.get(family).is_none_or(|count| {
+            count.began + REUSE_PER_OBJECT * u32::try_from(count.total).unwrap_or(u32::MAX) < at
+        })
+    }
+
+    async fn recount(&self, app: &App, families: Vec<&'static str>) {
+        for family in families.into_iter().take_while(|_| !app.is_draining()) {
+            let (began, time) = (Instant::now(), super::now());
+            // A scan fails if the history is compacted under it. The previous count then stays, and is still due.
+            let Ok(found) = scan::count_family(app, family).await else { continue };
+            let problems = ObjectProblems::explain(app, family, &found);
+            let count = Count { began, time, total: found.total, attention: found.attention, problems };
+            self.finished().0.insert(family, Arc::new(count));
+        }
+    }
+}
+
+impl Counts {
+    pub fn add_to(&self, summary: &mut Summary, app: &App, filter: &ReadFilter) {
+        let row = |family: &str, total, attention| {
+            let mut row = api::FamilyCount::default();
+            (row.family, row.total, row.attention) = (family.to_owned(), total, attention);
+            row
+        };
+        summary.counts.push(row("kv", app.node.read(Store::key_count) as u64, None));
+        for (family, count) in scanned_families().filter_map(|family| Some((family, self.0.get(family)?))) {
+            summary.counts.push(row(family, count.total, count.attention));
+            summary.attention.extend(count.problems.visible(app, filter));
+        }
+        if scanned_families().all(|family| self.0.contains_key(family)) {
+            summary.counted_at = self.0.values().map(|count| count.time).min();
+        }
+    }
+}
