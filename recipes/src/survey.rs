@@ -8,11 +8,13 @@ use std::iter;
 use coracle_store::{Key, Record, ResourceType, View};
 
 use crate::shared::names;
-use crate::wait_queue::{BROKEN, COUNT, HOLD, WAIT, decoded};
+use crate::wait_queue::{BROKEN, COUNT, HOLD, WAIT, WaitQueue, decoded};
 use crate::{barrier, election, latch, lock, queue, semaphore, service, topic};
 
 /// The number of an object's keys that the walk reads before it seeks to the next object.
 const KEYS_PER_OBJECT: usize = 16;
+
+type Semaphore = WaitQueue<semaphore::Permits>;
 
 /// A name that has keys. They may be only the leftovers of a deleted object: see [`Self::exists`].
 pub struct SurveyedObject<'a> {
@@ -62,13 +64,15 @@ impl SurveyedObject<'_> {
     pub fn exists(&self) -> bool {
         let (view, name) = (self.view, self.name.as_str());
         match self.resource_type {
-            lock::RESOURCE_TYPE => self
-                .has_tag(|tag| !matches!(tag, BROKEN | COUNT))
-                .unwrap_or_else(|| lock::read(view, name, 0).is_some()),
+            lock::RESOURCE_TYPE => self.has_tag(|tag| !matches!(tag, BROKEN | COUNT)).unwrap_or_else(|| {
+                !WaitQueue::<lock::Mode>::new(name).is_idle(view) || lock::read(view, name, 0).is_some()
+            }),
             // The only key that is not part of the wait queue is the limit.
-            semaphore::RESOURCE_TYPE => self
-                .has_tag(|tag| !matches!(tag, BROKEN | COUNT | HOLD | WAIT))
-                .unwrap_or_else(|| semaphore::read(view, name, 0).is_some()),
+            semaphore::RESOURCE_TYPE => {
+                self.has_tag(|tag| !matches!(tag, BROKEN | COUNT | HOLD | WAIT)).unwrap_or_else(|| {
+                    !Semaphore::new(name).is_idle(view) || semaphore::read(view, name, 0).is_some()
+                })
+            }
             queue::RESOURCE_TYPE => queue::read(view, name).is_some(),
             topic::RESOURCE_TYPE => topic::read(view, name).is_some(),
             barrier::RESOURCE_TYPE => barrier::read(view, name).is_some(),
@@ -86,7 +90,7 @@ impl SurveyedObject<'_> {
             lock::RESOURCE_TYPE => self.lock_needs_attention(),
             semaphore::RESOURCE_TYPE => self
                 .has_tag(|tag| tag == WAIT)
-                .unwrap_or_else(|| semaphore::read(view, name, 0).is_some_and(|it| it.waiting > 0)),
+                .unwrap_or_else(|| Semaphore::new(name).first_waiter(view).is_some()),
             election::RESOURCE_TYPE => {
                 !self.has_tag(|tag| tag == HOLD).unwrap_or_else(|| election::leader(view, name).is_some())
             }

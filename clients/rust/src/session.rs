@@ -13,7 +13,7 @@ use crate::cleanup::{CleanupTask, LINGER, RetryLimit, send_or_undo};
 use crate::client::Meta;
 use crate::keepalive::close_call;
 use crate::transport::ApiResponse;
-use crate::{Coracle, Error, Session, WatchBuilder};
+use crate::{Coracle, Error, ListQuery, Session, WatchBuilder};
 
 /// A builder for opening a session.
 #[derive(Debug, Clone)]
@@ -106,6 +106,11 @@ impl Sessions {
     /// Lists all sessions.
     pub async fn list(&self) -> Result<Vec<SessionView>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/sessions")).await
+    }
+
+    /// Starts a request to filter or count sessions.
+    pub fn query(&self) -> ListQuery<SessionView> {
+        ListQuery::new(&self.client, "/v1/sessions")
     }
 
     pub async fn show(&self, id: SessionId) -> Result<SessionView, Error> {

@@ -1,7 +1,9 @@
 //! The `session` command, which creates, renews, inspects and closes sessions.
 
 use clap::Subcommand;
-use coracle_client::api::{OnExpire, Progress, SessionCreate, SessionId, SessionState, Span};
+use coracle_client::api::{
+    AttachmentCounts, OnExpire, Progress, Session, SessionBrief, SessionCreate, SessionId, SessionState, Span,
+};
 use futures::StreamExt as _;
 
 use crate::commands::recipes::claim::report_rejected_renewal;
@@ -10,12 +12,23 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CLAIM_LOST, Failure};
+use crate::support::list_args::FilterArgs;
 
 #[derive(Debug, Subcommand)]
 pub enum SessionCommand {
     /// List sessions
-    #[command(after_help = "Example:\n  coracle session ls")]
-    Ls,
+    #[command(after_help = "Examples:\n  coracle session ls\n  \
+                            coracle session ls --contains ci-7      search the names and IDs")]
+    Ls {
+        #[command(flatten)]
+        filter: FilterArgs,
+        /// List only sessions that are suspect or stalled
+        #[arg(long)]
+        attention: bool,
+        /// Count what is attached to each session, instead of listing it in JSON
+        #[arg(long)]
+        brief: bool,
+    },
     /// Show a session: what it holds, what it waits for, and what else is attached to it
     #[command(after_help = "Example:\n  coracle session show 7587d8aa00000001")]
     Show {
@@ -91,7 +104,7 @@ impl From<OnExpireArg> for OnExpire {
 
 pub async fn run(connection: &Connection, session: SessionCommand) -> Result<(), Failure> {
     match session {
-        SessionCommand::Ls => list(connection).await,
+        SessionCommand::Ls { filter, attention, brief } => list(connection, &filter, attention, brief).await,
         SessionCommand::Show { id } => show(connection, id).await,
         SessionCommand::Delete { id } => {
             let closed = connection.client()?.sessions().close(id).await?;
@@ -104,26 +117,42 @@ pub async fn run(connection: &Connection, session: SessionCommand) -> Result<(),
     }
 }
 
-async fn list(connection: &Connection) -> Result<(), Failure> {
-    let sessions = connection.client()?.sessions().list().await?;
-    connection.output().list(
-        &sessions,
-        &["SESSION", "STATE", "TTL", "LEFT", "DONE", "HOLDS", "WAITS", "ITEMS", "KEYS", "NAME"],
-        |s| {
-            vec![
-                s.id.to_string(),
-                state(s.state).to_owned(),
-                s.ttl.to_string(),
-                s.valid_for.map(|left| left.to_string()).unwrap_or_default(),
-                s.progress.as_ref().map(|progress| format!("{}%", progress.percent)).unwrap_or_default(),
-                s.holds.len().to_string(),
-                s.waits.len().to_string(),
-                s.items.len().to_string(),
-                s.keys.len().to_string(),
-                s.name.as_deref().map(|name| readable(name.as_bytes())).unwrap_or_default(),
-            ]
-        },
-    )
+async fn list(
+    connection: &Connection,
+    filter: &FilterArgs,
+    attention: bool,
+    brief: bool,
+) -> Result<(), Failure> {
+    let query = connection.client()?.sessions().query();
+    let query = if attention { query.attention() } else { query };
+    let header = ["SESSION", "STATE", "TTL", "LEFT", "DONE", "HOLDS", "WAITS", "ITEMS", "KEYS", "NAME"];
+    if brief {
+        filter.print(connection, query.brief(), &header, row).await
+    } else {
+        filter.print(connection, query, &header, |session| row(&summarize(session))).await
+    }
+}
+
+fn summarize(session: &Session) -> SessionBrief {
+    let mut counts = AttachmentCounts::default();
+    (counts.holds, counts.waits) = (session.holds.len() as u64, session.waits.len() as u64);
+    (counts.items, counts.keys) = (session.items.len() as u64, session.keys.len() as u64);
+    SessionBrief::new(session.clone(), counts)
+}
+
+fn row(session: &SessionBrief) -> Vec<String> {
+    vec![
+        session.id.to_string(),
+        state(session.state).to_owned(),
+        session.ttl.to_string(),
+        session.valid_for.map(|left| left.to_string()).unwrap_or_default(),
+        session.progress.as_ref().map(|progress| format!("{}%", progress.percent)).unwrap_or_default(),
+        session.counts.holds.to_string(),
+        session.counts.waits.to_string(),
+        session.counts.items.to_string(),
+        session.counts.keys.to_string(),
+        session.name.as_deref().map(|name| readable(name.as_bytes())).unwrap_or_default(),
+    ]
 }
 
 async fn show(connection: &Connection, id: SessionId) -> Result<(), Failure> {

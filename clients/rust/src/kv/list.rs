@@ -2,11 +2,12 @@
 
 use std::future::IntoFuture;
 
-use coracle_api::{Entry, KvHistory, KvList, Prefix};
+use coracle_api::{Entry, KvHistory, KvList, KvListV2, Prefix};
 use futures::stream::{self, Stream};
 
 use crate::call::ApiCall;
 use crate::kv::RequestFuture;
+use crate::list_query::count_all_pages;
 use crate::{Coracle, Error};
 
 /// A request to list the keys with a common prefix.
@@ -25,6 +26,12 @@ impl List {
     /// Returns keys and their revisions without values.
     pub fn keys_only(mut self) -> Self {
         self.call = self.call.flag("keys_only", true);
+        self
+    }
+
+    /// Selects the keys that contain `text`, ignoring case. A page can then be short or empty before the last one.
+    pub fn contains(mut self, text: &str) -> Self {
+        self.call = self.call.query("contains", text);
         self
     }
 
@@ -59,11 +66,19 @@ impl List {
         self
     }
 
-    /// Reads the first page, or the page at `cursor`.
+    /// Reads the first page, or the page at `cursor`. [`List::page_v2`] returns more fields.
     ///
     /// # Errors
     /// `cursor_expired` if the first page's revision has been compacted. See [`Error`] for other failures.
     pub async fn page(&self, cursor: Option<&str>) -> Result<KvList, Error> {
+        self.client.request_json(self.call.clone().query_some("cursor", cursor)).await
+    }
+
+    /// Like [`List::page`], with the number of keys that were scanned, and each value's size with [`List::keys_only`].
+    ///
+    /// # Errors
+    /// As [`List::page`].
+    pub async fn page_v2(&self, cursor: Option<&str>) -> Result<KvListV2, Error> {
         self.client.request_json(self.call.clone().query_some("cursor", cursor)).await
     }
 
@@ -101,9 +116,7 @@ impl List {
     /// # Errors
     /// See [`Error`].
     pub async fn count(self) -> Result<(u64, u64), Error> {
-        let list: KvList = self.client.request_json(self.call.flag("count_only", true)).await?;
-        let count = list.count.ok_or_else(|| Error::Protocol("the field count is missing".to_owned()))?;
-        Ok((count, list.revision))
+        count_all_pages(&self.client, self.call).await
     }
 
     /// Reads all pages, and returns the keys and the common prefixes.

@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 
 use crate::call::ApiCall;
 use crate::session::all_pages;
-use crate::{Coracle, Error, WatchBuilder};
+use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
 /// All objects of one resource type: queues, topics, barriers, latches, counters, groups or fences.
 #[derive(Debug, Clone)]
@@ -30,6 +30,11 @@ impl<T: DeserializeOwned + Send + Sync + 'static> All<T> {
     /// See [`Error`].
     pub async fn list(&self, prefix: &str) -> Result<Vec<T>, Error> {
         all_pages(&self.client, &ApiCall::get(self.path).query("prefix", prefix)).await
+    }
+
+    /// Starts a request to filter or count the objects.
+    pub fn query(&self) -> ListQuery<T> {
+        ListQuery::new(&self.client, self.path)
     }
 
     /// Watches the objects whose names start with `prefix`.

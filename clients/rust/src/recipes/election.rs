@@ -6,7 +6,7 @@ use reqwest::Method;
 use crate::call::ApiCall;
 use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::session::all_pages;
-use crate::{Acquire, ClaimGuard, Coracle, Error, WatchBuilder};
+use crate::{Acquire, ClaimGuard, Coracle, Error, ListQuery, WatchBuilder};
 
 pub(crate) static ELECTIONS: ClaimRoutes =
     ClaimRoutes { name: "elections", acquire_verb: "campaign", release_verb: "resign" };
@@ -94,5 +94,10 @@ impl Elections {
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Election>, Error> {
         let prefix = Some(prefix).filter(|it| !it.is_empty());
         all_pages(&self.client, &ApiCall::get("/v1/elections").query_some("prefix", prefix)).await
+    }
+
+    /// Starts a request to filter or count elections.
+    pub fn query(&self) -> ListQuery<Election> {
+        ListQuery::new(&self.client, "/v1/elections")
     }
 }

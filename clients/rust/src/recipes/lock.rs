@@ -16,7 +16,7 @@ use crate::escape::escape;
 use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
 use crate::session::all_pages;
 use crate::session_status::GrantToken;
-use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
+use crate::{ClaimGuard, Coracle, Error, ListQuery, Session, WatchBuilder};
 
 pub(crate) static LOCKS: ClaimRoutes =
     ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
@@ -272,6 +272,11 @@ impl Locks {
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Lock>, Error> {
         let prefix = Some(prefix).filter(|it| !it.is_empty());
         all_pages(&self.client, &ApiCall::get("/v1/locks").query_some("prefix", prefix)).await
+    }
+
+    /// Starts a request to filter or count locks.
+    pub fn query(&self) -> ListQuery<Lock> {
+        ListQuery::new(&self.client, "/v1/locks")
     }
 
     /// Returns a lock's holders, and its waiters in the order in which they will be granted.

@@ -6,7 +6,7 @@ use reqwest::Method;
 use crate::call::ApiCall;
 use crate::claim_target::{ClaimRoutes, ClaimTarget};
 use crate::session::all_pages;
-use crate::{Coracle, Error, WatchBuilder};
+use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
 pub(crate) static SEMAPHORES: ClaimRoutes =
     ClaimRoutes { name: "semaphores", acquire_verb: "acquire", release_verb: "release" };
@@ -31,6 +31,11 @@ impl Semaphores {
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<Semaphore>, Error> {
         let prefix = Some(prefix).filter(|it| !it.is_empty());
         all_pages(&self.client, &ApiCall::get("/v1/semaphores").query_some("prefix", prefix)).await
+    }
+
+    /// Starts a request to filter or count semaphores.
+    pub fn query(&self) -> ListQuery<Semaphore> {
+        ListQuery::new(&self.client, "/v1/semaphores")
     }
 
     /// Returns a semaphore's limit, its holders, and its waiters in order.

@@ -17,7 +17,7 @@ use crate::escape::escape;
 use crate::kv::RequestFuture;
 use crate::recipes::registration::{RegisterRequest, Registration};
 use crate::session::all_pages;
-use crate::{Coracle, Error, Update, WatchBuilder};
+use crate::{Coracle, Error, ListQuery, Update, WatchBuilder};
 
 pub use resolver::{ResolvedInstance, Resolver};
 
@@ -147,6 +147,11 @@ impl Services {
     pub async fn list_prefix(&self, prefix: &str) -> Result<Vec<ServiceView>, Error> {
         let prefix = Some(prefix).filter(|it| !it.is_empty());
         all_pages(&self.client, &ApiCall::get("/v1/services").query_some("prefix", prefix)).await
+    }
+
+    /// Starts a request to filter or count services.
+    pub fn query(&self) -> ListQuery<ServiceView> {
+        ListQuery::new(&self.client, "/v1/services")
     }
 }
 

@@ -5,12 +5,12 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use coracle_client::api::{Entry, Prefix};
-use serde_json::json;
+use coracle_client::api::{EntryV2, Prefix};
 
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
+use crate::support::list_args::print_count;
 use crate::support::name_args::PrefixArg;
 use crate::support::output::OutputFormat;
 
@@ -19,6 +19,9 @@ use crate::support::output::OutputFormat;
 pub struct KvLsArgs {
     #[command(flatten)]
     prefix: PrefixArg,
+    /// Text that the key must contain, ignoring case
+    #[arg(long, value_name = "TEXT")]
+    contains: Option<String>,
     /// Group keys by the next `/` after the prefix, like a directory listing
     #[arg(long)]
     folder: bool,
@@ -59,10 +62,11 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     if let Some(revision) = args.revision {
         list = list.revision(revision);
     }
+    if let Some(text) = &args.contains {
+        list = list.contains(text);
+    }
     if args.count {
-        let (count, revision) = list.count().await?;
-        let fields = [("count", count.to_string()), ("revision", revision.to_string())];
-        return connection.output().item(&json!({"count": count, "revision": revision}), &fields);
+        return print_count(connection, list.count().await?);
     }
     if !args.values {
         list = list.keys_only();
@@ -76,7 +80,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
     let (mut entries, mut prefixes, mut cursor) = (Vec::new(), Vec::new(), None);
     let mut left = args.limit.unwrap_or(u64::MAX);
     loop {
-        let page = list.clone().limit(left.min(1000)).page(cursor.as_deref()).await?;
+        let page = list.clone().limit(left.min(1000)).page_v2(cursor.as_deref()).await?;
         left = left.saturating_sub((page.items.len() + page.prefixes.len()) as u64);
         entries.extend(page.items);
         prefixes.extend(page.prefixes);
@@ -90,7 +94,7 @@ pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> 
 
 fn print_listing(
     connection: &Connection,
-    entries: Vec<Entry>,
+    entries: Vec<EntryV2>,
     prefixes: Vec<Prefix>,
     values: bool,
     desc: bool,
@@ -103,14 +107,11 @@ fn print_listing(
             lines.reverse();
         }
     }
-    let mut header = vec!["KEY", "REVISION", "VERSION", "SESSION"];
-    if values {
-        header.push("VALUE");
-    }
+    let header = ["KEY", "REVISION", "VERSION", "SESSION", if values { "VALUE" } else { "SIZE" }];
     let is_raw = connection.output().format() == OutputFormat::Raw;
     connection.output().list(&lines, &header, |line| match line {
         ListingRow::Folder(folder) => vec![readable(folder.prefix.as_bytes())],
-        ListingRow::Entry(Entry { key, value: Some(value), .. }) if is_raw && values => {
+        ListingRow::Entry(EntryV2 { key, value: Some(value), .. }) if is_raw && values => {
             vec![format!("{}\t{}", readable(key.as_bytes()), readable(&value.bytes))]
         }
         ListingRow::Entry(entry) => row(entry, values),
@@ -120,7 +121,7 @@ fn print_listing(
 #[derive(serde::Serialize)]
 #[serde(untagged)]
 enum ListingRow {
-    Entry(Entry),
+    Entry(EntryV2),
     Folder(Prefix),
 }
 
@@ -133,7 +134,7 @@ impl ListingRow {
     }
 }
 
-fn row(entry: &Entry, values: bool) -> Vec<String> {
+fn row(entry: &EntryV2, values: bool) -> Vec<String> {
     let mut row = vec![
         readable(entry.key.as_bytes()),
         entry.mod_revision.to_string(),
@@ -142,6 +143,8 @@ fn row(entry: &Entry, values: bool) -> Vec<String> {
     ];
     if values {
         row.push(entry.value.as_ref().map(|value| truncate_value(&value.bytes)).unwrap_or_default());
+    } else {
+        row.extend(entry.size.map(|size| size.to_string()));
     }
     row
 }

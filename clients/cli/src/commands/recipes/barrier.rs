@@ -10,7 +10,8 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CONDITION_FAILED, Failure, WAIT_TIMED_OUT};
-use crate::support::name_args::{NameOrPrefixArg, PrefixArg};
+use crate::support::list_args::ListArgs;
+use crate::support::name_args::NameOrPrefixArg;
 
 #[derive(Debug, Subcommand)]
 pub enum BarrierCommand {
@@ -37,7 +38,7 @@ pub enum BarrierCommand {
     },
     /// List barriers
     #[command(after_help = "Example:\n  coracle barrier ls -o ndjson")]
-    Ls(PrefixArg),
+    Ls(ListArgs),
     /// Show a barrier, including the participants that have arrived and those that are missing
     #[command(after_help = "Example:\n  coracle barrier show step")]
     Show {
@@ -165,10 +166,10 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
             connection.output().item(&leaving, &[("inside", leaving.inside.to_string())])?;
             if leaving.inside > 0 { Err(Failure::Exit(WAIT_TIMED_OUT)) } else { Ok(()) }
         }
-        BarrierCommand::Ls(prefix) => {
-            let barriers = client.barriers().list(prefix.text()?).await?;
+        BarrierCommand::Ls(args) => {
+            let query = client.barriers().query();
             let header = ["BARRIER", "KIND", "OPEN", "PARTIES", "WAITING", "INSIDE"];
-            connection.output().list(&barriers, &header, |barrier| {
+            args.print(connection, query, &header, |barrier| {
                 vec![
                     readable(barrier.name.as_bytes()),
                     format!("{:?}", barrier.kind).to_lowercase(),
@@ -178,6 +179,7 @@ pub async fn run(connection: &Connection, barrier: BarrierCommand) -> Result<(),
                     barrier.inside.to_string(),
                 ]
             })
+            .await
         }
         BarrierCommand::Show { name } => print_barrier(connection, &client.barrier(name).show().await?),
         BarrierCommand::Open { name } => print_gate(connection, client.barrier(name).open().await?.open),

@@ -6,7 +6,8 @@ use coracle_client::api::Counted;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
-use crate::support::name_args::{NameOrPrefixArg, PrefixArg};
+use crate::support::list_args::ListArgs;
+use crate::support::name_args::NameOrPrefixArg;
 
 #[derive(Debug, Subcommand)]
 pub enum CounterCommand {
@@ -18,7 +19,7 @@ pub enum CounterCommand {
     },
     /// List counters
     #[command(after_help = "Example:\n  coracle counter ls -o ndjson")]
-    Ls(PrefixArg),
+    Ls(ListArgs),
     /// Add to a counter
     #[command(after_help = "Examples:\n  coracle counter add sold\n  \
                             coracle counter add seats 2 --max 100      exits with code 4 if the sum would exceed 100\n  \
@@ -70,12 +71,13 @@ pub async fn run(connection: &Connection, counter: CounterCommand) -> Result<(),
                 [("value", now.value.to_string()), ("changed by revision", now.mod_revision.to_string())];
             connection.output().item(&now, &fields)
         }
-        CounterCommand::Ls(prefix) => {
-            let counters = client.counters().list(prefix.text()?).await?;
-            connection.output().list(&counters, &["COUNTER", "VALUE", "CHANGED BY"], |counter| {
+        CounterCommand::Ls(args) => {
+            let query = client.counters().query();
+            args.print(connection, query, &["COUNTER", "VALUE", "CHANGED BY"], |counter| {
                 let name = readable(counter.name.as_bytes());
                 vec![name, counter.value.to_string(), counter.mod_revision.to_string()]
             })
+            .await
         }
         CounterCommand::Add { name, delta, min, max } => {
             let mut add = client.counter(&name).add(delta);

@@ -14,7 +14,7 @@ use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::Failure;
 use crate::support::input;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
 
 const EXAMPLES: &str = "Examples:
@@ -44,7 +44,7 @@ pub struct ElectArgs {
 pub enum ElectionCommand {
     /// List elections that have a leader
     #[command(after_help = "Example:\n  coracle election ls")]
-    Ls(PrefixArg),
+    Ls(AttentionListArgs),
     /// Show an election's leader, its value, and the other candidates
     #[command(
         after_help = "Examples:\n  coracle election show cron\n  coracle election show cron -o raw    print only the leader's value"
@@ -103,18 +103,24 @@ pub async fn run(connection: &Connection, election: ElectionCommand) -> Result<(
     let client = connection.client()?;
     let output = connection.output();
     match election {
-        ElectionCommand::Ls(prefix) => {
-            let all = client.elections().list_prefix(prefix.text()?).await?;
-            output.list(&all, &["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"], |election| {
-                let leader = election.leader.as_ref();
-                vec![
-                    readable(election.name.as_bytes()),
-                    leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
-                    leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
-                    leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
-                    election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
-                ]
-            })
+        ElectionCommand::Ls(args) => {
+            let query = client.elections().query();
+            args.print(
+                connection,
+                query,
+                &["ELECTION", "LEADER", "TOKEN", "SAYS", "CANDIDATES"],
+                |election| {
+                    let leader = election.leader.as_ref();
+                    vec![
+                        readable(election.name.as_bytes()),
+                        leader.map(|leader| leader.session.to_string()).unwrap_or_default(),
+                        leader.map(|leader| leader.token.to_string()).unwrap_or_default(),
+                        leader.map(|leader| readable(&leader.value.bytes)).unwrap_or_default(),
+                        election.waiting.unwrap_or(election.candidates.len() as u64).to_string(),
+                    ]
+                },
+            )
+            .await
         }
         ElectionCommand::Show { name } => {
             let seen = client.election(name).show().await?;

@@ -5,7 +5,8 @@ use clap::Subcommand;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
-use crate::support::name_args::{NameOrPrefixArg, PrefixArg};
+use crate::support::list_args::ListArgs;
+use crate::support::name_args::NameOrPrefixArg;
 
 #[derive(Debug, Subcommand)]
 pub enum FenceCommand {
@@ -22,7 +23,7 @@ pub enum FenceCommand {
     },
     /// List fenced resources
     #[command(after_help = "Example:\n  coracle fence ls -o ndjson")]
-    Ls(PrefixArg),
+    Ls(ListArgs),
     /// Show the newest fencing token that a resource has seen
     #[command(after_help = "Example:\n  coracle fence show printer-7")]
     Show {
@@ -45,11 +46,12 @@ pub async fn run(connection: &Connection, fence: FenceCommand) -> Result<(), Fai
             let before = passed.previous.map(|token| token.to_string()).unwrap_or_default();
             connection.output().item(&passed, &[("token", passed.token.to_string()), ("before", before)])
         }
-        FenceCommand::Ls(prefix) => {
-            let fences = client.fences().list(prefix.text()?).await?;
-            connection.output().list(&fences, &["RESOURCE", "TOKEN"], |fence| {
+        FenceCommand::Ls(args) => {
+            let query = client.fences().query();
+            args.print(connection, query, &["RESOURCE", "TOKEN"], |fence| {
                 vec![readable(fence.name.as_bytes()), fence.token.to_string()]
             })
+            .await
         }
         FenceCommand::Show { resource } => {
             let fence = client.fence(&resource).show().await?;

@@ -9,7 +9,7 @@ use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CLAIM_LOST, Failure, WAIT_TIMED_OUT};
 use crate::support::input;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::ListArgs;
 use crate::support::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]
@@ -30,7 +30,7 @@ pub enum GroupCommand {
     },
     /// List groups
     #[command(after_help = "Example:\n  coracle group ls -o ndjson")]
-    Ls(PrefixArg),
+    Ls(ListArgs),
     /// Show the members of a group
     #[command(after_help = "Examples:\n  coracle group show workers\n  \
                             coracle group show workers --min 3 --wait 1m      wait until there are three members\n  \
@@ -101,11 +101,12 @@ pub async fn run(connection: &Connection, group: GroupCommand) -> Result<(), Fai
             }
             signals.unless_stopped(membership.leave()).await
         }
-        GroupCommand::Ls(prefix) => {
-            let groups = connection.client()?.groups().list(prefix.text()?).await?;
-            connection.output().list(&groups, &["GROUP", "SIZE", "VIEW"], |group| {
+        GroupCommand::Ls(args) => {
+            let query = connection.client()?.groups().query();
+            args.print(connection, query, &["GROUP", "SIZE", "VIEW"], |group| {
                 vec![readable(group.name.as_bytes()), group.size.to_string(), group.view.to_string()]
             })
+            .await
         }
         GroupCommand::Show { group, min, wait, slots } => {
             let group = connection.client()?.group(&group);

@@ -9,7 +9,8 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::{CONDITION_FAILED, Failure, WAIT_TIMED_OUT};
-use crate::support::name_args::{NameOrPrefixArg, PrefixArg};
+use crate::support::list_args::ListArgs;
+use crate::support::name_args::NameOrPrefixArg;
 
 #[derive(Debug, Subcommand)]
 pub enum LatchCommand {
@@ -48,7 +49,7 @@ pub enum LatchCommand {
     },
     /// List latches
     #[command(after_help = "Example:\n  coracle latch ls -o ndjson")]
-    Ls(PrefixArg),
+    Ls(ListArgs),
     /// Show a latch's remaining count, and the participants that are missing
     #[command(after_help = "Example:\n  coracle latch show nightly")]
     Show {
@@ -102,12 +103,13 @@ pub async fn run(connection: &Connection, latch: LatchCommand) -> Result<(), Fai
                 Err(error) => Err(error.into()),
             }
         }
-        LatchCommand::Ls(prefix) => {
-            let latches = client.latches().list(prefix.text()?).await?;
-            connection.output().list(&latches, &["LATCH", "LEFT", "OF", "OPEN"], |latch| {
+        LatchCommand::Ls(args) => {
+            let query = client.latches().query();
+            args.print(connection, query, &["LATCH", "LEFT", "OF", "OPEN"], |latch| {
                 let name = readable(latch.name.as_bytes());
                 vec![name, latch.left.to_string(), latch.count.to_string(), latch.open.to_string()]
             })
+            .await
         }
         LatchCommand::Show { name } => print_latch(connection, &client.latch(name).show().await?),
         LatchCommand::Delete(NameOrPrefixArg { name, prefix }) => {

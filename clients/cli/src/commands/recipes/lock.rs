@@ -8,7 +8,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::Failure;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output;
 
 const EXAMPLES: &str = "Examples:
@@ -38,8 +38,10 @@ pub enum LockCommand {
     #[command(after_help = "Example:\n  coracle lock hold ls -- true")]
     Hold(LockHoldArgs),
     /// List locks that have a holder or a waiter
-    #[command(after_help = "Example:\n  coracle lock ls -o ndjson")]
-    Ls(PrefixArg),
+    #[command(after_help = "Examples:\n  coracle lock ls -o ndjson\n  \
+                            coracle lock ls --attention      only locks with waiters or an overdue holder\n  \
+                            coracle lock ls --contains deploy --count")]
+    Ls(AttentionListArgs),
     /// Show a lock's holders and waiters
     #[command(after_help = "Example:\n  coracle lock show deploy")]
     Show {
@@ -90,7 +92,7 @@ pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure>
     match lock.action {
         None => hold(connection, lock.hold).await,
         Some(LockCommand::Hold(args)) => hold(connection, args).await,
-        Some(LockCommand::Ls(prefix)) => list(connection, &prefix).await,
+        Some(LockCommand::Ls(args)) => list(connection, &args).await,
         Some(LockCommand::Show { name }) => show(connection, &name).await,
         Some(LockCommand::Break { name, reason }) => {
             let broken = connection.client()?.locks().break_holds(&name, &reason).await?;
@@ -134,8 +136,10 @@ fn warn_if_unavailable(lock: &coracle_client::api::Lock) {
     }
 }
 
-async fn list(connection: &Connection, prefix: &PrefixArg) -> Result<(), Failure> {
-    let locks = connection.client()?.locks().list_prefix(prefix.text()?).await?;
+async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), Failure> {
+    let Some(locks) = args.fetch(connection, connection.client()?.locks().query()).await? else {
+        return Ok(());
+    };
     locks.iter().for_each(warn_if_unavailable);
     connection.output().list(&locks, &["LOCK", "HOLDERS", "WAITING", "TOKEN", "OWNER", "SINCE"], |lock| {
         let first = lock.holders.first();

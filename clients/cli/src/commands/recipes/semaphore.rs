@@ -8,7 +8,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::Failure;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 
 const EXAMPLES: &str = "Examples:
   coracle semaphore gpu --limit 4 -- ./train.sh           run at most four at a time
@@ -34,8 +34,9 @@ pub enum SemaphoreCommand {
     #[command(after_help = "Example:\n  coracle semaphore hold ls --limit 2 -- true")]
     Hold(SemaphoreHoldArgs),
     /// List semaphores
-    #[command(after_help = "Example:\n  coracle semaphore ls -o ndjson")]
-    Ls(PrefixArg),
+    #[command(after_help = "Examples:\n  coracle semaphore ls -o ndjson\n  \
+                            coracle semaphore ls --attention      only semaphores with waiters")]
+    Ls(AttentionListArgs),
     /// Show a semaphore's limit, holders and waiters
     #[command(after_help = "Example:\n  coracle semaphore show gpu")]
     Show {
@@ -97,10 +98,11 @@ pub async fn run(connection: &Connection, semaphore: SemaphoreArgs) -> Result<()
     match semaphore.action {
         None => hold(connection, semaphore.hold).await,
         Some(SemaphoreCommand::Hold(args)) => hold(connection, args).await,
-        Some(SemaphoreCommand::Ls(prefix)) => {
-            let all = connection.client()?.semaphores().list_prefix(prefix.text()?).await?;
-            connection.output().list(
-                &all,
+        Some(SemaphoreCommand::Ls(args)) => {
+            let query = connection.client()?.semaphores().query();
+            args.print(
+                connection,
+                query,
                 &["SEMAPHORE", "LIMIT", "FREE", "HOLDERS", "WAITING"],
                 |semaphore| {
                     vec![
@@ -112,6 +114,7 @@ pub async fn run(connection: &Connection, semaphore: SemaphoreArgs) -> Result<()
                     ]
                 },
             )
+            .await
         }
         Some(SemaphoreCommand::Show { name }) => show(connection, &name).await,
         Some(SemaphoreCommand::Limit { name, limit }) => {

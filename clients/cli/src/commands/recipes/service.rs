@@ -13,7 +13,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::Failure;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output::OutputFormat;
 
 #[derive(Debug, Subcommand)]
@@ -30,8 +30,9 @@ pub enum ServiceCommand {
         id: String,
     },
     /// List services
-    #[command(after_help = "Example:\n  coracle service ls")]
-    Ls(PrefixArg),
+    #[command(after_help = "Examples:\n  coracle service ls\n  \
+                            coracle service ls --attention      only services with an unhealthy instance, or with none")]
+    Ls(AttentionListArgs),
     /// Show the instances of a service
     #[command(after_help = "Example:\n  coracle service show web")]
     Show {
@@ -222,7 +223,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
             let done = connection.client()?.service(name).deregister(&id).await?;
             connection.output().item(&done, &[("deregistered", done.deleted.to_string())])
         }
-        ServiceCommand::Ls(prefix) => list(connection, &prefix).await,
+        ServiceCommand::Ls(args) => list(connection, &args).await,
         ServiceCommand::Show { name } => {
             let service_info = connection.client()?.service(name).show().await?;
             if service_info.degraded {
@@ -288,10 +289,10 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
     exec::register(&service, &args.name, &id, instance, &args.command, args.linger.into()).await
 }
 
-async fn list(connection: &Connection, prefix: &PrefixArg) -> Result<(), Failure> {
-    let services = connection.client()?.services().list_prefix(prefix.text()?).await?;
+async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), Failure> {
+    let query = connection.client()?.services().query();
     let header = ["SERVICE", "INSTANCES", "HEALTHY", "EJECTED", "PERMANENT"];
-    connection.output().list(&services, &header, |service| {
+    args.print(connection, query, &header, |service| {
         vec![
             readable(service.name.as_bytes()),
             service.instances.to_string(),
@@ -300,6 +301,7 @@ async fn list(connection: &Connection, prefix: &PrefixArg) -> Result<(), Failure
             service.permanent.unwrap_or(0).to_string(),
         ]
     })
+    .await
 }
 
 const HEADER: [&str; 8] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS"];

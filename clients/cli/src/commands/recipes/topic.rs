@@ -15,7 +15,7 @@ use crate::commands::recipes::topic::subscription::SubscriptionCommand;
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
 use crate::support::value_arg::{ValueArg, parse_header};
 
@@ -33,8 +33,9 @@ pub enum TopicCommand {
     )]
     Sub(TopicSubArgs),
     /// List topics, and patterns that have subscriptions
-    #[command(after_help = "Example:\n  coracle topic ls orders.")]
-    Ls(PrefixArg),
+    #[command(after_help = "Examples:\n  coracle topic ls orders.\n  \
+                            coracle topic ls --attention      only those with a subscription that lags or has dead letters")]
+    Ls(AttentionListArgs),
     /// Show a topic's message counts and retention limits
     #[command(after_help = "Example:\n  coracle topic show orders.paid")]
     Show {
@@ -151,10 +152,10 @@ pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Fai
             let subscribe = named(&args.topic)?.subscribe();
             print(connection, start_stream(subscribe, &args)).await
         }
-        TopicCommand::Ls(prefix) => {
-            let topics = connection.client()?.topics().list(prefix.text()?).await?;
+        TopicCommand::Ls(args) => {
+            let query = connection.client()?.topics().query();
             let header = ["TOPIC", "MESSAGES", "BYTES", "LAST SEQ", "SUBSCRIPTIONS"];
-            output.list(&topics, &header, |topic| {
+            args.print(connection, query, &header, |topic| {
                 vec![
                     readable(topic.name.as_bytes()),
                     topic.messages.to_string(),
@@ -163,6 +164,7 @@ pub async fn run(connection: &Connection, topic: TopicCommand) -> Result<(), Fai
                     topic.subscriptions.to_string(),
                 ]
             })
+            .await
         }
         TopicCommand::Show { topic } => print_topic(connection, &named(&topic)?.show().await?),
         TopicCommand::Config(args) => configure(connection, args).await,
