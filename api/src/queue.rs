@@ -2,13 +2,15 @@
 
 mod barrier;
 mod message;
+mod status;
 
 use serde::{Deserialize, Serialize};
 
 pub use barrier::{Barrier, BarrierMode, Delivery, Draining, Filling, Finalizer, Names, OnBreak, OnDeadline};
 pub use message::{DeadLetter, Message, MessageRole, MessageState, MessageV2, Send, SendMany};
+pub use status::{Consumer, ConsumerV2, Queue, QueueV2, Totals};
 
-use crate::{Instant, Overflow, SessionId, Settled, SettledV2, Span};
+use crate::{Overflow, SessionId, Settled, SettledV2, Span};
 
 /// The order in which a queue delivers messages. The default is `fifo`.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,78 +84,6 @@ pub struct QueueConfig {
     /// The release condition and delivery mode. Only for a queue of kind `barrier`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub barrier: Option<Barrier>,
-}
-
-/// Response of `GET /v1/queues/{name}`: the current state of a queue.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Queue {
-    /// The queue's name.
-    pub name: String,
-    /// The effective configuration, including defaults.
-    pub config: QueueConfig,
-    /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
-    pub configured: bool,
-    /// The total number of messages.
-    pub length: u64,
-    /// The number of messages ready for delivery.
-    pub ready: u64,
-    /// The number of messages waiting behind another message of their group.
-    pub blocked: u64,
-    /// The number of messages whose delay has not elapsed.
-    pub delayed: u64,
-    /// The number of messages delivered but not yet acknowledged.
-    pub in_flight: u64,
-    /// The number of barrier queue items that are not, or not yet, available to receivers.
-    #[serde(default)]
-    pub held: u64,
-    /// The number of messages in the dead-letter queue.
-    pub dead: u64,
-    /// The name of the dead-letter queue, if any.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dead_letter: Option<String>,
-    /// The number of messages removed without becoming dead letters, because their `ttl` or the `retention` passed.
-    /// Absent if 0.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dropped: Option<u64>,
-    /// The total size of the message values, in bytes.
-    pub bytes: u64,
-    /// The number of waiting receivers.
-    pub waiting: u64,
-    /// When the oldest remaining message was sent. Absent if the queue is empty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oldest: Option<Instant>,
-    /// The age of the oldest remaining message. Absent if the queue is empty.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub oldest_age: Option<Span>,
-    /// The active consumer's session, if the queue is `single_active` and has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumer: Option<SessionId>,
-    /// The first 100 waiting receivers. Absent in a list of queues.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub consumers: Option<Vec<Consumer>>,
-    /// For a barrier queue: the generation that is collecting items.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub filling: Option<Filling>,
-    /// For a barrier queue: the released generation that is being delivered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub draining: Option<Draining>,
-    /// For a barrier queue: the number of released generations that are waiting to be delivered.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub generations_waiting: Option<u64>,
-}
-
-/// A receiver that is waiting for messages.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[cfg_attr(feature = "schema", schemars(rename = "QueueConsumer"))]
-pub struct Consumer {
-    /// The receiver's session.
-    pub session: SessionId,
-    /// When the receiver started waiting.
-    pub since: Instant,
-    /// The maximum number of messages that it requested.
-    pub max: u32,
 }
 
 /// Response to sending one message.
@@ -287,6 +217,55 @@ pub struct Count {
     pub count: u64,
     /// The revision at which the request was applied or read.
     pub revision: u64,
+}
+
+/// Response to a purge or redrive.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueCount"))]
+#[non_exhaustive]
+pub struct CountV2 {
+    /// The number of messages affected.
+    pub count: u64,
+    /// The revision at which the request was applied or read.
+    pub revision: u64,
+    /// The messages that a redrive named with `id` but did not move. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub skipped: Vec<Skipped>,
+}
+
+/// A message that a redrive named but did not move.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueSkipped"))]
+#[non_exhaustive]
+pub struct Skipped {
+    /// The ID that the request named.
+    pub id: String,
+    /// Why the message was not moved.
+    pub reason: SkipReason,
+}
+
+impl Skipped {
+    #[must_use]
+    pub fn new(id: String, reason: SkipReason) -> Self {
+        Self { id, reason }
+    }
+}
+
+/// Why a redrive did not move a message.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueSkipReason"))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum SkipReason {
+    /// The dead-letter queue has no message with this ID.
+    NotFound,
+    /// The message is in flight, delayed or blocked in the dead-letter queue.
+    NotReady,
+    /// The message was sent directly to the dead-letter queue, so the redrive needs `to`.
+    NoOrigin,
+    /// A reason that this version does not know.
+    #[serde(other)]
+    Other,
 }
 
 /// Response of `open`, `close` and `break` on a queue.

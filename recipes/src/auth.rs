@@ -201,7 +201,7 @@ impl TypeAuthorizer<'_> {
                 self.require_with_read(Verb::Purge, name)
             }
             // Each dead letter's destination is authorized when the redrive reaches that message.
-            It::Redrive(name, to, ..) => {
+            It::Redrive(name, to, ..) | It::RedriveIds(name, to, _) => {
                 self.require(Verb::Read, name)?;
                 to.iter().try_for_each(|to| self.require(Verb::Write, to))?;
                 self.require_with_read(Verb::Write, &queue::dead_letter_source(self.authorizer.view, name))

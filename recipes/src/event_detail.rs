@@ -6,7 +6,7 @@
 use coracle_store::{Cause, Change, Event, Key, Txn};
 
 use crate::wait_queue::{self, ClaimKeyKind, ClaimTerms, Hold, WaitQueue, WaitingClaim, break_reason};
-use crate::{barrier, election, lock, semaphore, service};
+use crate::{barrier, election, lock, queue, semaphore, service};
 
 /// Why a message was removed or became available again. The numbers are part of the disk format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,6 +22,8 @@ pub enum EventCause {
     TimedOut = 7,
     SessionExpired = 8,
     SessionClosed = 9,
+    /// A session or a generation of a barrier queue was broken.
+    Broken = 10,
 }
 
 /// The `cause` that the API reports for each [`EventCause`], indexed by its number.
@@ -36,6 +38,7 @@ const CAUSE_NAMES: &[&str] = &[
     "timed_out",
     "session_expired",
     "session_closed",
+    "broken",
 ];
 
 /// Records why this entry changes `key`. `reason` is free-form text and may be empty. See [`Txn::explain`].
@@ -69,6 +72,7 @@ pub fn event_details(change: &Change, position: usize) -> EventDetails {
         lock::RESOURCE_TYPE => add_claim::<lock::Mode>(&mut details, change, event),
         semaphore::RESOURCE_TYPE => add_claim::<semaphore::Permits>(&mut details, change, event),
         election::RESOURCE_TYPE => add_claim::<election::Candidacy>(&mut details, change, event),
+        queue::RESOURCE_TYPE => details.owner = queue::event_owner(event),
         barrier::RESOURCE_TYPE => details.reason = barrier::break_reason(event).map(|it| it.name().into()),
         service::RESOURCE_TYPE => {
             details.status = service::instance_change(event).and_then(|(_, _, now)| Some(now?.status()));
@@ -112,6 +116,7 @@ mod tests {
             (EventCause::TimedOut, "timed_out"),
             (EventCause::SessionExpired, "session_expired"),
             (EventCause::SessionClosed, "session_closed"),
+            (EventCause::Broken, "broken"),
         ];
         for (cause, name) in names {
             assert_eq!(CAUSE_NAMES[cause as usize], name);

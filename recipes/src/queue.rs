@@ -7,7 +7,7 @@
 //! | Key | Value | Notes |
 //! |---|---|---|
 //! | `c` | [`Config`] | Only if the queue is configured |
-//! | `h` | counts, and whether it is configured | While there are messages, waiters or a count of dropped messages |
+//! | `h` | counts, totals, and whether it is configured | While the queue exists |
 //! | `b` ID | the message body | Sorted in send order |
 //! | `r` slot, order, ID | delivery history | Ready, in delivery order. A slot is a generation of a barrier queue |
 //! | `o` group | the head of the message group | While the group has messages |
@@ -27,10 +27,12 @@
 mod admin;
 mod backlog;
 pub mod barrier;
+mod dead_letter;
 mod dedup;
 mod delete;
 mod delivery;
 mod dropped;
+mod events;
 mod keys;
 mod legacy;
 mod operation;
@@ -43,6 +45,7 @@ mod send;
 mod settle;
 mod state;
 mod timers;
+mod totals;
 mod txn;
 mod wait_queue;
 
@@ -51,33 +54,39 @@ use std::sync::Arc;
 
 use coracle_store::limits::NAME_BYTES;
 use coracle_store::{
-    Cause, Event, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn,
-    Value, View,
+    Cause, Key, Millis, Principal, Record, Rejection as StoreRejection, ResourceType, Selection, Txn, Value,
+    View,
 };
 use minicbor::{Decode, Encode};
 
+use crate::check_bounds;
 use crate::shared::names;
-use crate::{EventDescription, check_bounds};
 pub use backlog::{Backlog, backlog};
 pub use barrier::progress::{
     BarrierProgress, OwnItemState, broadcast, items, own_item_state, own_item_watch_keys, progress,
     release_selections, slot_of,
 };
 pub use barrier::{BarrierQueueConfig, Generation};
+pub(crate) use events::{describe, event_owner};
+pub use events::{is_message_event, sent_value, state_transition};
 pub use keys::{MessageId, Ticket};
 use keys::{QueueKeyKind, QueueKeys};
 pub use operation::{
     Backoff, Config, Header, Kind, Message, Nack, Operation, Overflow, Receipt, Receipts, Receive, Send,
 };
-pub use outcome::{DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent};
-pub use pagination::{MessageQuery, messages, positions};
+pub use outcome::{
+    DeadLetterOrigin, Delivered, Delivery, GenerationInfo, Outcome, Rejection, Sent, SkipReason,
+    SkippedMessage,
+};
+pub use pagination::{MessageQuery, messages, position_before, positions};
 pub use read::{
     ActiveConsumer, MessageDetails, MessageHandle, MessageStateKind, MessageStatus, ReceiverState,
     Statistics, WaitingReceiver, active_consumer, active_consumer_key, count_ahead, find, in_flight_keys,
-    is_current, is_message_event, receipts, sent_value, state_transition, visibility_end, waiting_receivers,
+    is_current, receipts, visibility_end, waiting_receivers,
 };
 pub(crate) use redrive::dead_letter_source;
 pub use state::{BarrierMessageRole, QueueReceiveOptions};
+pub use totals::Totals;
 
 /// The name of the resource type in API paths.
 pub const NAME: &str = "queues";
@@ -95,6 +104,8 @@ pub const MAX_RECEIVE_BATCH: usize = 100;
 pub const MAX_RECEIVE_BYTES: usize = 1024 * 1024;
 /// Maximum number of messages that one entry purges, redrives or expires.
 pub const MAX_MESSAGES_PER_ENTRY: usize = 1_000;
+/// Maximum number of IDs in one redrive.
+pub const MAX_REDRIVE_IDS: usize = 100;
 /// Maximum number of headers of a message.
 pub const MAX_HEADERS: usize = 32;
 /// The maximum of all durations of a queue: delays, windows and retention.
@@ -159,6 +170,9 @@ pub(crate) fn apply(
         Operation::Redrive(queue, to, limit, after) => {
             redrive::redrive(txn, principal, &queue, to.as_deref(), limit, after)
         }
+        Operation::RedriveIds(queue, to, ids) => {
+            redrive::redrive_ids(txn, principal, &queue, to.as_deref(), &ids)
+        }
         Operation::Configure(queue, config) => admin::configure(txn, &queue, config),
         Operation::Pause(queue, paused) => admin::pause(txn, &queue, paused),
         Operation::Transfer(queue, from, to) => admin::transfer(txn, &queue, from, to),
@@ -219,7 +233,10 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, what: &[u8]) {
 /// Receiving and settling only shorten a queue or move its messages, so they work when the store is full.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
-        Operation::Send(_) | Operation::Redrive(..) | Operation::Configure(_, Some(_)) => false,
+        Operation::Send(_)
+        | Operation::Redrive(..)
+        | Operation::RedriveIds(..)
+        | Operation::Configure(_, Some(_)) => false,
         Operation::Receive(_)
         | Operation::Collect(..)
         | Operation::Leave(..)
@@ -234,48 +251,6 @@ pub(crate) fn drains(operation: &Operation) -> bool {
         | Operation::Control(_)
         | Operation::Delete(_) => true,
     }
-}
-
-/// Describes an event as one of:
-///
-/// - message: `sent`, `removed` (acknowledged, deleted, expired or moved), `ready` (visible again), `delayed`,
-///   `received`, `taken` (from its session, by a timeout or removal), `arrived` (an item attached to a session)
-/// - receiver: `waiting`, `left`
-/// - active consumer of a `single_active` queue: `consumer`, `consumer_left`
-/// - queue: `configured`, `unconfigured`
-/// - generation of a barrier queue: `filling`, `released`, `broken`, `done`
-pub(crate) fn describe(event: &Event) -> Option<EventDescription> {
-    let (name, part) = QueueKeys::parse(&event.key)?;
-    let record = event.record.as_ref().or(event.previous.as_ref())?;
-    let (op, item) = match (part, event.record.is_some()) {
-        (QueueKeyKind::Body(id), true) => ("sent", Some(id)),
-        (QueueKeyKind::Body(id), false) => ("removed", Some(id)),
-        (QueueKeyKind::Delayed(id), true) => ("delayed", Some(id)),
-        (QueueKeyKind::InFlight(id), true) if read::is_delivery(record, event.previous.as_deref()) => {
-            ("received", Some(id))
-        }
-        // The session did not settle the message: the delivery timed out, or the message was removed.
-        (QueueKeyKind::InFlight(id), false) if event.cause == Cause::Broken && record.session.is_some() => {
-            ("taken", Some(id))
-        }
-        // An item of a barrier queue that is attached to a session.
-        (QueueKeyKind::Ready(place), true) if event.previous.is_none() && record.session.is_some() => {
-            ("arrived", Some(place.id))
-        }
-        (QueueKeyKind::Ready(place), true) if read::was_delivered(record) => ("ready", Some(place.id)),
-        (QueueKeyKind::Waiter, true) => ("waiting", None),
-        (QueueKeyKind::Waiter, false) => ("left", None),
-        (QueueKeyKind::Active, true) => ("consumer", None),
-        (QueueKeyKind::Active, false) => ("consumer_left", None),
-        (QueueKeyKind::Config, true) => ("configured", None),
-        (QueueKeyKind::Config, false) => ("unconfigured", None),
-        (QueueKeyKind::Generation(_), there) => {
-            (read::generation_event_name(record, event.previous.as_deref(), there)?, None)
-        }
-        _ => return None,
-    };
-    let item = item.map(|id| id.to_string());
-    Some(EventDescription { family: NAME, op, name, item, session: record.session, token: None })
 }
 
 /// Returns whether a key is a delivery from before its queue was deleted, and awaits cleanup.

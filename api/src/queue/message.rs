@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::types::value::{exact_fields, optional_fields, response_fields};
-use crate::{Instant, SessionId, Span, Value};
+use crate::{Instant, SessionId, Span, Value, ValueEncoding};
 
 /// One message in the body of `POST /v1/queues/{name}/messages?batch=true`. To send a single message, put its value in
 /// the body and pass the other fields as query parameters.
@@ -209,25 +209,34 @@ pub struct MessageV2 {
     /// Time until the visibility timeout ends, counted from when the response was built. Absent if the delivery has none.
     /// A delivery with a session ends with the session or after `valid_for`, whichever is first.
     pub valid_for: Option<Span>,
+    /// The `owner` of the receive, or else its session's name. Only present when a message in flight is read.
+    pub owner: Option<String>,
+    /// The size of the whole value in bytes. Only present with `preview`.
+    pub value_size: Option<u64>,
+    /// True if `preview` cut the value, so that the message has only its first bytes.
+    pub truncated: bool,
 }
 
 impl From<Message> for MessageV2 {
     fn from(message: Message) -> Self {
-        Self { message, valid_for: None }
+        Self { message, valid_for: None, owner: None, value_size: None, truncated: false }
     }
 }
 
 impl From<MessageV2> for MessageWire {
-    fn from(MessageV2 { message, valid_for }: MessageV2) -> Self {
-        Self { valid_for, ..message.into() }
+    fn from(MessageV2 { message, valid_for, owner, value_size, truncated }: MessageV2) -> Self {
+        // The beginning of a value must not be mistaken for the whole text or JSON document.
+        let wire = if truncated { ValueEncoding::Base64.scope(|| message.into()) } else { message.into() };
+        Self { value_size, truncated, valid_for, owner, ..wire }
     }
 }
 
 impl TryFrom<MessageWire> for MessageV2 {
     type Error = String;
 
-    fn try_from(wire: MessageWire) -> Result<Self, String> {
-        Ok(Self { valid_for: wire.valid_for, message: wire.try_into()? })
+    fn try_from(mut wire: MessageWire) -> Result<Self, String> {
+        let MessageWire { valid_for, value_size, truncated, .. } = wire;
+        Ok(Self { valid_for, owner: wire.owner.take(), value_size, truncated, message: wire.try_into()? })
     }
 }
 
@@ -279,6 +288,12 @@ struct MessageWire {
     /// The value's media type.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
+    /// The size of the whole value in bytes. Only present with `preview`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    value_size: Option<u64>,
+    /// True if `preview` cut the value. `value_base64` then has its first bytes, which may end within a character.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    truncated: bool,
     /// The number of deliveries that count toward `max_deliveries`, including this one.
     #[serde(default)]
     deliveries: u32,
@@ -310,6 +325,9 @@ struct MessageWire {
     /// The session that the delivery is attached to, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     session: Option<SessionId>,
+    /// The `owner` of the receive, or else its session's name. Only present when a message in flight is read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    owner: Option<String>,
     /// The reason that the consumer gave for the last failed delivery.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
@@ -356,6 +374,8 @@ impl From<Message> for MessageWire {
             value_base64,
             exact_base64,
             content_type,
+            value_size: None,
+            truncated: false,
             deliveries,
             sent,
             priority,
@@ -366,6 +386,7 @@ impl From<Message> for MessageWire {
             valid_for: None,
             since,
             session,
+            owner: None,
             reason,
             dead,
             name,

@@ -219,6 +219,12 @@ rules! {
         /// The state machine limits a transaction's response size and the keys that an etcd transaction scans. Below,
         /// the server checks both before it proposes the transaction.
         limits_transaction_cost,
+        /// A queue counts its sent, acknowledged, failed and dead messages. Below, it has no totals.
+        queue_totals,
+        /// A queue stores the `owner` of a receive. Below, a receive with an owner is rejected as malformed.
+        receiver_owners,
+        /// Dead letters can be redriven by ID. Below, the operation is rejected as malformed.
+        redrive_by_id,
         /// A change records the user or token that made it, and the causes that recipes give for its events. Below, it
         /// records neither.
         annotates_changes,

@@ -60,7 +60,7 @@ impl Queue {
             node: None,
         };
         let (attach, acks) = (Attach::None, Vec::new());
-        let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks };
+        let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks, owner: None };
         let Outcome::Delivered(delivered) = self.run(Operation::Receive(receive)) else { panic!("refused") };
         let receipt = |message: &queue::Delivery| Receipt { id: message.id, delivery: message.delivery };
         delivered.messages.iter().map(receipt).collect()
@@ -121,7 +121,7 @@ pub fn waiters(count: usize, meter: &mut Meter) {
         };
         let (attach, acks) = (Attach::Session(SessionId(session)), Vec::new());
         let queue = if line == 0 { "q".into() } else { format!("q{line}").into() };
-        Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks }))
+        Any::Queue(Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }))
     };
     queue.stage.repeat(count, |fixture, number| {
         fixture.open(number as u64 + 1);

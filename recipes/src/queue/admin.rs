@@ -14,11 +14,11 @@ use super::{
     Backoff, Config, Kind, MAX_MESSAGES_PER_ENTRY, MIN_VISIBILITY, Outcome, Rejection, check_queue, decoded,
     legacy, read,
 };
-use crate::check_bounds;
+use crate::{EventCause, check_bounds};
 
 pub(super) fn remove(txn: &mut Txn<'_>, queue: &str, id: MessageId) -> Result<Outcome, StoreRejection> {
     let mut queue_txn = QueueTxn::open(txn, queue);
-    if !queue_txn.remove(id, ItemOutcome::Dropped) {
+    if !queue_txn.remove(id, ItemOutcome::Dropped, EventCause::Deleted) {
         return Err(Rejection::MessageNotFound(id).into());
     }
     queue_txn.finish();
@@ -44,7 +44,7 @@ pub(super) fn purge(
     }
     let mut gone = 0;
     for id in &ids {
-        queue_txn.remove(*id, ItemOutcome::Dropped);
+        queue_txn.remove(*id, ItemOutcome::Dropped, EventCause::Purged);
         gone += 1;
         if queue_txn.is_over_budget() {
             break;

@@ -10,6 +10,8 @@ use super::keys::{INCARNATION_TAGS, QueueKeyKind, QueueKeys};
 use super::state::{Delayed, InFlightMessage, MessageBody, QueueHead};
 use super::txn::QueueTxn;
 use super::{Outcome, Rejection, check_queue, decoded, read, timers};
+use crate::EventCause;
+use crate::event_detail::explain;
 
 pub(super) fn delete(txn: &mut Txn<'_>, queue: &str) -> Result<Outcome, StoreRejection> {
     check_queue(queue)?;
@@ -83,6 +85,9 @@ impl QueueTxn<'_, '_> {
                 if let (Some((_, part)), Some(record)) = (QueueKeys::parse(&key), self.txn.take(&key, cause))
                 {
                     self.cancel_timers(part, &record);
+                    if matches!(part, QueueKeyKind::Body(_)) {
+                        explain(self.txn, &key, EventCause::Deleted, "");
+                    }
                 }
             }
         }

@@ -6,9 +6,13 @@ use coracle_store::{Cause, ContentType, Key, Millis, Record, SessionId, Value};
 use super::barrier::generation::UNORDERED_SLOT;
 use super::barrier::{BarrierQueueConfig, DeliveryMode, ItemOutcome};
 use super::keys::{MessageId, ReadyPosition, Ticket};
-use super::state::{BarrierMessageRole, DeliveryHistory, InFlightMessage, MessageBody, QueueReceiveOptions};
+use super::state::{
+    BarrierMessageRole, DeliveryHistory, InFlightMessage, MessageBody, QueueReceiveOptions, ReceiverRecord,
+};
 use super::txn::QueueTxn;
 use super::{Backoff, Delivery, MAX_RECEIVE_BYTES, decoded, encoded, read, timers};
+use crate::EventCause;
+use crate::event_detail::explain;
 
 /// How a delivery failed.
 #[derive(Default)]
@@ -19,6 +23,8 @@ pub(super) struct DeliveryFailure<'f> {
     pub reason: Option<&'f str>,
     /// Whether the delivery was ended by something other than its consumer.
     pub revoked: bool,
+    /// What the message's `ready` or `delayed` event reports, together with `reason`.
+    pub cause: Option<EventCause>,
 }
 
 impl QueueTxn<'_, '_> {
@@ -69,7 +75,12 @@ impl QueueTxn<'_, '_> {
     }
 
     /// Delivers up to `terms.max` messages. The session must be alive.
-    pub fn deliver(&mut self, terms: QueueReceiveOptions, session: Option<SessionId>) -> Vec<Delivery> {
+    pub fn deliver(
+        &mut self,
+        terms: QueueReceiveOptions,
+        session: Option<SessionId>,
+        owner: Option<&str>,
+    ) -> Vec<Delivery> {
         let mut deliveries = Vec::new();
         let mut bytes = 0;
         let bound = if terms.bound { session } else { None };
@@ -81,7 +92,7 @@ impl QueueTxn<'_, '_> {
             let departs = |queue_txn: &mut Self, in_flight, record: &Record, body: MessageBody<'_>| {
                 queue_txn.start_delivery(in_flight, terms, &record.content_type, body)
             };
-            let Some(delivery) = self.with_next_message(bound, None, departs) else { break };
+            let Some(delivery) = self.with_next_message(bound, None, owner, departs) else { break };
             room -= 1;
             bytes += delivery.value.len();
             deliveries.push(delivery);
@@ -91,22 +102,18 @@ impl QueueTxn<'_, '_> {
 
     /// Assigns messages to a waiting receiver, which must then collect them. The whole assignment uses only one key
     /// that is attached to the session.
-    pub fn assign_messages(
-        &mut self,
-        terms: QueueReceiveOptions,
-        session: SessionId,
-        ticket: Ticket,
-    ) -> Vec<MessageId> {
+    pub fn assign_messages(&mut self, waiter: &ReceiverRecord, ticket: Ticket) -> Vec<MessageId> {
+        let (terms, owner) = (waiter.terms, waiter.owner.as_deref());
         let mut messages = Vec::new();
         let mut bytes = 0;
-        let bound = terms.bound.then_some(session);
+        let bound = terms.bound.then_some(waiter.session);
         while messages.len() < terms.max as usize && bytes < MAX_RECEIVE_BYTES {
             let packs =
                 |queue_txn: &mut Self, in_flight: InFlightMessage, _: &Record, body: MessageBody<'_>| {
                     queue_txn.write_in_flight(&in_flight);
                     (in_flight.position.id, body.value.len())
                 };
-            let Some((id, length)) = self.with_next_message(bound, Some(ticket), packs) else { break };
+            let Some((id, length)) = self.with_next_message(bound, Some(ticket), owner, packs) else { break };
             bytes += length;
             messages.push(id);
         }
@@ -118,6 +125,7 @@ impl QueueTxn<'_, '_> {
         &mut self,
         session: Option<SessionId>,
         ticket: Option<Ticket>,
+        owner: Option<&str>,
         then: impl FnOnce(&mut Self, InFlightMessage, &Record, MessageBody<'_>) -> T,
     ) -> Option<T> {
         loop {
@@ -129,15 +137,16 @@ impl QueueTxn<'_, '_> {
                     self.schedule_continuation();
                     return None;
                 }
-                self.drop_counted(position.id);
+                self.drop_counted(position.id, EventCause::Expired);
                 continue;
             }
             self.remove_ready(position, &body);
             history.deliveries = history.deliveries.saturating_add(1);
             let (delivery, since) = (self.txn.revision(), self.txn.now());
             self.head.in_flight += 1;
+            let owner = owner.map(Into::into);
             let in_flight =
-                InFlightMessage { history, delivery, since, until: None, session, ticket, position };
+                InFlightMessage { history, delivery, since, until: None, session, ticket, position, owner };
             return Some(then(self, in_flight, &record, body));
         }
     }
@@ -157,7 +166,7 @@ impl QueueTxn<'_, '_> {
             self.write_in_flight(&in_flight);
             // Build the delivery before the message and its generation are deleted.
             let delivery = Delivery { since: None, ..self.delivery(&in_flight, content_type, body) };
-            self.remove(id, ItemOutcome::Acked);
+            self.remove(id, ItemOutcome::Acked, EventCause::Acked);
             return delivery;
         }
         let visibility = terms.visibility.or(in_flight.session.is_none().then_some(self.config.visibility));
@@ -203,6 +212,9 @@ impl QueueTxn<'_, '_> {
         let (id, mut history) = (in_flight.position.id, in_flight.history);
         let Some(record) = self.record(id) else { return };
         let body: MessageBody<'_> = decoded(&record.value);
+        if failure.counted || failure.fatal {
+            self.count(|totals| &mut totals.failed);
+        }
         if !failure.counted {
             history.deliveries = history.deliveries.saturating_sub(1);
         }
@@ -213,12 +225,13 @@ impl QueueTxn<'_, '_> {
         // A dead-letter queue normally has no dead-letter queue of its own.
         let mortal = read::dead_letter(&self.config, &self.keys.name()).is_some();
         if body.expires.is_some_and(|at| at <= self.txn.now()) {
-            self.delete_message(id, &body, ItemOutcome::Dropped);
+            self.delete_message(id, &body, ItemOutcome::Dropped, EventCause::Expired);
             self.count_dropped();
             self.advance_group_of(&body);
         } else if mortal && (failure.fatal || (failure.counted && most > 0 && history.deliveries >= most)) {
             let why = if failure.fatal { "fatal" } else { "max_deliveries" };
             if self.is_over_budget() {
+                self.explain_failure(&self.keys.delayed(id), failure);
                 return self.defer_dead_letter(id, history, why);
             }
             self.move_to_dead_letters(id, &record, &history, why);
@@ -226,10 +239,20 @@ impl QueueTxn<'_, '_> {
         } else {
             let backoff = || self.config.retry.filter(|_| failure.counted);
             let delay = failure.delay.or_else(|| backoff().map(|backoff| backoff.after(history.deliveries)));
-            match delay.filter(|delay| delay.0 > 0) {
-                Some(delay) => self.delay(id, history, self.txn.now().after(delay), true),
-                None => self.requeue(id, &body, &history),
+            if let Some(delay) = delay.filter(|delay| delay.0 > 0) {
+                self.delay(id, history, self.txn.now().after(delay), true);
+                self.explain_failure(&self.keys.delayed(id), failure);
+            } else {
+                self.requeue(id, &body, &history);
+                self.explain_failure(&self.keys.ready(in_flight.position), failure);
             }
+        }
+    }
+
+    /// Records a failure as the cause of the event of the message's new state key.
+    fn explain_failure(&mut self, key: &Key, failure: &DeliveryFailure<'_>) {
+        if let Some(cause) = failure.cause {
+            explain(self.txn, key, cause, failure.reason.unwrap_or_default());
         }
     }
 

@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use super::barrier::ItemOutcome;
 use super::txn::QueueTxn;
 use super::{MessageId, Rejection, timers};
+use crate::EventCause;
 
 /// How long an idle, unconfigured queue is kept only for its count of dropped messages.
 const DROPPED_COUNT_RETENTION: Millis = Millis(14 * 24 * 3_600_000);
@@ -22,8 +23,8 @@ pub(super) struct DroppedCount {
 
 impl QueueTxn<'_, '_> {
     /// Removes and counts a message that is past its TTL or the retention, or belongs to a dropped generation.
-    pub fn drop_counted(&mut self, id: MessageId) {
-        if self.remove(id, ItemOutcome::Dropped) {
+    pub fn drop_counted(&mut self, id: MessageId, cause: EventCause) {
+        if self.remove(id, ItemOutcome::Dropped, cause) {
             self.count_dropped();
         }
     }

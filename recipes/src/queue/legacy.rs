@@ -7,6 +7,7 @@ use super::redrive::RedriveBatch;
 use super::state::MessageBody;
 use super::txn::{NewMessage, QueueTxn};
 use super::{Outcome, decoded, read};
+use crate::EventCause;
 use crate::queue::barrier::ItemOutcome;
 
 /// How long a receiver had to collect its messages below feature level 3.
@@ -35,7 +36,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
         let Some(target) = to.map(str::to_owned).or(origin.map(|origin| origin.queue.into())) else {
             continue;
         };
-        queue_txn.remove(id, ItemOutcome::Acked);
+        queue_txn.remove(id, ItemOutcome::Acked, EventCause::Redriven);
         letters.push((target, record));
     }
     queue_txn.save();
@@ -52,7 +53,7 @@ pub(super) fn redrive(txn: &mut Txn<'_>, letters: &RedriveBatch<'_>) -> Result<O
             death: None,
         };
         let mut queue_txn = QueueTxn::open(txn, target);
-        queue_txn.add_unchecked(draft, None);
+        queue_txn.add_unchecked(draft, None, EventCause::Redriven, "");
         queue_txn.finish();
     }
     Ok(Outcome::Moved(letters.len() as u64, letters.len() == *limit))

@@ -51,6 +51,9 @@ pub enum Operation {
     /// Deletes the queue with its configuration and messages. Waiting receivers continue to wait.
     #[n(14)]
     Delete(#[n(0)] Box<str>),
+    /// Like [`Self::Redrive`], but moves only these 1..=100 dead letters. The IDs are those in the dead-letter queue.
+    #[n(15)]
+    RedriveIds(#[n(0)] Box<str>, #[n(1)] Option<Box<str>>, #[n(2)] Vec<MessageId>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -116,6 +119,9 @@ pub struct Receive {
     /// Receipts to acknowledge in the same entry.
     #[n(4)]
     pub acks: Vec<Receipt>,
+    /// A human-readable name of the receiver, of 1..=512 bytes. Requires feature level 7.
+    #[n(5)]
+    pub owner: Option<Box<str>>,
 }
 
 /// Identifies one delivery of one message.

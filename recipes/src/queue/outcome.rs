@@ -32,6 +32,33 @@ pub enum Outcome {
     /// The number of dead letters that were moved back and, if there may be more, the message to continue after.
     #[n(8)]
     Redriven(#[n(0)] u64, #[n(1)] Option<MessageId>),
+    /// The number of dead letters that were moved back, and those that were not. If the entry reached its size limit,
+    /// these cover only the first IDs of the request, and the others need another entry.
+    #[n(9)]
+    RedrivenIds(#[n(0)] u64, #[n(1)] Vec<SkippedMessage>),
+}
+
+/// A message that a redrive named but did not move.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct SkippedMessage {
+    #[n(0)]
+    pub id: MessageId,
+    #[n(1)]
+    pub reason: SkipReason,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+pub enum SkipReason {
+    /// The dead-letter queue has no message with this ID.
+    #[n(0)]
+    NotFound,
+    /// The message is in flight, delayed or blocked in the dead-letter queue.
+    #[n(1)]
+    NotReady,
+    /// The message was sent directly to the dead-letter queue, and the redrive names no destination.
+    #[n(2)]
+    NoOrigin,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]

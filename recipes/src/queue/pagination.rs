@@ -1,6 +1,6 @@
 //! Lists a queue's messages in pages, optionally filtered by state.
 
-use coracle_store::{Key, View};
+use coracle_store::{Key, Revision, View};
 
 use super::barrier::DeliveryMode;
 use super::barrier::generation::UNORDERED_SLOT;
@@ -64,6 +64,17 @@ pub fn positions(view: View<'_>, queue: &str, request: &MessageQuery) -> Vec<Vec
     };
     let found = found.filter(|key| request.state != Some(MessageStateKind::Held) || item(key));
     found.take(request.limit).map(|key| key.as_bytes()[part.as_bytes().len()..].to_vec()).collect()
+}
+
+/// Returns a cursor for the list of all messages that skips those with IDs below `id`.
+#[must_use]
+pub fn position_before(id: MessageId) -> Vec<u8> {
+    let before = match (id.number.checked_sub(1), id.revision.0.checked_sub(1)) {
+        (Some(number), _) => MessageId { number, ..id },
+        (None, Some(revision)) => MessageId { revision: Revision(revision), number: u32::MAX },
+        (None, None) => return Vec::new(),
+    };
+    before.bytes().to_vec()
 }
 
 fn full_range(part: Key) -> (Key, Vec<KeyStretch>) {

@@ -2,16 +2,15 @@
 
 use std::sync::Arc;
 
-use coracle_store::{ContentType, Event, Key, Record, Revision, SessionId, Timestamp, Value, View};
+use coracle_store::{ContentType, Key, Record, Revision, SessionId, Timestamp, Value, View};
 
-use super::barrier::{self, Generation, GenerationStage};
-use super::keys::{MessageId, QueueKeyKind, QueueKeys, ReadyPosition};
+use super::barrier::{self, Generation};
+use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::state::{
     BarrierMessageRole, Delayed, DeliveryHistory, InFlightMessage, ItemArrival, MessageBody, QueueHead,
     QueueReceiveOptions, ReceiverRecord,
 };
-use super::{Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, NAME, Ticket, decoded};
-use crate::EventDescription;
+use super::{Config, DEAD_LETTER_SUFFIX, DeadLetterOrigin, GenerationInfo, Header, Ticket, Totals, decoded};
 
 /// The state of a receiver that had to wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,6 +49,8 @@ pub struct Statistics {
     pub oldest: Option<Timestamp>,
     /// The active consumer of a `single_active` queue.
     pub consumer: Option<SessionId>,
+    /// `None` until the queue is first written at feature level 7.
+    pub totals: Option<Totals>,
 }
 
 impl Statistics {
@@ -71,6 +72,7 @@ impl Statistics {
             waiting: 0,
             oldest: None,
             consumer: None,
+            totals: None,
         }
     }
 }
@@ -80,6 +82,8 @@ impl Statistics {
 pub struct WaitingReceiver {
     pub ticket: Ticket,
     pub session: SessionId,
+    /// The `owner` of the receive, or else the session's name.
+    pub owner: Option<Box<str>>,
     pub terms: QueueReceiveOptions,
     pub since: Timestamp,
 }
@@ -109,7 +113,12 @@ pub struct MessageDetails {
     pub priority: u8,
     pub group: Option<Box<str>>,
     pub headers: Vec<Header>,
+    /// The value, or only its beginning if it was read with [`MessageHandle::preview`].
     pub value: Value,
+    /// The size of the whole value in bytes.
+    pub value_size: usize,
+    /// For a message in flight, the `owner` of the receive, or else the name of its session.
+    pub owner: Option<Box<str>>,
     pub content_type: ContentType,
     pub death: Option<DeadLetterOrigin>,
     /// The message's place in a released generation.
@@ -189,7 +198,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
     if head.is_none() && !configured {
         return None;
     }
-    let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, .. } =
+    let QueueHead { ready, blocked, delayed, in_flight, held, bytes, waiting, dropped, totals, .. } =
         head.unwrap_or_default();
     let config = super::barrier::progress::with_large_fields(view, &keys, config(view, &keys, queue));
     let dead_letter = dead_letter(&config, queue);
@@ -209,6 +218,7 @@ pub(super) fn read(view: View<'_>, queue: &str) -> Option<Statistics> {
         waiting,
         oldest: oldest.map(|(_, record)| decoded::<MessageBody<'_>>(&record.value).sent),
         consumer: view.get(&keys.active()).and_then(|record| record.session),
+        totals,
         config,
     })
 }
@@ -219,15 +229,20 @@ pub fn waiting_receivers(view: View<'_>, queue: &str, limit: usize) -> Vec<Waiti
     let keys = QueueKeys::new(queue);
     let before = keys.waiters().as_bytes().len();
     let consumer = |(key, record): (&Key, &Arc<Record>)| {
-        let ReceiverRecord { session, terms, since } = decoded(&record.value);
+        let ReceiverRecord { session, terms, since, owner } = decoded(&record.value);
         Some(WaitingReceiver {
             ticket: Ticket::from_bytes(&key.as_bytes()[before..])?,
             session,
+            owner: owner.or_else(|| session_name(view, session)),
             terms,
             since,
         })
     };
     view.with_prefix(keys.waiters()).take(limit).filter_map(consumer).collect()
+}
+
+fn session_name(view: View<'_>, session: SessionId) -> Option<Box<str>> {
+    Some(view.session(session)?.name.clone()).filter(|name| !name.is_empty())
 }
 
 /// The active consumer of a `single_active` queue.
@@ -309,6 +324,7 @@ pub struct MessageHandle {
     record: Arc<Record>,
     status: MessageStatus,
     history: DeliveryHistory,
+    owner: Option<Box<str>>,
     generation_info: Option<GenerationInfo>,
     /// The pagination cursor that continues after this message.
     pub position: Vec<u8>,
@@ -322,15 +338,29 @@ pub(super) fn message_handle(
 ) -> Option<MessageHandle> {
     let record = view.get(&keys.body(id))?.clone();
     let body: MessageBody<'_> = decoded(&record.value);
-    let (standing, history) = message_status(view, keys, id, &body);
+    let (status, history, owner) = if let Some(record) = view.get(&keys.in_flight(id)) {
+        let InFlightMessage { history, delivery, since, until, session, ticket, owner, .. } =
+            decoded(&record.value);
+        let status = MessageStatus::InFlight { since, until, session, delivery, assigned: ticket.is_some() };
+        (status, history, owner.or_else(|| session_name(view, session?)))
+    } else {
+        let (status, history) = undelivered_status(view, keys, id, &body);
+        (status, history, None)
+    };
     let place = body.item.as_ref().and_then(|arrival| generation_info(view, keys, arrival));
     drop(body);
-    Some(MessageHandle { id, record, status: standing, history, generation_info: place, position })
+    Some(MessageHandle { id, record, status, history, owner, generation_info: place, position })
 }
 
 impl MessageHandle {
     #[must_use]
     pub fn read(&self) -> MessageDetails {
+        self.preview(usize::MAX)
+    }
+
+    /// Like [`Self::read`], but copies at most `max_bytes` of the value.
+    #[must_use]
+    pub fn preview(&self, max_bytes: usize) -> MessageDetails {
         let body: MessageBody<'_> = decoded(&self.record.value);
         MessageDetails {
             id: self.id,
@@ -342,7 +372,9 @@ impl MessageHandle {
             priority: body.priority,
             group: body.group.map(Into::into),
             headers: body.headers,
-            value: Value::from(body.value),
+            value: Value::from(&body.value[..body.value.len().min(max_bytes)]),
+            value_size: body.value.len(),
+            owner: self.owner.clone(),
             content_type: self.record.content_type.clone(),
             death: body.death,
             generation_info: self.generation_info.clone(),
@@ -352,19 +384,13 @@ impl MessageHandle {
     }
 }
 
-fn message_status(
+/// Returns the state of a message that is not in flight.
+fn undelivered_status(
     view: View<'_>,
     keys: &QueueKeys,
     id: MessageId,
     body: &MessageBody<'_>,
 ) -> (MessageStatus, DeliveryHistory) {
-    if let Some(record) = view.get(&keys.in_flight(id)) {
-        let InFlightMessage { history, delivery, since, until, session, ticket, .. } = decoded(&record.value);
-        return (
-            MessageStatus::InFlight { since, until, session, delivery, assigned: ticket.is_some() },
-            history,
-        );
-    }
     if let Some(record) = view.get(&keys.delayed(id)) {
         let Delayed { history, until, retry, .. } = decoded(&record.value);
         return (MessageStatus::Delayed { until, retry }, history);
@@ -406,82 +432,4 @@ fn is_held(view: View<'_>, keys: &QueueKeys, arrival: &ItemArrival<'_>) -> bool 
     let works = barrier.is_some_and(|barrier| barrier.delivery == barrier::DeliveryMode::Work);
     let front = arrival.slot == head.front && head.front < head.filling;
     arrival.role == BarrierMessageRole::Item && !(works && front)
-}
-
-/// Returns whether an in-flight record starts a new delivery, rather than updating the previous one.
-pub(super) fn is_delivery(record: &Record, previous: Option<&Record>) -> bool {
-    let delivery = |record: &Record| decoded::<InFlightMessage>(&record.value).delivery;
-    previous.is_none_or(|previous| delivery(previous) != delivery(record))
-}
-
-/// Returns whether a ready message has been delivered before, given the record of its ready key.
-pub(super) fn was_delivered(record: &Record) -> bool {
-    let history: DeliveryHistory = decoded(&record.value);
-    history.deliveries > 0
-}
-
-/// Describes an event as a message having `entered` or `left` a state.
-#[must_use]
-pub fn state_transition(event: &Event) -> Option<(EventDescription, MessageStateKind)> {
-    let (name, part) = QueueKeys::parse(&event.key)?;
-    let (id, state) = match part {
-        QueueKeyKind::Ready(position) => (position.id, MessageStateKind::Ready),
-        QueueKeyKind::Blocked(id) => (id, MessageStateKind::Blocked),
-        QueueKeyKind::Delayed(id) => (id, MessageStateKind::Delayed),
-        QueueKeyKind::InFlight(id) => (id, MessageStateKind::InFlight),
-        _ => return None,
-    };
-    let (op, record) = match (&event.previous, &event.record) {
-        (None, Some(record)) => ("entered", record),
-        (Some(record), None) => ("left", record),
-        _ => return None,
-    };
-    let (item, session) = (Some(id.to_string()), record.session);
-    Some((EventDescription { family: NAME, op, name, item, session, token: None }, state))
-}
-
-/// Returns whether an event is about messages, rather than about receivers or the configuration.
-#[must_use]
-pub fn is_message_event(event: &Event) -> bool {
-    let part = QueueKeys::parse(&event.key).map(|(_, part)| part);
-    matches!(
-        part,
-        Some(
-            QueueKeyKind::Body(_)
-                | QueueKeyKind::Ready(_)
-                | QueueKeyKind::Delayed(_)
-                | QueueKeyKind::InFlight(_)
-                | QueueKeyKind::Generation(_)
-        )
-    )
-}
-
-/// Returns the value of the message that an event added.
-#[must_use]
-pub fn sent_value(event: &Event) -> Option<Value> {
-    let Some((_, QueueKeyKind::Body(_))) = QueueKeys::parse(&event.key) else { return None };
-    let body: MessageBody<'_> = decoded(&event.record.as_ref()?.value);
-    Some(Value::from(body.value))
-}
-
-/// Returns the event name for a change to a generation's record, or `None` if only its counts changed.
-pub(super) fn generation_event_name(
-    record: &Record,
-    previous: Option<&Record>,
-    there: bool,
-) -> Option<&'static str> {
-    let now: Generation = decoded(&record.value);
-    let before = previous.map(|record| decoded::<Generation>(&record.value));
-    let filled = before.as_ref().is_none_or(|before| before.stage == GenerationStage::Filling);
-    match (there, now.stage) {
-        (false, _) => Some("done"),
-        (true, GenerationStage::Filling)
-            if before.as_ref().is_none_or(|before| before.number != now.number) =>
-        {
-            Some(if now.broken.is_some() { "broken" } else { "filling" })
-        }
-        (true, GenerationStage::Released) if filled => Some("released"),
-        (true, GenerationStage::Sweeping(_)) if filled => Some("broken"),
-        (true, _) => None,
-    }
 }

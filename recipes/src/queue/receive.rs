@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coracle_store::command::Attach;
-use coracle_store::limits::KEY_OVERHEAD;
+use coracle_store::limits::{KEY_OVERHEAD, NAME_BYTES};
 use coracle_store::{Cause, ContentType, InjectedBug, Rejection as StoreRejection, SessionId, Txn};
 
 use super::barrier::DeliveryMode;
@@ -18,8 +18,14 @@ use super::{
 use crate::check_bounds;
 
 pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, StoreRejection> {
-    let Receive { queue, terms, attach, wait, acks } = request;
+    let Receive { queue, terms, attach, wait, acks, owner } = request;
     check_queue(&queue)?;
+    if let Some(owner) = &owner {
+        if !txn.level().receiver_owners() {
+            return Err(StoreRejection::Malformed);
+        }
+        check_bounds("owner", owner.len(), 1, NAME_BYTES)?;
+    }
     check_bounds("max", terms.max as usize, 1, MAX_RECEIVE_BATCH)?;
     check_bounds("acks", acks.len(), 0, MAX_RECEIVE_BATCH)?;
     terms.visibility.map_or(Ok(()), |span| super::check_duration("visibility", span, MIN_VISIBILITY.0))?;
@@ -56,7 +62,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
             queue_txn.txn.attach(&attach, None)?;
             attached = true;
         }
-        messages = queue_txn.deliver(terms, session);
+        messages = queue_txn.deliver(terms, session, owner.as_deref());
     }
     if let Some(session) =
         session.filter(|_| attached && queue_txn.config.single_active && !messages.is_empty())
@@ -71,7 +77,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
         if !attached {
             queue_txn.txn.attach(&attach, None)?;
         }
-        let ticket = enqueue_receiver(&mut queue_txn, terms, session)?;
+        let ticket = enqueue_receiver(&mut queue_txn, terms, session, owner)?;
         queue_txn.finish();
         return Ok(Outcome::Waiting(ticket, session, acked));
     }
@@ -96,10 +102,14 @@ fn enqueue_receiver(
     queue_txn: &mut QueueTxn<'_, '_>,
     terms: QueueReceiveOptions,
     session: SessionId,
+    owner: Option<Box<str>>,
 ) -> Result<Ticket, StoreRejection> {
-    queue_txn.txn.check_drain_quota(3 * (KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64))?;
+    let owner_bytes = owner.as_ref().map_or(0, |owner| owner.len());
+    queue_txn.txn.check_drain_quota(
+        3 * (KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64 + owner_bytes),
+    )?;
     let ticket = Ticket { revision: queue_txn.txn.revision(), number: queue_txn.txn.next_sequence() };
-    let waiter = ReceiverRecord { session, terms, since: queue_txn.txn.now() };
+    let waiter = ReceiverRecord { session, terms, since: queue_txn.txn.now(), owner };
     queue_txn.txn.put(queue_txn.keys.waiter(ticket), encoded(&waiter), ContentType::Binary, Some(session));
     queue_txn.txn.record_waiter(&queue_txn.keys.waiter(ticket));
     queue_txn.head.waiting += 1;

@@ -10,10 +10,10 @@ use super::keys::MessageId;
 use super::state::MessageBody;
 use super::txn::{NewMessage, QueueTxn};
 use super::{
-    DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, Outcome, Rejection, check_queue,
-    decoded, legacy, read,
+    DEAD_LETTER_SUFFIX, DeadLetterOrigin, Kind, MAX_MESSAGES_PER_ENTRY, MAX_REDRIVE_IDS, Outcome, Rejection,
+    SkipReason, SkippedMessage, check_queue, decoded, legacy, read,
 };
-use crate::check_bounds;
+use crate::{EventCause, check_bounds};
 
 /// Maximum number of messages that one entry scans. Messages sent directly to a dead-letter queue have no origin, and
 /// are skipped unless the request names a destination.
@@ -34,6 +34,8 @@ pub(super) struct RedriveBatch<'l> {
 
 /// A message taken from the dead-letter queue, with its destination and origin.
 struct RedrivenMessage {
+    /// The ID in the dead-letter queue.
+    id: MessageId,
     target: String,
     death: Option<DeadLetterOrigin>,
     record: Arc<Record>,
@@ -58,19 +60,78 @@ pub(super) fn redrive(
     to.map_or(Ok(()), check_queue)?;
     let limit = limit as usize;
     check_bounds("limit", limit, 1, MAX_MESSAGES_PER_ENTRY)?;
-    let source = Some(dead_letter_source(txn.view(), queue))
-        .filter(|source| to != Some(source))
-        .ok_or(Rejection::NotFound)?;
-    let letters = RedriveBatch { source, to, limit, after };
-    let mut queue_txn = QueueTxn::open(txn, &letters.source);
+    let letters = RedriveBatch { source: source_for(txn.view(), queue, to)?, to, limit, after };
+    let queue_txn = QueueTxn::open(txn, &letters.source);
     if !queue_txn.txn.level().lossless_redrive() {
         return legacy::redrive(txn, &letters);
     }
-    let (mut taken, next) = letters.take(&mut queue_txn);
+    let (found, next) = letters.find(&queue_txn);
+    let count = found.len() as u64;
+    remove_all(queue_txn, &found);
+    send_all(txn, principal, found)?;
+    Ok(Outcome::Redriven(count, next))
+}
+
+/// Moves the named dead letters, as far as one entry allows, and reports those that cannot be moved.
+pub(super) fn redrive_ids(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    queue: &str,
+    to: Option<&str>,
+    ids: &[MessageId],
+) -> Result<Outcome, StoreRejection> {
+    if !txn.level().redrive_by_id() {
+        return Err(StoreRejection::Malformed);
+    }
+    check_queue(queue)?;
+    to.map_or(Ok(()), check_queue)?;
+    check_bounds("id", ids.len(), 1, MAX_REDRIVE_IDS)?;
+    let source = source_for(txn.view(), queue, to)?;
+    let queue_txn = QueueTxn::open(txn, &source);
+    let (mut found, mut skipped, mut bytes) = (Vec::<RedrivenMessage>::new(), Vec::new(), 0);
+    for &id in ids {
+        if bytes >= MAX_MOVED_BYTES {
+            break;
+        }
+        // A repeated ID must not copy the message.
+        let record = queue_txn.record(id).filter(|_| found.iter().all(|letter| letter.id != id));
+        match record.ok_or(SkipReason::NotFound).and_then(|it| RedrivenMessage::new(&queue_txn, id, &it, to))
+        {
+            Ok(letter) => {
+                bytes += letter.record.value.len();
+                found.push(letter);
+            }
+            Err(reason) => skipped.push(SkippedMessage { id, reason }),
+        }
+    }
+    let count = found.len() as u64;
+    remove_all(queue_txn, &found);
+    send_all(txn, principal, found)?;
+    Ok(Outcome::RedrivenIds(count, skipped))
+}
+
+/// Returns the dead-letter queue from which a redrive takes messages. It must differ from the destination.
+fn source_for(view: View<'_>, queue: &str, to: Option<&str>) -> Result<String, Rejection> {
+    Some(dead_letter_source(view, queue)).filter(|source| to != Some(source)).ok_or(Rejection::NotFound)
+}
+
+/// Removes messages from the dead-letter queue.
+fn remove_all(mut queue_txn: QueueTxn<'_, '_>, letters: &[RedrivenMessage]) {
+    for letter in letters {
+        queue_txn.remove(letter.id, ItemOutcome::Acked, EventCause::Redriven);
+    }
     queue_txn.save();
+}
+
+/// Adds messages to their destinations, to which `principal` must be allowed to write.
+fn send_all(
+    txn: &mut Txn<'_>,
+    principal: &Principal,
+    mut letters: Vec<RedrivenMessage>,
+) -> Result<(), StoreRejection> {
     // Restore the send order, which can differ from the order in which the messages were dead-lettered.
-    taken.sort_by_key(|(id, letter)| letter.death.as_ref().map_or(*id, |origin| origin.id));
-    for (_, letter) in &taken {
+    letters.sort_by_key(|letter| letter.death.as_ref().map_or(letter.id, |origin| origin.id));
+    for letter in &letters {
         let need = Verb::Write.on(NameSet::One(Key::new(super::RESOURCE_TYPE, letter.target.as_bytes())));
         if !txn.view().is_allowed(principal, &need) {
             return Err(Denial::MissingPermission(need).into());
@@ -78,16 +139,13 @@ pub(super) fn redrive(
         txn.check_quota(1)?;
         letter.send(txn);
     }
-    Ok(Outcome::Redriven(taken.len() as u64, next))
+    Ok(())
 }
 
 impl RedriveBatch<'_> {
-    /// Removes the first ready messages that have a destination. Also returns the ID to continue after, if there may be
+    /// Finds the first ready messages that have a destination. Also returns the ID to continue after, if there may be
     /// more.
-    fn take(
-        &self,
-        queue_txn: &mut QueueTxn<'_, '_>,
-    ) -> (Vec<(MessageId, RedrivenMessage)>, Option<MessageId>) {
+    fn find(&self, queue_txn: &QueueTxn<'_, '_>) -> (Vec<RedrivenMessage>, Option<MessageId>) {
         let (mut found, mut last, mut bytes) = (Vec::new(), None, 0);
         let view = queue_txn.txn.view();
         let from = self
@@ -106,25 +164,34 @@ impl RedriveBatch<'_> {
             }
             last = MessageId::from_end(key.as_bytes());
             let Some(id) = last else { continue };
-            let mut body: MessageBody<'_> = decoded(&record.value);
-            let origin = body.death.take();
-            let target =
-                self.to.map(str::to_owned).or(origin.as_ref().map(|origin| origin.queue.to_string()));
-            if let Some(target) = target
-                && view.get(&queue_txn.keys.ready(QueueTxn::ready_position(id, &body))).is_some()
-            {
+            if let Ok(letter) = RedrivenMessage::new(queue_txn, id, record, self.to) {
                 bytes += record.value.len();
-                found.push((id, RedrivenMessage { target, death: origin, record: record.clone() }));
+                found.push(letter);
             }
-        }
-        for (id, _) in &found {
-            queue_txn.remove(*id, ItemOutcome::Acked);
         }
         (found, last.filter(|_| more))
     }
 }
 
 impl RedrivenMessage {
+    /// Prepares to move a message of the dead-letter queue to `to`, or else to its original queue.
+    fn new(
+        queue_txn: &QueueTxn<'_, '_>,
+        id: MessageId,
+        record: &Arc<Record>,
+        to: Option<&str>,
+    ) -> Result<Self, SkipReason> {
+        let mut body: MessageBody<'_> = decoded(&record.value);
+        let death = body.death.take();
+        let target =
+            to.or(death.as_ref().map(|origin| &*origin.queue)).ok_or(SkipReason::NoOrigin)?.to_owned();
+        queue_txn
+            .txn
+            .get(&queue_txn.keys.ready(QueueTxn::ready_position(id, &body)))
+            .ok_or(SkipReason::NotReady)?;
+        Ok(Self { id, target, death, record: record.clone() })
+    }
+
     /// Adds the message to its destination, with those original attributes that the destination's kind supports.
     fn send(&self, txn: &mut Txn<'_>) {
         let body: MessageBody<'_> = decoded(&self.record.value);
@@ -143,7 +210,7 @@ impl RedrivenMessage {
         let slot = queue_txn.head.filling;
         let taken = |name: &&str| queue_txn.txn.get(&queue_txn.keys.named_item(slot, name)).is_some();
         let name = was.and_then(|was| was.item.as_deref()).filter(|name| !taken(name));
-        queue_txn.add_unchecked(draft, name);
+        queue_txn.add_unchecked(draft, name, EventCause::Redriven, "");
         queue_txn.finish();
     }
 }

@@ -12,7 +12,7 @@ use super::{
     DetachedKey, MAX_RECEIVE_BATCH, MIN_VISIBILITY, Nack, Outcome, Receipt, Receipts, Rejection, check_queue,
     decoded, receive, timers,
 };
-use crate::check_bounds;
+use crate::{EventCause, check_bounds};
 
 pub(super) fn ack(txn: &mut Txn<'_>, request: &Receipts) -> Result<Outcome, StoreRejection> {
     let mut queue_txn = open_queue(txn, request)?;
@@ -39,6 +39,7 @@ pub(super) fn nack(txn: &mut Txn<'_>, request: &Receipts, nack: &Nack) -> Result
                 fatal: nack.fatal,
                 reason,
                 revoked: false,
+                cause: Some(EventCause::Nacked),
             };
             queue_txn.fail_delivery(in_flight, &failure);
         }
@@ -91,7 +92,8 @@ pub(super) fn acknowledge(queue_txn: &mut QueueTxn<'_, '_>, receipts: &[Receipt]
         acked.push(match current_delivery(queue_txn, *receipt) {
             Some(in_flight) => queue_txn.settle(&in_flight),
             None => {
-                queue_txn.is_producer_receipt(*receipt) && queue_txn.remove(receipt.id, ItemOutcome::Acked)
+                queue_txn.is_producer_receipt(*receipt)
+                    && queue_txn.remove(receipt.id, ItemOutcome::Acked, EventCause::Acked)
             }
         });
     }
@@ -136,6 +138,11 @@ fn check_stale(request: &Receipts, settled: &[bool]) -> Result<(), StoreRejectio
 /// Requeues the messages of ended sessions. Their waiting receivers have already been removed.
 pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedKey<'_>], cause: Cause) {
     let mut queue_txn = QueueTxn::open(txn, name);
+    let event_cause = match cause {
+        Cause::SessionExpired => EventCause::SessionExpired,
+        Cause::Broken => EventCause::Broken,
+        Cause::SessionClosed | Cause::Command => EventCause::SessionClosed,
+    };
     for DetachedKey { part, key, record } in gone {
         // Keys of an earlier incarnation do not affect the current queue.
         let lives = || QueueKeys::incarnation_of(key) == queue_txn.keys.incarnation;
@@ -147,11 +154,12 @@ pub(super) fn on_sessions_ended(txn: &mut Txn<'_>, name: &str, gone: &[DetachedK
                     in_flight,
                     &DeliveryFailure {
                         counted: receive::counts_as_failure(cause),
+                        cause: Some(event_cause),
                         ..DeliveryFailure::default()
                     },
                 );
             }
-            QueueKeyKind::Ready(position) => queue_txn.on_producer_ended(*position, record),
+            QueueKeyKind::Ready(position) => queue_txn.on_producer_ended(*position, record, event_cause),
             QueueKeyKind::Assignment(ticket) => {
                 receive::requeue_assignment(&mut queue_txn, *ticket, &decoded::<Assignment>(&record.value));
             }

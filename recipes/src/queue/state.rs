@@ -5,10 +5,10 @@ use minicbor::{Decode, Encode};
 
 use super::dropped::DroppedCount;
 use super::keys::{MessageId, ReadyPosition};
-use super::{DeadLetterOrigin, Header};
+use super::{DeadLetterOrigin, Header, Totals};
 
-/// The counts of a queue. The record exists while the queue has messages or waiters. A barrier queue keeps it while it
-/// is configured, because it numbers the generations.
+/// The counts of a queue. The record exists while the queue has messages or waiters. A configured queue keeps it for its
+/// totals, and a barrier queue also because it numbers the generations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Encode, Decode)]
 pub(super) struct QueueHead {
     /// Messages that can be delivered now.
@@ -62,6 +62,9 @@ pub(super) struct QueueHead {
     pub incarnations_to_clean: Option<u32>,
     #[n(16)]
     pub dropped: Option<DroppedCount>,
+    /// Set from feature level 7.
+    #[n(17)]
+    pub totals: Option<Totals>,
 }
 
 /// A message as it was sent. It is never rewritten, so a delivery does not copy it. The content type is on the record.
@@ -166,6 +169,9 @@ pub(super) struct InFlightMessage {
     pub ticket: Option<super::Ticket>,
     #[n(6)]
     pub position: ReadyPosition,
+    /// The `owner` of the receive.
+    #[n(7)]
+    pub owner: Option<Box<str>>,
 }
 
 /// A receiver that is waiting, or that has an assignment to collect.
@@ -178,6 +184,9 @@ pub(super) struct ReceiverRecord {
     pub terms: QueueReceiveOptions,
     #[n(2)]
     pub since: Timestamp,
+    /// The `owner` of the receive.
+    #[n(3)]
+    pub owner: Option<Box<str>>,
 }
 
 /// The options of a receive.

@@ -7,6 +7,7 @@ use super::keys::{MessageId, QueueKeys, Ticket};
 use super::state::{Assignment, MessageBody};
 use super::txn::QueueTxn;
 use super::{MAX_MESSAGES_PER_ENTRY, decoded, dedup, receive};
+use crate::EventCause;
 use crate::shared::{names, timer};
 
 const DELAY: u8 = b'd';
@@ -55,7 +56,12 @@ fn time_out(queue_txn: &mut QueueTxn<'_, '_>, id: MessageId) {
     let session = in_flight.session;
     queue_txn.fail_delivery(
         in_flight,
-        &DeliveryFailure { counted: true, revoked: true, ..DeliveryFailure::default() },
+        &DeliveryFailure {
+            counted: true,
+            revoked: true,
+            cause: Some(EventCause::TimedOut),
+            ..DeliveryFailure::default()
+        },
     );
     if let Some(session) = session
         && queue_txn.config.single_active
@@ -86,7 +92,7 @@ fn expire(queue_txn: &mut QueueTxn<'_, '_>, id: MessageId) {
     let Some(record) = queue_txn.record(id) else { return };
     let body: MessageBody<'_> = decoded(&record.value);
     if body.expires.is_some_and(|at| at <= queue_txn.txn.now()) && queue_txn.in_flight(id).is_none() {
-        queue_txn.drop_counted(id);
+        queue_txn.drop_counted(id, EventCause::Expired);
     }
 }
 
@@ -108,7 +114,7 @@ fn enforce_retention(queue_txn: &mut QueueTxn<'_, '_>) {
         let Some(id) = id.filter(|_| at <= queue_txn.txn.now()) else {
             return queue_txn.set_retention_timer(at);
         };
-        queue_txn.drop_counted(id);
+        queue_txn.drop_counted(id, EventCause::Expired);
     }
     // There may be more. Continue in the next entry.
     queue_txn.set_retention_timer(queue_txn.txn.now().after(Millis(1)));

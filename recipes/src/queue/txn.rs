@@ -2,17 +2,16 @@
 
 use std::sync::Arc;
 
-use coracle_store::{
-    Cause, ContentType, InjectedBug, Key, Millis, Record, Rejection as StoreRejection, Timestamp, Txn, Value,
-};
+use coracle_store::{Cause, ContentType, InjectedBug, Key, Millis, Record, Timestamp, Txn, Value};
 
-use super::barrier::{ItemOutcome, SweepReason};
+use super::barrier::ItemOutcome;
 use super::keys::{MessageId, QueueKeys, ReadyPosition};
 use super::state::{
-    BarrierMessageRole, Delayed, DeliveryHistory, GroupHead, InFlightMessage, ItemArrival, MessageBody,
-    QueueHead,
+    Delayed, DeliveryHistory, GroupHead, InFlightMessage, ItemArrival, MessageBody, QueueHead,
 };
-use super::{Config, DeadLetterOrigin, Header, Kind, Overflow, Rejection, decoded, encoded, read, timers};
+use super::{Config, DeadLetterOrigin, Header, Kind, decoded, encoded, read, timers};
+use crate::EventCause;
+use crate::event_detail::explain;
 use crate::shared::timer;
 
 /// A queue that the current entry is modifying. The counts are only written by [`QueueTxn::finish`] or
@@ -58,7 +57,8 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         timers::set_continuation(self.txn, &self.keys, self.txn.now().after(Millis(1)));
     }
 
-    /// Assigns ready messages to waiting receivers and writes the counts. An idle queue's counts are deleted.
+    /// Assigns ready messages to waiting receivers and writes the counts. Those of an idle, unconfigured queue are
+    /// deleted.
     pub fn finish(mut self) {
         if self.config.kind == Kind::Barrier {
             self.release_if_ready();
@@ -75,10 +75,14 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         }
         let remains = self.config.kind == Kind::Barrier
             || self.head.incarnations_to_clean.is_some()
-            || self.keeps_dropped_count();
+            || self.keeps_dropped_count()
+            || (self.head.configured && self.txn.level().queue_totals());
         if self.head.is_idle() && !remains {
             self.txn.delete(&self.keys.head(), Cause::Command);
-        } else if self.head != self.before {
+            return;
+        }
+        self.start_totals();
+        if self.head != self.before {
             self.txn.put(self.keys.head(), encoded(&self.head), ContentType::Binary, None);
         }
     }
@@ -129,6 +133,7 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
             timers::set_expiry(self.txn, &self.keys, id, at);
         }
         self.txn.put(self.keys.body(id), encoded(&body), draft.content_type, None);
+        self.count_message(&body, |totals| &mut totals.sent);
         if self.head.retention.is_none() {
             self.set_retention_timer(self.txn.now().after(self.config.retention));
         }
@@ -271,14 +276,15 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
         }
     }
 
-    /// Removes a message in any state. Returns whether it existed.
-    pub fn remove(&mut self, id: MessageId, end: ItemOutcome) -> bool {
+    /// Removes a message in any state. Returns whether it existed. `end` is what its generation counts, and `cause` is
+    /// what its event reports.
+    pub fn remove(&mut self, id: MessageId, end: ItemOutcome, cause: EventCause) -> bool {
         let Some(record) = self.record(id) else { return false };
         let body: MessageBody<'_> = decoded(&record.value);
         if self.remove_state(id, &body, end != ItemOutcome::Acked) {
             self.advance_group_of(&body);
         }
-        self.delete_message(id, &body, end);
+        self.delete_message(id, &body, end, cause);
         true
     }
 
@@ -286,13 +292,13 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
     pub fn settle(&mut self, in_flight: &InFlightMessage) -> bool {
         self.end_delivery(in_flight, false);
         let id = in_flight.position.id;
-        let Some(record) = self.txn.take(&self.keys.body(id), Cause::Command) else { return false };
+        let key = self.keys.body(id);
+        let Some(record) = self.txn.take(&key, Cause::Command) else { return false };
+        explain(self.txn, &key, EventCause::Acked, "");
         let body: MessageBody<'_> = decoded(&record.value);
         self.advance_group_of(&body);
-        self.on_body_deleted(id, &body);
-        if let Some(arrival) = &body.item {
-            self.on_item_ended(arrival, ItemOutcome::Acked);
-        }
+        self.on_body_deleted(id, &body, EventCause::Acked);
+        self.end_item(&body, ItemOutcome::Acked);
         true
     }
 
@@ -324,121 +330,61 @@ impl<'t, 'a> QueueTxn<'t, 'a> {
     }
 
     /// Deletes a message whose state key has already been removed.
-    pub fn delete_message(&mut self, id: MessageId, body: &MessageBody<'_>, end: ItemOutcome) {
-        self.delete_body(id, body);
+    pub fn delete_message(
+        &mut self,
+        id: MessageId,
+        body: &MessageBody<'_>,
+        end: ItemOutcome,
+        cause: EventCause,
+    ) {
+        self.delete_body(id, body, cause, "");
+        self.end_item(body, end);
+    }
+
+    /// Updates the generation of a deleted message, if it has one.
+    pub fn end_item(&mut self, body: &MessageBody<'_>, end: ItemOutcome) {
         if let Some(arrival) = &body.item {
             self.on_item_ended(arrival, end);
         }
     }
 
-    fn delete_body(&mut self, id: MessageId, body: &MessageBody<'_>) {
-        self.on_body_deleted(id, body);
-        self.delete(&self.keys.body(id));
+    /// Deletes a message's body. Its `removed` event reports `cause` and `reason`.
+    pub fn delete_body(&mut self, id: MessageId, body: &MessageBody<'_>, cause: EventCause, reason: &str) {
+        self.on_body_deleted(id, body, cause);
+        let key = self.keys.body(id);
+        self.delete(&key);
+        explain(self.txn, &key, cause, reason);
     }
 
-    fn on_body_deleted(&mut self, id: MessageId, body: &MessageBody<'_>) {
+    fn on_body_deleted(&mut self, id: MessageId, body: &MessageBody<'_>, cause: EventCause) {
+        if cause == EventCause::Acked {
+            self.count_message(body, |totals| &mut totals.acked);
+        }
         if let Some(at) = body.expires {
             timers::clear_expiry(self.txn, &self.keys, id, at);
         }
         self.head.bytes = self.head.bytes.saturating_sub(body.value.len() as u64);
     }
 
-    /// Moves a message to the dead-letter queue. Its state key must already have been removed.
-    pub fn move_to_dead_letters(
+    /// Adds a dead letter or a redriven message without checking any limit. Its `sent` event reports `cause` and
+    /// `reason`.
+    pub fn add_unchecked(
         &mut self,
-        id: MessageId,
-        record: &Record,
-        history: &DeliveryHistory,
-        why: &str,
+        draft: NewMessage<'_>,
+        item: Option<&str>,
+        cause: EventCause,
+        reason: &str,
     ) {
-        let body: MessageBody<'_> = decoded(&record.value);
-        let reason = match &history.reason {
-            Some(reason) => reason.clone(),
-            None => why.into(),
-        };
-        if let Some(ItemArrival { role: BarrierMessageRole::Batch, number, .. }) = body.item {
-            // Dead-letter the items that the batch message represents, not the batch message itself.
-            self.delete_body(id, &body);
-            return self.on_batch_ended(number, SweepReason::Dead(reason));
-        }
-        self.delete_message(id, &body, ItemOutcome::Dead);
-        let Some(dead) = read::dead_letter(&self.config, &self.keys.name()) else {
-            return self.count_dropped();
-        };
-        let mut origin = DeadLetterOrigin {
-            queue: self.keys.name().into(),
-            id,
-            deliveries: history.deliveries,
-            reason,
-            sent: body.sent,
-            priority: None,
-            group: None,
-            item: None,
-        };
-        if self.txn.level().lossless_redrive() {
-            // A dead letter that fails again keeps its original priority, group and item ID.
-            let before = body.death.as_ref();
-            let group = body.group.or(before.and_then(|before| before.group.as_deref()));
-            let item = body.item.as_ref().and_then(|arrival| arrival.id);
-            origin.priority = Some(body.priority).filter(|priority| *priority > 0);
-            origin.priority = origin.priority.or(before.and_then(|before| before.priority));
-            origin.group = group.map(Into::into);
-            origin.item = item.or(before.and_then(|before| before.item.as_deref())).map(Into::into);
-        }
-        let draft = NewMessage {
-            value: body.value,
-            content_type: record.content_type.clone(),
-            priority: 0,
-            group: None,
-            expires: None,
-            headers: body.headers,
-            death: Some(origin),
-        };
-        let mut queue_txn = QueueTxn::open(self.txn, &dead);
-        queue_txn.add_unchecked(draft, None);
-        queue_txn.finish();
-    }
-
-    /// Adds a ready message without checking any limit. Used for dead letters and redriven messages.
-    pub fn add_unchecked(&mut self, draft: NewMessage<'_>, item: Option<&str>) {
-        if self.config.kind == Kind::Barrier {
+        let id = if self.config.kind == Kind::Barrier {
             // An item without a session cannot be rejected.
-            let _ = self.add_item(draft, item, None);
-            return;
-        }
-        let (id, body) = self.write_body(draft, None);
-        self.make_ready(id, &body, &DeliveryHistory::default());
-    }
-
-    /// Enforces `max_length` before a send: rejects it, or dead-letters the oldest messages of the lowest priority.
-    pub fn enforce_max_length(&mut self) -> Result<(), StoreRejection> {
-        let Some(most) = self.config.max_length else { return Ok(()) };
-        let mut gone = 0;
-        // If the excess is too large for one entry, each new message evicts two: one for itself and one more.
-        while self.head.length() >= most && (gone < 2 || !self.is_over_budget()) {
-            gone += 1;
-            let full = Rejection::Full(self.head.length(), most);
-            if self.config.overflow == Overflow::Reject || self.config.kind == Kind::Barrier {
-                return Err(full.into());
-            }
-            let view = self.txn.view();
-            let first_of = |order| view.forward_from_prefix(self.keys.order(self.head.front, order)).next();
-            let Some(position) =
-                (0..=9).rev().find_map(first_of).and_then(|(key, _)| ReadyPosition::from_key(key))
-            else {
-                // All messages are in flight, delayed or blocked.
-                return Err(full.into());
-            };
-            let record = self.record(position.id).expect("a ready message must have a body");
-            let body: MessageBody<'_> = decoded(&record.value);
-            let key = self.keys.ready(position);
-            let history: DeliveryHistory =
-                self.txn.get(&key).map(|record| decoded(&record.value)).unwrap_or_default();
-            self.remove_state(position.id, &body, true);
-            self.move_to_dead_letters(position.id, &record, &history, "overflow");
-            self.advance_group_of(&body);
-        }
-        Ok(())
+            let Ok(sent) = self.add_item(draft, item, None) else { return };
+            sent.id
+        } else {
+            let (id, body) = self.write_body(draft, None);
+            self.make_ready(id, &body, &DeliveryHistory::default());
+            id
+        };
+        explain(self.txn, &self.keys.body(id), cause, reason);
     }
 }
 

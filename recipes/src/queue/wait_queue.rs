@@ -26,7 +26,7 @@ impl QueueTxn<'_, '_> {
             else {
                 break;
             };
-            let messages = self.assign_messages(waiter.terms, waiter.session, ticket);
+            let messages = self.assign_messages(&waiter, ticket);
             // Only expired messages were left.
             if messages.is_empty() {
                 break;

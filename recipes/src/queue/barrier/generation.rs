@@ -7,6 +7,8 @@ use super::{
     BarrierQueueConfig, DeliveryMode, Generation, GenerationRelease, GenerationStage, ItemOutcome, MAX_ITEMS,
     OnBreak, SweepReason,
 };
+use crate::EventCause;
+use crate::event_detail::explain;
 use crate::queue::keys::{MessageId, ReadyPosition};
 use crate::queue::state::{BarrierMessageRole, DeliveryHistory, ItemArrival, MessageBody};
 use crate::queue::txn::{NewMessage, QueueTxn};
@@ -280,6 +282,7 @@ impl QueueTxn<'_, '_> {
 
     /// Ends the filling generation without releasing it.
     pub fn break_generation(&mut self, slot: u64, mut generation: Generation, reason: &str, how: OnBreak) {
+        explain(self.txn, &self.keys.generation(slot), EventCause::Broken, reason);
         self.stop_deadline(slot, &mut generation);
         let sweep = match how {
             OnBreak::CarryOver => {
@@ -332,9 +335,9 @@ impl QueueTxn<'_, '_> {
             match sweep {
                 SweepReason::Dead(reason) => self.dead_letter_item(*id, reason),
                 SweepReason::Acked => {
-                    self.remove(*id, ItemOutcome::Dropped);
+                    self.remove(*id, ItemOutcome::Dropped, EventCause::Acked);
                 }
-                SweepReason::Dropped => self.drop_counted(*id),
+                SweepReason::Dropped => self.drop_counted(*id, EventCause::Deleted),
             }
         }
         if swept == MAX_MESSAGES_PER_ENTRY || swept < ids.len() {
@@ -374,7 +377,7 @@ impl QueueTxn<'_, '_> {
     }
 
     /// Handles the end of a producer's session, after the store has deleted the item's ready key.
-    pub fn on_producer_ended(&mut self, position: ReadyPosition, record: &Record) {
+    pub fn on_producer_ended(&mut self, position: ReadyPosition, record: &Record, cause: EventCause) {
         let Some(kept) = self.record(position.id) else { return };
         let generation = self.stored_generation(position.slot);
         let own = self.barrier().delivery == DeliveryMode::Own;
@@ -384,7 +387,7 @@ impl QueueTxn<'_, '_> {
         }
         *self.counter_for(position) -= 1;
         let body: MessageBody<'_> = decoded(&kept.value);
-        self.delete_message(position.id, &body, ItemOutcome::Dropped);
+        self.delete_message(position.id, &body, ItemOutcome::Dropped, cause);
     }
 
     /// Returns whether this is a producer's valid receipt for its own item: the item is released and may proceed.

@@ -34,7 +34,8 @@ fn queues(driver: &mut Driver) -> Receive {
             at_most_once: false,
             node: None,
         };
-        let receive = queue::Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new() };
+        let receive =
+            queue::Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new(), owner: None };
         let Ok(Outcome::Queue(queue::Outcome::Delivered(got))) = driver.run(&Receive(receive).into()) else {
             panic!("refused")
         };

@@ -38,7 +38,7 @@ fn receive(driver: &mut Driver, max: u32, attach: Attach) -> Vec<Receipt> {
         at_most_once: false,
         node: None,
     };
-    let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new() };
+    let receive = Receive { queue: "q".into(), terms, attach, wait: false, acks: Vec::new(), owner: None };
     match driver.run(&Operation::Queue(queue::Operation::Receive(receive))).unwrap() {
         Outcome::Queue(queue::Outcome::Delivered(delivered)) => delivered
             .messages

@@ -134,7 +134,8 @@ fn a_revoked_receiver_does_not_become_the_single_active_consumer() {
             node: None,
         };
         let attach = Attach::Session(session(who));
-        let receive = queue::Receive { queue: "q".into(), terms, attach, wait: true, acks: Vec::new() };
+        let receive =
+            queue::Receive { queue: "q".into(), terms, attach, wait: true, acks: Vec::new(), owner: None };
         by(&mut driver, who, of_queue(queue::Operation::Receive(receive)));
     }
     revoke(&mut driver, OLD);

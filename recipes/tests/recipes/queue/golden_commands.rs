@@ -179,6 +179,10 @@ impl GoldenCommands for Commands {
             queue::Outcome::Moved(count, more) => {
                 format!("moved {count}{}", if *more { " and there may be more" } else { "" })
             }
+            queue::Outcome::RedrivenIds(count, skipped) => {
+                let skipped = skipped.iter().map(|it| format!(", skipped {} {:?}", it.id, it.reason));
+                format!("redriven {count}{}", skipped.collect::<String>())
+            }
             queue::Outcome::Redriven(count, next) => {
                 let next = next.map(|id| format!(", perhaps more behind {id}")).unwrap_or_default();
                 format!("redriven {count}{next}")
@@ -333,7 +337,7 @@ fn receive(script: &mut Script, words: &mut script::CommandArgs, queue: Box<str>
     let acks = words.list("acks").iter().map(|text| receipt(text)).collect();
     let wait = words.flag("wait");
     let attach = attach(script, words);
-    queue::Operation::Receive(queue::Receive { queue, terms, attach, wait, acks })
+    queue::Operation::Receive(queue::Receive { queue, terms, attach, wait, acks, owner: None })
 }
 
 fn attach(script: &mut Script, words: &mut script::CommandArgs) -> Attach {

@@ -22,7 +22,14 @@ fn run(driver: &mut Driver, operation: Operation) -> Outcome {
 fn receive(driver: &mut Driver) -> Option<Receipt> {
     let terms =
         QueueReceiveOptions { max: 1, visibility: None, bound: false, at_most_once: false, node: None };
-    let receive = Receive { queue: QUEUE.into(), terms, attach: Attach::None, wait: false, acks: Vec::new() };
+    let receive = Receive {
+        queue: QUEUE.into(),
+        terms,
+        attach: Attach::None,
+        wait: false,
+        acks: Vec::new(),
+        owner: None,
+    };
     let Outcome::Delivered(delivered) = run(driver, Operation::Receive(receive)) else { panic!("refused") };
     delivered.messages.first().map(|message| Receipt { id: message.id, delivery: message.delivery })
 }
@@ -138,7 +145,7 @@ fn take(driver: &mut Driver, session: u64, count: usize) {
     let mut taken = 0;
     while taken < count {
         let (queue, attach, acks) = (QUEUE.into(), attach.clone(), Vec::new());
-        let receive = Receive { queue, terms, attach, wait: false, acks };
+        let receive = Receive { queue, terms, attach, wait: false, acks, owner: None };
         let Outcome::Delivered(delivered) = run(driver, Operation::Receive(receive)) else {
             panic!("refused")
         };
@@ -209,8 +216,10 @@ fn many_receivers_are_served_in_their_order() {
     for id in 1..=400 {
         assert!(driver.open(id));
         let (queue, attach, acks) = (QUEUE.into(), Attach::Session(SessionId(id)), Vec::new());
-        let outcome =
-            run(&mut driver, Operation::Receive(Receive { queue, terms, attach, wait: true, acks }));
+        let outcome = run(
+            &mut driver,
+            Operation::Receive(Receive { queue, terms, attach, wait: true, acks, owner: None }),
+        );
         let Outcome::Waiting(ticket, ..) = outcome else { panic!("{outcome:?}") };
         tickets.push(ticket);
     }

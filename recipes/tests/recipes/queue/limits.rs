@@ -273,8 +273,14 @@ impl Run {
     fn receive(&mut self, max: u32) -> Result<(), TestCaseError> {
         let terms =
             QueueReceiveOptions { max, visibility: None, bound: false, at_most_once: false, node: None };
-        let receive =
-            Receive { queue: QUEUE.into(), terms, attach: Attach::None, wait: false, acks: Vec::new() };
+        let receive = Receive {
+            queue: QUEUE.into(),
+            terms,
+            attach: Attach::None,
+            wait: false,
+            acks: Vec::new(),
+            owner: None,
+        };
         let Some(Outcome::Delivered(delivered)) = self.queue(Operation::Receive(receive)) else {
             panic!("refused")
         };

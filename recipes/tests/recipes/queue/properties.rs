@@ -323,7 +323,7 @@ impl Run {
             at_most_once: false,
             node: None,
         };
-        let receive = Receive { queue: QUEUE.into(), terms, attach, wait, acks: Vec::new() };
+        let receive = Receive { queue: QUEUE.into(), terms, attach, wait, acks: Vec::new(), owner: None };
         let outcome = self.queue(Operation::Receive(receive));
         let dead = session.is_some_and(|session| !self.model.sessions.contains_key(&session));
         if dead || (self.model.single && session.is_none()) {

@@ -6,6 +6,8 @@ mod generation;
 mod item;
 mod messages;
 pub mod receive;
+mod redrive;
+mod search;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::queue::{
@@ -20,10 +22,7 @@ use crate::request::write::AppReply;
 use crate::wait::wakeup::WaiterWatches;
 use crate::{ApiError, App, Caller};
 
-pub use admin::{
-    GenerationControlled, QueueConfigured, RedriveRequest, configure, control, delete, pause, purge, redrive,
-    transfer,
-};
+pub use admin::{GenerationControlled, QueueConfigured, configure, control, delete, pause, purge, transfer};
 pub use consume::{ConsumeRequest, QueueConsumer, consume};
 pub use generation::{ReleasedGeneration, is_broadcast, not_broadcast_error, read_generation};
 pub use item::{
@@ -31,7 +30,9 @@ pub use item::{
     send_one,
 };
 pub use messages::{MessageRead, MessageSelector, dead_letters, read_message};
-pub use receive::{QueueReceived, receive};
+pub use receive::{QueueReceived, ReceiveRequest, receive};
+pub use redrive::{RedriveRequest, Redriven, redrive, redrive_ids};
+pub use search::{MessageFilter, SearchEnd};
 
 /// A queue as clients see it.
 pub struct QueueSnapshot {

@@ -1,15 +1,16 @@
-//! Handlers for `/v1/queues`: inspect, configure and control queues, and settle deliveries. Sending, receiving and
-//! browsing messages are in submodules.
+//! Handlers for `/v1/queues`: inspect, configure and control queues, and settle deliveries. Sending, receiving,
+//! browsing and redriving messages are in submodules.
 
 mod body;
 mod config;
 mod messages;
 mod receipt;
 mod receive;
+mod redrive;
 mod send;
 
 use coracle_api::{Receipts, Span, queue as wire};
-use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot, RedriveRequest};
+use coracle_app::resources::queue::{self as app, QUEUE, QUEUES, QueueSnapshot};
 use coracle_recipes::queue::barrier::{Control, ControlAction, OnBreak};
 use coracle_recipes::queue::{self, MAX_DURATION, MIN_VISIBILITY, Nack};
 use coracle_store::{Millis, Revision};
@@ -18,18 +19,19 @@ use http::StatusCode;
 use crate::handlers::shared::claims;
 use crate::handlers::shared::objects::ResourceReader;
 use crate::request::call::{HttpCall, check_name};
-use crate::request::names::{self, NAME_SEGMENT};
+use crate::request::names::NAME_SEGMENT;
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
 
 pub use messages::{message, messages, remove};
 pub use receipt::parse_receipt;
 pub use receive::receive;
+pub use redrive::redrive;
 pub use send::{check_headers as headers, send};
 
-static MANY: ResourceReader<QueueSnapshot, wire::Queue> =
+static MANY: ResourceReader<QueueSnapshot, wire::QueueV2> =
     ResourceReader { resource: &QUEUES, to_json: body::queue, sessions: None };
-static ONE: ResourceReader<QueueSnapshot, wire::Queue> =
+static ONE: ResourceReader<QueueSnapshot, wire::QueueV2> =
     ResourceReader { resource: &QUEUE, to_json: body::queue, sessions: None };
 
 /// The allowed range of a queue duration whose minimum is `least`.
@@ -119,19 +121,6 @@ pub async fn purge(mut call: HttpCall) -> HandlerResult {
     let in_flight = call.query.flag("in_flight")?.unwrap_or(false);
     let caller = call.write_caller_no_body().await?;
     let done = app::purge(&call.state, caller, &name, in_flight).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &body::count(&done)))
-}
-
-/// `POST /v1/queues/{q}/redrive`: requeues dead letters.
-pub async fn redrive(mut call: HttpCall) -> HandlerResult {
-    let name = call.name(NAME_SEGMENT)?;
-    let to = call.query.text("to")?.map(|to| names::object(&call.state, queue::NAME, &to));
-    let to = to.transpose().map_err(|detail| bad_query("to", detail))?;
-    let rate = call.query.number("rate", 1..=100_000)?;
-    let most = call.query.number("limit", 1..=u64::MAX)?.unwrap_or(u64::MAX);
-    let caller = call.write_caller_no_body().await?;
-    let redrive = RedriveRequest { queue: name.into(), to: to.map(Into::into), rate, max: most };
-    let done = app::redrive(&call.state, caller, redrive).await?;
     Ok(respond::write_result(&done, StatusCode::OK, &body::count(&done)))
 }
 

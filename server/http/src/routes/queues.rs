@@ -5,15 +5,16 @@ use coracle_api::Code::{
     QueueNotFound, ReceiptStale, SessionExpired, SessionRequired, TooManyWaiters, UnsupportedMediaType,
 };
 use coracle_api::queue::{
-    Consuming, Controlled, Count, Message, Queue, QueueConfig, ReceivedV2, Sent, SentOneOrMany,
+    Consuming, Controlled, CountV2, Message, QueueConfig, QueueV2, ReceivedV2, Sent, SentOneOrMany,
 };
-use coracle_api::{Deleted, HoldFrame, Page, Receipts, SettledManyV2, Span};
+use coracle_api::{Deleted, HoldFrame, PageV2, Receipts, SettledManyV2, Span};
 use coracle_recipes::queue::{MAX_DURATION, MAX_RECEIVE_BATCH, MIN_VISIBILITY};
+use coracle_store::limits::VALUE_BYTES;
 
 use crate::handlers::queues;
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, post, put};
 use crate::routes::params::{
-    HOLD, ON_DISCONNECT, PREFIX, ParamKind, ParamSpec, REASON, RECEIVER, SESSION, TO, WAIT,
+    CONTAINS, HOLD, ON_DISCONNECT, OWNER, ParamKind, ParamSpec, REASON, RECEIVER, SESSION, TO, WAIT,
 };
 
 const LONGEST: Span = Span::from_millis_saturating(MAX_DURATION.0);
@@ -47,6 +48,7 @@ const RECEIVING: &[ParamSpec] = &[
         .description("Receipts to acknowledge in the same log entry.")
         .repeats()
         .example("r1:812-0.830"),
+    OWNER.description("Human-readable name of the receiver, shown on its messages while they are in flight."),
     WAIT,
 ];
 const RECEIPT: ParamSpec = ParamSpec::text("receipt")
@@ -64,10 +66,15 @@ const NACK: &[ParamSpec] = &[
     ParamSpec::flag("fatal").description("Move the message to the dead-letter queue immediately."),
     REASON,
 ];
-const ID: ParamSpec = ParamSpec::new("id", ParamKind::Pattern("^[0-9]+-[0-9]+$"))
-    .description("The message's ID.")
-    .in_path()
-    .example("812-0");
+const MESSAGE_ID: ParamSpec = ParamSpec::new("id", ParamKind::Pattern("^[0-9]+-[0-9]+$")).example("812-0");
+const ID: ParamSpec = MESSAGE_ID.description("The message's ID.").in_path();
+const SEARCH: &[ParamSpec] = &[
+    MESSAGE_ID.description("Include only the message with this ID, or the dead letter that had it in its original queue."),
+    ParamSpec::name("group").description("Include only the messages of this group, and the dead letters that belonged to it."),
+    CONTAINS.description("Include only messages with this text, ignoring case, in the value, an ID, the group, a header or the failure reason."),
+    ParamSpec::new("preview", ParamKind::Number(0, VALUE_BYTES as u64))
+        .description("Return at most this many bytes of each value, and its full size as `value_size`."),
+];
 const STATE: ParamSpec = ParamSpec::word("state", &["ready", "blocked", "delayed", "in_flight", "held", "dead"])
     .description("Include only messages in this state. `ready` lists them in delivery order, and `dead` lists the dead-letter queue.");
 const TOKEN: ParamSpec =
@@ -86,18 +93,21 @@ pub fn group() -> RouteGroup {
 fn rows() -> Vec<Endpoint> {
     vec![
         get("/v1/queues", queues::list).with_values().summary("List queues.")
-            .params(&[PREFIX]).paginated().with_long_poll().with_watch::<Queue>().responses::<Page<Queue>>(200).problems(&[CursorExpired]),
+            .filtered().with_attention("Include only queues that have dead letters or blocked messages, are paused, or have a broken generation.")
+            .paginated().with_long_poll().with_watch::<QueueV2>().responses::<PageV2<QueueV2>>(200).problems(&[CursorExpired]),
         get("/v1/queues/{name}", queues::show).with_values().summary("Get a queue's configuration, message counts and waiting receivers.")
-            .with_long_poll().with_watch::<Queue>().responses::<Queue>(200).problems(&[QueueNotFound]),
+            .with_long_poll().with_watch::<QueueV2>().responses::<QueueV2>(200).problems(&[QueueNotFound]),
         put("/v1/queues/{name}", queues::configure).with_values().summary("Configure a queue.")
             .json::<QueueConfig>().example_body(r#"{"visibility":"1m","max_deliveries":3}"#).mutating()
-            .responses::<Queue>(200).responses::<Queue>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
+            .responses::<QueueV2>(200).responses::<QueueV2>(201).problems(&[QueueNotEmpty, QueueKindMismatch]),
         delete("/v1/queues/{name}", queues::delete).summary("Delete a queue with all its messages.")
             .mutating().responses::<Deleted>(200).problems(&[QueueNotFound, QueueNotEmpty]),
         get("/v1/queues/{name}/messages", queues::messages).with_values().summary("List messages without receiving them.")
             .params(&[STATE, ParamSpec::number("generation", 1).description("Include only the items of this generation of a barrier queue, in order.")])
-            .description("In a watch with `state`, events report that a message `entered` or `left` that state.")
-            .paginated().with_long_poll().with_watch::<Message>().responses::<Page<Message>>(200).problems(&[CursorExpired]),
+            .params(SEARCH)
+            .description("A page with `id`, `group` or `contains` examines at most 10,000 messages or 8 MiB, so it can be empty and still have `next_cursor`. \
+                These filters and `preview` cannot be combined with `watch`. In a watch with `state`, events report that a message `entered` or `left` that state.")
+            .paginated().with_long_poll().with_watch::<Message>().responses::<PageV2<Message>>(200).problems(&[CursorExpired]),
         post("/v1/queues/{name}/messages", queues::send).summary("Send the body as a message.")
             .description("With `wait` in a barrier queue with `delivery=self`, 202 means that the item was added but its turn has not come.")
             .params(SEND).message_body::<coracle_api::queue::SendMany>().example_body(r#"{"items":[{"value":"hello"}]}"#).mutating().responses::<Sent>(200).responses::<SentOneOrMany>(201).responses::<Sent>(202).streams::<HoldFrame>("hold=true")
@@ -123,13 +133,15 @@ fn rows() -> Vec<Endpoint> {
             .description("Use this to recover deliveries whose response was lost: `nack` the receipts that the session's owner does not know.")
             .params(&[RECEIVER]).with_consistency().responses::<Receipts>(200).problems(&[SessionExpired]),
         post("/v1/queues/{name}/purge", queues::purge).summary("Delete the waiting messages that were sent before this request.")
-            .params(&[ParamSpec::flag("in_flight").description("Also delete messages that are in flight.")]).mutating().responses::<Count>(200),
+            .params(&[ParamSpec::flag("in_flight").description("Also delete messages that are in flight.")]).mutating().responses::<CountV2>(200),
         post("/v1/queues/{name}/redrive", queues::redrive).summary("Move dead letters back to their original queues.")
+            .description("The path names the original queue, or a dead-letter queue whose name ends in `.dead`.")
             .params(&[
+                MESSAGE_ID.description("Move only these dead letters, at most 100. The response lists those that were not moved in `skipped`. Cannot be combined with `rate` or `limit`.").repeats(),
                 ParamSpec::name("to").description("Move them to this queue instead."),
                 ParamSpec::new("rate", ParamKind::Number(1, 100_000)).description("Maximum number of messages per second."),
                 ParamSpec::number("limit", 1).description("Maximum number of messages to move."),
-            ]).mutating().responses::<Count>(200).problems(&[QueueNotFound]),
+            ]).mutating().responses::<CountV2>(200).problems(&[QueueNotFound]),
         post("/v1/queues/{name}/open", queues::open).summary("Resume delivery, or signal or release the filling generation of a barrier queue.")
             .params(&[ParamSpec::name("signal").description("The signal to send to the filling generation.").example("go"), ParamSpec::flag("now").description("Release the filling generation now, regardless of its conditions."), TOKEN.requires("now=true")])
             .mutating().responses::<Controlled>(200).problems(&[QueueKindMismatch, FenceStale]),

@@ -133,8 +133,13 @@ fn batch_is_requeued_if_client_disconnects_before_response() {
                     at_most_once: false,
                     node: None,
                 };
-                let receive =
-                    queue::receive(&app, ann(&app), time_limit, name.as_str().into(), terms, Vec::new());
+                let request = queue::ReceiveRequest {
+                    queue: name.as_str().into(),
+                    terms,
+                    acks: Vec::new(),
+                    owner: None,
+                };
+                let receive = queue::receive(&app, ann(&app), time_limit, request);
                 let is_gone = is_given_up(polls, Box::pin(async { awaited(receive.await?).await })).await?;
                 let statistics =
                     app.read_object(&QUEUE, &name).await?.value.expect("the queue exists").statistics;

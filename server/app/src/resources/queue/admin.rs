@@ -1,14 +1,9 @@
-//! Administrative operations on queues: configure, pause, control, delete, purge, redrive and transfer.
-
-use std::time::Duration;
+//! Administrative operations on queues: configure, pause, control, delete, purge and transfer.
 
 use coracle_api::Span;
 use coracle_recipes::queue::barrier::Control;
-use coracle_recipes::queue::{
-    self, Config, MAX_MESSAGES_PER_ENTRY, Operation, Outcome, Rejection, Statistics,
-};
-use coracle_store::{Revision, SessionId, Store};
-use tokio::time::Instant;
+use coracle_recipes::queue::{self, Config, Operation, Outcome, Rejection, Statistics};
+use coracle_store::{SessionId, Store};
 
 use super::{QUEUES, QueueSnapshot, moved};
 use crate::error::queue::rejection_error;
@@ -31,16 +26,6 @@ pub struct GenerationControlled {
     pub count: u64,
     /// The queue is paused, so nothing is delivered even if the generation is released.
     pub is_paused: bool,
-}
-
-/// Which dead letters to requeue, and how fast.
-pub struct RedriveRequest {
-    pub queue: Box<str>,
-    /// Send them to this queue instead of the queues that they came from.
-    pub to: Option<Box<str>>,
-    /// Messages per second.
-    pub rate: Option<u64>,
-    pub max: u64,
 }
 
 /// Configures a queue.
@@ -177,43 +162,6 @@ async fn purge_in_batches(
         (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
         if !more {
             break;
-        }
-    }
-    Ok(all)
-}
-
-/// Requeues dead letters. Returns their number.
-///
-/// # Errors
-/// There is no such queue.
-pub async fn redrive(app: &App, caller: Caller, request: RedriveRequest) -> Result<AppReply<u64>, ApiError> {
-    let RedriveRequest { queue, to, rate, max: most } = request;
-    let mut all = AppReply { revision: Revision(0), replayed: false, outcome: 0 };
-    let (begun, mut after) = (Instant::now(), None);
-    for part in 0.. {
-        // With a rate, use ten batches per second. Otherwise use the largest batches.
-        let slice = rate.map_or(MAX_MESSAGES_PER_ENTRY as u64, |rate| rate.div_ceil(10));
-        let slice = slice.min(MAX_MESSAGES_PER_ENTRY as u64).min(most - all.outcome);
-        let slice = u32::try_from(slice).unwrap_or(1);
-        let redrive = Operation::Redrive(queue.clone(), to.clone(), slice, after);
-        let done = app.run_recipe(caller.part(part).with_deadline(app.deadline()), redrive).await?;
-        let (count, more) = match done.outcome {
-            Outcome::Redriven(count, next) => {
-                after = next;
-                (count, next.is_some())
-            }
-            // The outcome at feature level 1.
-            Outcome::Moved(count, more) => (count, more),
-            other => return Err(ApiError::unexpected_outcome(&other)),
-        };
-        all.outcome += count;
-        (all.revision, all.replayed) = (done.revision, all.replayed || done.replayed);
-        if !more || all.outcome >= most {
-            break;
-        }
-        if let Some(rate) = rate {
-            let due = begun + Duration::from_millis(all.outcome.saturating_mul(1_000) / rate);
-            tokio::time::sleep_until(due).await;
         }
     }
     Ok(all)

@@ -12,7 +12,7 @@ use coracle_recipes::queue::{
 use coracle_store::command::OpenSession;
 use coracle_store::{Attach, Revision, Selection, SessionId, View};
 
-use super::receive::{requeue_uncounted, undo_receive, with_this_node};
+use super::receive::{check_owner_supported, requeue_uncounted, undo_receive, with_this_node};
 use super::{QueueReceived, watch_stable};
 use crate::claim::WaitPosition;
 use crate::error::claim::Blocker;
@@ -30,6 +30,7 @@ pub struct QueueConsumer {
     app: App,
     queue: Box<str>,
     terms: QueueReceiveOptions,
+    owner: Option<Box<str>>,
     session: SessionId,
     /// The revision at which the session was opened.
     revision: Revision,
@@ -49,6 +50,8 @@ pub struct ConsumeRequest {
     pub open: OpenSession,
     /// How long to wait to become the active consumer. `None` waits indefinitely.
     pub wait: Option<Span>,
+    /// A human-readable name of the consumer.
+    pub owner: Option<Box<str>>,
 }
 
 /// Opens a stream that consumes a queue for as long as the client stays connected.
@@ -62,7 +65,8 @@ pub async fn consume(
     place: AdmissionSlot,
     request: ConsumeRequest,
 ) -> Result<AppReply<HoldStream<QueueConsumer>>, ApiError> {
-    let ConsumeRequest { queue, terms, open, wait } = request;
+    let ConsumeRequest { queue, terms, open, wait, owner } = request;
+    check_owner_supported(app, &caller, owner.as_deref()).await?;
     let (terms, alone) = (with_this_node(app, terms), caller.unconditional());
     let AppReply { revision, replayed, outcome: (session, _) } = session::open(app, caller, open).await?;
     if replayed {
@@ -77,6 +81,7 @@ pub async fn consume(
         app: app.clone(),
         queue,
         terms,
+        owner,
         session,
         revision,
         ticket: None,
@@ -113,6 +118,7 @@ impl HoldTarget for QueueConsumer {
                 attach: Attach::Session(self.session),
                 wait: true,
                 acks: Vec::new(),
+                owner: self.owner.clone(),
             };
             got = self.propose(holding, Operation::Receive(receive)).await?;
         }

@@ -89,15 +89,15 @@ impl MessageSelector {
         }
     }
 
-    /// A lister for these messages. `say` converts each one.
+    /// A lister for these messages. `render` converts each one.
     pub fn lister<B: 'static>(
         &self,
-        render: fn(MessageHandle) -> B,
+        render: impl Fn(MessageHandle) -> B + Send + Sync + 'static,
     ) -> ObjectLister<impl ListNames + 'static, impl ReadObject<B> + 'static> {
         let queue = self.queue.clone();
         let show = move |view: View<'_>, position: &str| {
             let id = MessageId::from_end(&unhex(position))?;
-            queue::find(view, &queue, id).map(render)
+            queue::find(view, &queue, id).map(&render)
         };
         ObjectLister { names: self.positions(), read: show, scanned_recipe: None }
     }
@@ -122,7 +122,7 @@ impl MessageSelector {
 }
 
 /// Encodes a position as text for a cursor.
-fn hex(bytes: &[u8]) -> String {
+pub(super) fn hex(bytes: &[u8]) -> String {
     use std::fmt::Write as _;
     bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
         let _ = write!(text, "{byte:02x}");

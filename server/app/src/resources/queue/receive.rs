@@ -16,7 +16,7 @@ use coracle_recipes::queue::{
     self, BarrierMessageRole, Delivered, Delivery, MessageDetails, Nack, Operation, Outcome,
     QueueReceiveOptions, Receipt, Receipts,
 };
-use coracle_store::Attach;
+use coracle_store::{Attach, FeatureLevel};
 
 use super::generation;
 use crate::claim::{WaitLoop, WaitOptions};
@@ -28,6 +28,16 @@ use crate::wait::deferred::Deferred;
 use crate::{ApiError, App, Caller};
 use receiver::{QueueReceiver, ReceiveStatus};
 use waiter::ReceiveWaiter;
+
+/// The parameters of [`receive`].
+pub struct ReceiveRequest {
+    pub queue: Box<str>,
+    pub terms: QueueReceiveOptions,
+    /// Receipts to acknowledge in the same log entry.
+    pub acks: Vec<Receipt>,
+    /// A human-readable name of the receiver.
+    pub owner: Option<Box<str>>,
+}
 
 /// The result of [`receive`]. An empty result is not an error.
 #[derive(Default)]
@@ -52,17 +62,17 @@ pub async fn receive(
     app: &App,
     caller: Caller,
     mut options: WaitOptions,
-    queue: Box<str>,
-    terms: QueueReceiveOptions,
-    acks: Vec<Receipt>,
+    request: ReceiveRequest,
 ) -> Result<Deferred<AppReply<QueueReceived>>, ApiError> {
+    let ReceiveRequest { queue, terms, acks, owner } = request;
+    check_owner_supported(app, &caller, owner.as_deref()).await?;
     let wait = options.wait.is_some_and(|wait| !wait.is_zero());
     if wait && options.attach == Attach::None {
         let (attach, private) = session::private(app.epoch(), TTL_DEFAULT);
         (options.attach, options.private) = (attach, Some(private));
     }
     let terms = if wait { with_this_node(app, terms) } else { terms };
-    let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks };
+    let request = queue::Receive { queue, terms, attach: options.attach.clone(), wait, acks, owner };
     let arrival = caller.received;
     let mut receiver = QueueReceiver::new(app, caller, request);
     let AppReply { revision, replayed, outcome } = receiver.propose().await.inspect_err(|error| {
@@ -83,6 +93,18 @@ pub async fn receive(
             let wait_loop = WaitLoop::new(&options, session, arrival, replayed);
             ReceiveWaiter::new(receiver, wait_loop, session, replayed).start(revision).await
         }
+    }
+}
+
+/// Rejects an `owner` while some member may be unable to store it.
+pub(super) async fn check_owner_supported(
+    app: &App,
+    caller: &Caller,
+    owner: Option<&str>,
+) -> Result<(), ApiError> {
+    match owner {
+        Some(_) => app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await,
+        None => Ok(()),
     }
 }
 

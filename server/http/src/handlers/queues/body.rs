@@ -6,11 +6,11 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use coracle_api::{self as api, Instant, Span, queue as wire};
 use coracle_app::AppReply;
 use coracle_app::resources::queue::{
-    GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, ReleasedGeneration,
+    GenerationControlled, QueueReceived, QueueSettled, QueueSnapshot, Redriven, ReleasedGeneration,
 };
 use coracle_recipes::queue::{
     BarrierMessageRole, BarrierProgress, DeadLetterOrigin, Delivery, GenerationInfo, Header, MessageDetails,
-    MessageId, MessageStatus, Receipt, Receipts, WaitingReceiver,
+    MessageId, MessageStatus, Receipt, Receipts, SkipReason, SkippedMessage, Totals, WaitingReceiver,
 };
 use coracle_store::{ContentType, Millis, Revision, SessionId, Timestamp, Value};
 
@@ -72,8 +72,25 @@ pub fn deleted(done: &AppReply<u64>) -> api::Deleted {
     api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None }
 }
 
-pub fn count(done: &AppReply<u64>) -> wire::Count {
-    wire::Count { count: done.outcome, revision: done.revision.0 }
+pub fn count(done: &AppReply<u64>) -> wire::CountV2 {
+    let mut body = wire::CountV2::default();
+    (body.count, body.revision) = (done.outcome, done.revision.0);
+    body
+}
+
+pub fn redriven(done: &AppReply<Redriven>) -> wire::CountV2 {
+    let skipped = |it: &SkippedMessage| {
+        let reason = match it.reason {
+            SkipReason::NotFound => wire::SkipReason::NotFound,
+            SkipReason::NotReady => wire::SkipReason::NotReady,
+            SkipReason::NoOrigin => wire::SkipReason::NoOrigin,
+        };
+        wire::Skipped::new(it.id.to_string(), reason)
+    };
+    let mut body = wire::CountV2::default();
+    (body.count, body.revision) = (done.outcome.count, done.revision.0);
+    body.skipped = done.outcome.skipped.iter().map(skipped).collect();
+    body
 }
 
 pub fn consuming(consumer: SessionId, done: &AppReply<Span>) -> wire::Consuming {
@@ -120,8 +137,17 @@ pub fn delivery(delivery: &Delivery, session: Option<SessionId>) -> wire::Messag
     }
 }
 
-/// Converts a message that is being browsed, with its state.
-pub fn item(item: &MessageDetails) -> wire::Message {
+/// Converts a message that is being browsed. With `is_preview`, it also reports the size of the whole value.
+pub fn browsed(details: &MessageDetails, is_preview: bool) -> wire::MessageV2 {
+    let mut message = wire::MessageV2::from(item(details));
+    message.owner = text(details.owner.as_deref());
+    message.value_size = is_preview.then_some(details.value_size as u64);
+    message.truncated = details.value.len() < details.value_size;
+    message
+}
+
+/// Converts a stored message, with its state.
+fn item(item: &MessageDetails) -> wire::Message {
     let (state, until, since, session) = match &item.status {
         MessageStatus::Ready => (wire::MessageState::Ready, None, None, None),
         MessageStatus::Blocked => (wire::MessageState::Blocked, None, None, None),
@@ -221,36 +247,37 @@ fn age(at: Timestamp) -> Span {
     span(Timestamp(now).since(at))
 }
 
-pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::Queue {
+pub fn queue(name: &str, snapshot: QueueSnapshot) -> wire::QueueV2 {
     let QueueSnapshot { statistics: seen, progress, consumers } = snapshot;
-    let consumer = |it: &WaitingReceiver| wire::Consumer {
-        session: ids::session(it.session),
-        since: instant(it.since),
-        max: it.terms.max,
-    };
-    wire::Queue {
-        name: name.to_owned(),
-        configured: seen.configured,
-        length: seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held,
-        ready: seen.ready,
-        blocked: seen.blocked,
-        delayed: seen.delayed,
-        in_flight: seen.in_flight,
-        held: seen.held,
-        dead: seen.dead,
-        dead_letter: seen.dead_letter,
-        dropped: Some(seen.dropped).filter(|count| *count > 0),
-        bytes: seen.bytes,
-        waiting: seen.waiting,
-        oldest: seen.oldest.map(instant),
-        oldest_age: seen.oldest.map(age),
-        consumer: seen.consumer.map(ids::session),
-        consumers: consumers.map(|them| them.iter().map(consumer).collect()),
-        filling: progress.as_ref().map(filling),
-        draining: progress.as_ref().and_then(draining),
-        generations_waiting: progress.as_ref().map(|progress| progress.waiting),
-        config: config::to_json(&seen.config),
-    }
+    let mut body = wire::QueueV2::default();
+    name.clone_into(&mut body.name);
+    (body.config, body.configured) = (config::to_json(&seen.config), seen.configured);
+    body.length = seen.ready + seen.blocked + seen.delayed + seen.in_flight + seen.held;
+    (body.ready, body.blocked, body.delayed) = (seen.ready, seen.blocked, seen.delayed);
+    (body.in_flight, body.held, body.bytes) = (seen.in_flight, seen.held, seen.bytes);
+    (body.dead, body.dead_letter) = (seen.dead, seen.dead_letter);
+    body.dropped = Some(seen.dropped).filter(|count| *count > 0);
+    (body.oldest, body.oldest_age) = (seen.oldest.map(instant), seen.oldest.map(age));
+    (body.waiting, body.consumer) = (seen.waiting, seen.consumer.map(ids::session));
+    body.consumers = consumers.map(|them| them.iter().map(consumer).collect());
+    body.filling = progress.as_ref().map(filling);
+    body.draining = progress.as_ref().and_then(draining);
+    body.generations_waiting = progress.as_ref().map(|progress| progress.waiting);
+    body.totals = seen.totals.map(totals);
+    body
+}
+
+fn consumer(receiver: &WaitingReceiver) -> wire::ConsumerV2 {
+    let mut body =
+        wire::ConsumerV2::new(ids::session(receiver.session), instant(receiver.since), receiver.terms.max);
+    body.owner = text(receiver.owner.as_deref());
+    body
+}
+
+fn totals(Totals { since, sent, acked, failed, dead }: Totals) -> wire::Totals {
+    let mut body = wire::Totals::new(instant(since));
+    (body.sent, body.acked, body.failed, body.dead) = (sent, acked, failed, dead);
+    body
 }
 
 fn filling(progress: &BarrierProgress) -> wire::Filling {

@@ -3,13 +3,13 @@
 use coracle_api::{Code, Span};
 use coracle_app::AppReply;
 use coracle_app::claim::WaitOptions;
-use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived};
+use coracle_app::resources::queue::{self as app, ConsumeRequest, QueueReceived, ReceiveRequest};
 use coracle_recipes::queue::{Delivery, MAX_RECEIVE_BATCH, MIN_VISIBILITY, QueueReceiveOptions, Receipt};
 use coracle_store::{Attach, Millis, Revision};
 use http::{HeaderName, HeaderValue, StatusCode, header};
 
 use super::{body, duration_range, receipt, send};
-use crate::handlers::shared::holds;
+use crate::handlers::shared::{claims, holds};
 use crate::message::{Body, Response};
 use crate::request::call::HttpCall;
 use crate::request::lifetime::{SessionLifetime, parse_lifetime};
@@ -39,6 +39,7 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
     let visibility = call.query.span("visibility", duration_range(MIN_VISIBILITY))?;
     let at_most_once = call.query.flag("ack")?.unwrap_or(false);
     let acks = acks(&mut call)?;
+    let owner = Some(claims::owner(&mut call)?).filter(|owner| !owner.is_empty());
     let lifetime = parse_lifetime(&mut call)?;
     let bytes = call.read_ignored_body().await?;
     let held = lifetime.as_ref().and_then(|lifetime| lifetime.hold);
@@ -56,7 +57,7 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
     let caller = call.write_caller(&bytes)?;
     let queue = name.as_str().into();
     if let (Some(prepared), Attach::Private(open)) = (prepared, &attach) {
-        let wanted = ConsumeRequest { queue, terms, open: open.clone(), wait };
+        let wanted = ConsumeRequest { queue, terms, open: open.clone(), wait, owner };
         let stream =
             Box::pin(app::consume(&call.state, caller, prepared.hold, prepared.slot, wanted)).await?;
         let session = stream.outcome.session();
@@ -66,7 +67,8 @@ pub async fn receive(mut call: HttpCall) -> HandlerResult {
         return Ok(holds::response(prepared.client, stream.revision, stream.outcome, write_frames));
     }
     let wait_options = WaitOptions { attach, private, wait, keep: false };
-    let deferred = match app::receive(&call.state, caller, wait_options, queue, terms, acks.clone()).await {
+    let request = ReceiveRequest { queue, terms, acks: acks.clone(), owner };
+    let deferred = match app::receive(&call.state, caller, wait_options, request).await {
         // The queue has just been switched to broadcast delivery through another node.
         Err(error) if error.code == Code::QueueKindMismatch => {
             return Box::pin(generation(call, &name, 0, wait.unwrap_or_default())).await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use coracle_api::{Effect, Span};
 use coracle_app::claim::WaitOptions;
 use coracle_app::resources::lock::LockClaim;
-use coracle_app::resources::queue::{HoldItemResult, QueueReceived, hold_item, receive};
+use coracle_app::resources::queue::{HoldItemResult, QueueReceived, ReceiveRequest, hold_item, receive};
 use coracle_app::stream::hold::{HoldOptions, HoldStreamFrame};
 use coracle_app::wait::deferred::Deferred;
 use coracle_app::{ApiError, App, AppReply, Caller, generate_session_id};
@@ -63,7 +63,8 @@ async fn waiting(app: &App, queue: &str, key: Option<&str>, acks: Vec<Receipt>) 
     let wait_options = WaitOptions { attach, private, wait: Some(TTL), keep: false };
     let terms =
         QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: false, node: None };
-    let deferred = receive(app, caller(app, key), wait_options, queue.into(), terms, acks).await.unwrap();
+    let request = ReceiveRequest { queue: queue.into(), terms, acks, owner: None };
+    let deferred = receive(app, caller(app, key), wait_options, request).await.unwrap();
     let count = |done: AppReply<QueueReceived>| done.outcome.delivered.messages.len();
     match deferred.map(count) {
         Deferred::Ready(count) => Box::pin(async move { Ok(count) }),

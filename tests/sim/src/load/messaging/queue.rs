@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use coracle_app::claim::WaitOptions;
 use coracle_app::request::read::Freshness;
-use coracle_app::resources::queue::{self as app, ConsumeRequest, QUEUE, QueueReceived};
+use coracle_app::resources::queue::{self as app, ConsumeRequest, QUEUE, QueueReceived, ReceiveRequest};
 use coracle_app::resources::session;
 use coracle_app::stream::hold::HoldOptions;
 use coracle_app::{ApiError, App, Caller, generate_session_id};
@@ -147,7 +147,8 @@ impl Source for Queue {
             keep: false,
         };
         let (terms, acks) = (terms(worker_request, private.is_some()), Vec::from_iter(worker_request.ack));
-        let deferred = app::receive(app, caller, time_limit, self.name.into(), terms, acks).await?;
+        let request = ReceiveRequest { queue: self.name.into(), terms, acks, owner: None };
+        let deferred = app::receive(app, caller, time_limit, request).await?;
         Ok(jobs(awaited(deferred).await?.outcome))
     }
 
@@ -160,8 +161,13 @@ impl Source for Queue {
         out: ResponseSender<Job<Self>>,
     ) -> Result<(), ApiError> {
         let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(hold.ttl.as_millis()));
-        let wanted =
-            ConsumeRequest { queue: self.name.into(), terms: terms(worker_request, true), open, wait: None };
+        let wanted = ConsumeRequest {
+            queue: self.name.into(),
+            terms: terms(worker_request, true),
+            open,
+            wait: None,
+            owner: None,
+        };
         relay(app::consume(app, caller, hold, app.admit_stream()?, wanted).await?.outcome, out, jobs).await
     }
 
@@ -244,7 +250,7 @@ mod tests {
                 QueueReceiveOptions { max: 1, visibility: None, bound: true, at_most_once: true, node: None };
             let hold = HoldOptions { ttl: CALL_TIMEOUT.into(), expire_at_once: false };
             let open = OpenSession::new(generate_session_id(Epoch::FIRST), Millis(hold.ttl.as_millis()));
-            let wanted = ConsumeRequest { queue, terms, open, wait: None };
+            let wanted = ConsumeRequest { queue, terms, open, wait: None, owner: None };
             let mut stream = app::consume(&app, caller, hold, app.admit_stream()?, wanted).await?.outcome;
             let mut got = 0;
             while got < 60

@@ -1,0 +1,191 @@
+//! The current state of a queue: its message counts, totals and waiting receivers.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Draining, Filling, QueueConfig};
+use crate::{Instant, SessionId, Span};
+
+/// Response of `GET /v1/queues/{name}`: the current state of a queue.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Queue {
+    /// The queue's name.
+    pub name: String,
+    /// The effective configuration, including defaults.
+    pub config: QueueConfig,
+    /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
+    pub configured: bool,
+    /// The total number of messages.
+    pub length: u64,
+    /// The number of messages ready for delivery.
+    pub ready: u64,
+    /// The number of messages waiting behind another message of their group.
+    pub blocked: u64,
+    /// The number of messages whose delay has not elapsed.
+    pub delayed: u64,
+    /// The number of messages delivered but not yet acknowledged.
+    pub in_flight: u64,
+    /// The number of barrier queue items that are not, or not yet, available to receivers.
+    #[serde(default)]
+    pub held: u64,
+    /// The number of messages in the dead-letter queue.
+    pub dead: u64,
+    /// The name of the dead-letter queue, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<String>,
+    /// The number of messages removed without becoming dead letters, because their `ttl` or the `retention` passed.
+    /// Absent if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<u64>,
+    /// The total size of the message values, in bytes.
+    pub bytes: u64,
+    /// The number of waiting receivers.
+    pub waiting: u64,
+    /// When the oldest remaining message was sent. Absent if the queue is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<Instant>,
+    /// The age of the oldest remaining message. Absent if the queue is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_age: Option<Span>,
+    /// The active consumer's session, if the queue is `single_active` and has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer: Option<SessionId>,
+    /// The first 100 waiting receivers. Absent in a list of queues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumers: Option<Vec<Consumer>>,
+    /// For a barrier queue: the generation that is collecting items.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filling: Option<Filling>,
+    /// For a barrier queue: the released generation that is being delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub draining: Option<Draining>,
+    /// For a barrier queue: the number of released generations that are waiting to be delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generations_waiting: Option<u64>,
+}
+
+/// Response of `GET /v1/queues/{name}`: the current state of a queue.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Queue"))]
+#[non_exhaustive]
+pub struct QueueV2 {
+    /// The queue's name.
+    pub name: String,
+    /// The effective configuration, including defaults.
+    pub config: QueueConfig,
+    /// Whether the queue was configured explicitly. A configured queue continues to exist when it is empty.
+    pub configured: bool,
+    /// The total number of messages.
+    pub length: u64,
+    /// The number of messages ready for delivery.
+    pub ready: u64,
+    /// The number of messages waiting behind another message of their group.
+    pub blocked: u64,
+    /// The number of messages whose delay has not elapsed.
+    pub delayed: u64,
+    /// The number of messages delivered but not yet acknowledged.
+    pub in_flight: u64,
+    /// The number of barrier queue items that are not, or not yet, available to receivers.
+    #[serde(default)]
+    pub held: u64,
+    /// The number of messages in the dead-letter queue.
+    pub dead: u64,
+    /// The name of the dead-letter queue, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dead_letter: Option<String>,
+    /// The number of messages removed without becoming dead letters, because their `ttl` or the `retention` passed.
+    /// Absent if 0.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub dropped: Option<u64>,
+    /// The total size of the message values, in bytes.
+    pub bytes: u64,
+    /// The number of waiting receivers.
+    pub waiting: u64,
+    /// When the oldest remaining message was sent. Absent if the queue is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest: Option<Instant>,
+    /// The age of the oldest remaining message. Absent if the queue is empty.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub oldest_age: Option<Span>,
+    /// The active consumer's session, if the queue is `single_active` and has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumer: Option<SessionId>,
+    /// The first 100 waiting receivers. Absent in a list of queues.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub consumers: Option<Vec<ConsumerV2>>,
+    /// For a barrier queue: the generation that is collecting items.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filling: Option<Filling>,
+    /// For a barrier queue: the released generation that is being delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub draining: Option<Draining>,
+    /// For a barrier queue: the number of released generations that are waiting to be delivered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generations_waiting: Option<u64>,
+    /// What has happened to the queue's messages since it was created. Absent below feature level 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub totals: Option<Totals>,
+}
+
+/// Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured queue
+/// disappears because it has no messages and no waiting receivers. Compare two readings only if `since` is the same.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "QueueTotals"))]
+#[non_exhaustive]
+pub struct Totals {
+    /// The number of messages added, including redriven messages and arriving dead letters, but not duplicates.
+    pub sent: u64,
+    /// The number of messages acknowledged.
+    pub acked: u64,
+    /// The number of failed deliveries: nacks, visibility timeouts and expired sessions. A message can fail many times.
+    pub failed: u64,
+    /// The number of messages moved to the dead-letter queue.
+    pub dead: u64,
+    /// When counting began.
+    pub since: Instant,
+}
+
+impl Totals {
+    /// Creates totals that are all 0.
+    #[must_use]
+    pub fn new(since: Instant) -> Self {
+        Self { sent: 0, acked: 0, failed: 0, dead: 0, since }
+    }
+}
+
+/// A receiver that is waiting for messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "QueueConsumer"))]
+pub struct Consumer {
+    /// The receiver's session.
+    pub session: SessionId,
+    /// When the receiver started waiting.
+    pub since: Instant,
+    /// The maximum number of messages that it requested.
+    pub max: u32,
+}
+
+/// A receiver that is waiting for messages.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(rename = "QueueConsumer"))]
+#[non_exhaustive]
+pub struct ConsumerV2 {
+    /// The receiver's session.
+    pub session: SessionId,
+    /// When the receiver started waiting.
+    pub since: Instant,
+    /// The maximum number of messages that it requested.
+    pub max: u32,
+    /// The `owner` of the receive, or else the session's name. Absent if it has neither.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub owner: Option<String>,
+}
+
+impl ConsumerV2 {
+    #[must_use]
+    pub fn new(session: SessionId, since: Instant, max: u32) -> Self {
+        Self { session, since, max, owner: None }
+    }
+}

@@ -1,0 +1,127 @@
+//! Searches a queue's messages by ID, group or text.
+//!
+//! There is no index, so a search scans the messages in the order of their list. One request scans a bounded number of
+//! messages and bytes. The state is locked only to collect handles; the messages are compared after it is released.
+
+use std::ops::ControlFlow;
+
+use coracle_recipes::queue::{self, MessageDetails, MessageHandle, MessageId};
+use coracle_store::{HistoryError, Revision};
+
+use super::messages::{MessageSelector, hex};
+use crate::App;
+use crate::request::text_filter::TextFilter;
+
+/// A search ends with the message that reaches one of these limits.
+const MAX_SCANNED_MESSAGES: u64 = 10_000;
+const MAX_SCANNED_BYTES: usize = 8 * 1024 * 1024;
+/// A search yields to other tasks after it has compared this many bytes.
+const BYTES_BETWEEN_YIELDS: usize = 64 * 1024;
+
+/// The conditions that a message must all meet.
+pub struct MessageFilter {
+    /// The message's ID, or the ID that a dead letter had in its original queue.
+    pub id: Option<MessageId>,
+    /// The message's group, or the group that a dead letter had in its original queue.
+    pub group: Option<String>,
+    /// Text in the value, an ID, the group, a header or the failure reason.
+    pub contains: Option<TextFilter>,
+}
+
+/// Where a search ended.
+pub struct SearchEnd {
+    /// The number of messages that were examined.
+    pub scanned: u64,
+    /// The position to continue after, if there are more messages to examine.
+    pub next: Option<String>,
+    pub revision: Revision,
+}
+
+impl MessageFilter {
+    /// Whether there are no conditions.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.id.is_none() && self.group.is_none() && self.contains.is_none()
+    }
+
+    fn matches(&self, message: &MessageDetails) -> bool {
+        let death = message.death.as_ref();
+        let ids = [Some(message.id), death.map(|death| death.id)];
+        let groups = [message.group.as_deref(), death.and_then(|death| death.group.as_deref())];
+        let contains = |text: &TextFilter| {
+            texts(message).any(|it| text.matches(it.as_bytes()))
+                || ids.iter().flatten().any(|id| text.matches(id.to_string().as_bytes()))
+                || text.matches(message.value.as_bytes())
+        };
+        (self.id.is_none() || ids.contains(&self.id))
+            && (self.group.is_none() || groups.contains(&self.group.as_deref()))
+            && self.contains.as_ref().is_none_or(contains)
+    }
+}
+
+/// Returns a message's group, item ID, failure reason and headers, including those of a dead letter's origin.
+fn texts(message: &MessageDetails) -> impl Iterator<Item = &str> {
+    let own = [&message.group, &message.name, &message.reason].into_iter().flatten();
+    let original = message.death.iter().flat_map(|it| it.group.iter().chain(&it.item).chain([&it.reason]));
+    let headers = message.headers.iter().flat_map(|header| [&header.name, &header.value]);
+    own.chain(original).chain(headers).map(AsRef::as_ref)
+}
+
+impl MessageSelector {
+    /// Passes the matching messages after a position to `found`, until it breaks or the search reaches a limit. All
+    /// messages are read at the revision `at`, or at the current one.
+    ///
+    /// # Errors
+    /// The revision is compacted or in the future.
+    pub async fn search(
+        &self,
+        app: &App,
+        filter: &MessageFilter,
+        mut at: Option<Revision>,
+        after: Option<String>,
+        mut found: impl FnMut(MessageHandle) -> ControlFlow<()>,
+    ) -> Result<SearchEnd, HistoryError> {
+        let lister = self.lister(|handle| handle);
+        let value_bytes = if filter.contains.is_some() { usize::MAX } else { 0 };
+        let mut after = after.or_else(|| self.first_candidate(filter));
+        let (mut scanned, mut bytes, mut yielded_at) = (0, 0, 0);
+        loop {
+            let batch = lister.next_batch(app, at, after.as_deref(), usize::MAX).await?;
+            let (revision, length) = (batch.revision, batch.items.len());
+            for (index, (position, handle)) in batch.items.into_iter().enumerate() {
+                after = Some(position);
+                let Some(handle) = handle else { continue };
+                let message = handle.preview(value_bytes);
+                scanned += 1;
+                bytes += message.value.len() + texts(&message).map(str::len).sum::<usize>();
+                let is_match = filter.matches(&message);
+                let is_page_full = is_match && found(handle).is_break();
+                // IDs are unique across all queues, and a message has at most one dead letter.
+                let is_complete = (is_match && filter.id.is_some()) || (index + 1 == length && !batch.more);
+                if is_complete
+                    || is_page_full
+                    || scanned >= MAX_SCANNED_MESSAGES
+                    || bytes >= MAX_SCANNED_BYTES
+                {
+                    return Ok(SearchEnd { scanned, next: after.filter(|_| !is_complete), revision });
+                }
+                if bytes - yielded_at >= BYTES_BETWEEN_YIELDS {
+                    yielded_at = bytes;
+                    tokio::task::yield_now().await;
+                }
+            }
+            if !batch.more {
+                return Ok(SearchEnd { scanned, next: None, revision });
+            }
+            at = Some(revision);
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the position after which a search by ID can start. The list of all messages is sorted by ID, and a dead
+    /// letter's ID is greater than its original one.
+    fn first_candidate(&self, filter: &MessageFilter) -> Option<String> {
+        let id = filter.id.filter(|_| self.state.is_none() && self.generation.is_none())?;
+        Some(hex(&queue::position_before(id)))
+    }
+}
