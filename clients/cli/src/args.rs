@@ -11,7 +11,7 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::commands::cluster::{self, maintenance, ready};
+use crate::commands::cluster::{self, maintenance, ready, summary};
 use crate::commands::recipes::{
     barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
 };
@@ -119,6 +119,8 @@ pub enum Command {
     Events(events::EventsArgs),
     /// List past events, newest first
     History(history::HistoryArgs),
+    /// Show whether a node can be lost, and what needs attention
+    Summary(summary::SummaryArgs),
     /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

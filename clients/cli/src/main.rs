@@ -81,6 +81,7 @@ async fn dispatch(connection: &Connection, command: Command) -> Result<(), Failu
         Command::Txn(txn) => commands::txn::run(connection, txn).await,
         Command::Events(events) => commands::events::run(connection, events).await,
         Command::History(history) => commands::history::run(connection, history).await,
+        Command::Summary(summary) => commands::cluster::summary::run(connection, summary).await,
         Command::Cluster(cluster) => commands::cluster::run(connection, cluster).await,
         Command::Init(init) => commands::auth::init(connection, init).await,
         Command::Role(role) => commands::auth::role::run(connection, role).await,

@@ -1,16 +1,17 @@
-//! Cluster administration: status, membership, settings, backups and compaction.
+//! Cluster administration: status, health, membership, settings, backups and compaction.
 
 pub(crate) mod snapshot;
+pub(crate) mod summary;
 
 use coracle_api::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, Page, SettingsChange,
-    StateHash,
+    StateHash, Summary,
 };
 use reqwest::Method;
 
 use crate::call::ApiCall;
 use crate::escape::escape;
-use crate::{Coracle, Error, Snapshot};
+use crate::{Coracle, Error, Snapshot, SummaryWatch};
 
 /// The cluster administration API. All methods can fail with an [`Error`].
 #[derive(Debug, Clone)]
@@ -27,6 +28,17 @@ impl ClusterApi {
     /// Returns the cluster's status as seen by the responding node.
     pub async fn status(&self) -> Result<Cluster, Error> {
         self.client.request_json(ApiCall::get("/v1/cluster")).await
+    }
+
+    /// Returns how many voters may fail, and what needs attention. It also works without a leader.
+    pub async fn summary(&self) -> Result<Summary, Error> {
+        self.client.request_json(ApiCall::get("/v1/summary")).await
+    }
+
+    /// Streams a [summary](Self::summary) at once, and then about every two seconds.
+    #[must_use]
+    pub fn watch_summary(&self) -> SummaryWatch {
+        SummaryWatch::open(self.client.clone())
     }
 
     pub async fn members(&self) -> Result<Vec<Member>, Error> {

@@ -58,6 +58,7 @@ pub use changes::{Changes, ChangesBuilder, ChangesUpdate};
 pub use client::{Builder, Coracle};
 pub use cluster::ClusterApi;
 pub use cluster::snapshot::Snapshot;
+pub use cluster::summary::{SummaryUpdate, SummaryWatch};
 pub use coracle_api as api;
 /// Shell quoting, for commands that the CLI prints for the user to run.
 #[doc(hidden)]

@@ -25,7 +25,10 @@ pub(super) const HEADINGS: &[(&str, &[&str])] = &[
             "fence",
         ],
     ),
-    ("Cluster and backups", &["cluster", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"]),
+    (
+        "Cluster and backups",
+        &["summary", "cluster", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"],
+    ),
     ("Authentication and certificates", &["init", "auth", "whoami", "role", "user", "token", "cert"]),
     ("Other", &["bench", "completion", "version", "help"]),
 ];

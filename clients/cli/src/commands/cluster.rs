@@ -6,6 +6,7 @@ mod members;
 pub(crate) mod ready;
 pub(crate) mod replace;
 pub(crate) mod settings;
+pub(crate) mod summary;
 
 use std::time::Duration;
 
