@@ -71,6 +71,10 @@ fn kv() {
     golden::<KvHistory>(
         r#"{"items":[{"revision":1,"time":"2026-11-22T05:40:11Z","entry":{"key":"a","create_revision":1,"mod_revision":1,"version":1}},{"revision":2,"time":"2026-11-22T05:40:12Z","entry":null}],"next_cursor":null,"compact_revision":0,"revision":44}"#,
     );
+    golden::<PageV2<Lock>>(r#"{"items":[],"count":3,"scanned":9,"next_cursor":"c1","revision":44}"#);
+    golden::<KvListV2>(
+        r#"{"items":[{"key":"a","size":4,"create_revision":1,"mod_revision":1,"version":1}],"prefixes":[{"prefix":"app/"}],"count":7,"scanned":9,"next_cursor":"c1","revision":44}"#,
+    );
     golden::<Page<Lock>>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
     rejected::<Entry>(r#"{"create_revision":1,"mod_revision":1,"version":1}"#, "key is missing");
 }
@@ -346,6 +350,9 @@ fn sessions() {
     golden::<SessionRenew>(r#"{"progress":{"percent":40,"note":"half"},"meta":{}}"#);
     golden::<SessionRenewed>(
         r#"{"valid_for":"15s","holds":[{"family":"locks","name":"deploy","token":811,"mode":"exclusive"}],"stalled":true,"lost":[{"family":"locks","name":"x","token":7,"reason":"broken","revision":12},{"family":"groups","name":"crew","item":"w1","reason":"removed","revision":13}],"lost_after":9,"revision":14}"#,
+    );
+    golden::<SessionBrief>(
+        r#"{"id":"7587d8aa00000001","state":"active","ttl":"15s","on_expire":"delete","create_revision":8,"counts":{"holds":1,"waits":2,"items":3,"keys":4}}"#,
     );
     golden::<Session>(
         r#"{"id":"7587d8aa00000001","name":"worker-3","state":"suspect","ttl":"15s","valid_for":"4s","on_expire":"release","lock_delay":"5s","stall_after":"1m","stalled_since":"2026-11-22T05:41:11Z","meta":{"zone":"a"},"progress":{"percent":40},"created":"2026-11-22T05:40:11Z","create_revision":8,"holds":[],"waits":[{"family":"locks","name":"y","position":2}],"items":[{"family":"groups","name":"crew","item":"w1","state":"joined"}],"keys":["a"]}"#,

@@ -37,6 +37,13 @@ async fn created_objects_are_listed() {
     for (line, expected) in [
         ("barrier ls -o raw", "start\nstep\n"),
         ("barrier ls ste -o raw", "step\n"),
+        ("barrier ls --contains EP -o raw", "step\n"),
+        ("barrier ls --count -o raw", "2\n"),
+        ("service ls --count -o raw", "1\n"),
+        ("service ls --attention --count -o raw", "0\n"),
+        ("session ls --brief -o raw", id.trim()),
+        ("kv ls --contains COLOR -o raw", "app/color\n"),
+        ("kv ls --contains size --count -o raw", "0\n"),
         ("latch ls -o table", "LATCH    LEFT  OF  OPEN\nnightly  3     3   false\n"),
         ("counter ls -o table", "COUNTER  VALUE  CHANGED BY\nsold     7      "),
         ("fence ls print -o table", "RESOURCE  TOKEN\nprinter   811\n"),

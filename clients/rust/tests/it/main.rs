@@ -11,6 +11,7 @@ mod fake;
 #[cfg(target_os = "linux")]
 mod fixture;
 mod groups;
+mod lists;
 mod locks;
 mod renewals;
 mod retry;

@@ -1,5 +1,6 @@
 //! The test server, the HTTP client and other helpers that these tests share.
 
 pub(crate) mod client;
+pub(crate) mod pages;
 pub(crate) mod rejections;
 pub(crate) mod server;

@@ -139,3 +139,24 @@ async fn an_empty_session_from_before_authentication_is_hidden_until_its_client_
     bob.expect_error("session_expired", &format!("POST /v1/sessions/{id}/renew"), "").await;
     ann.expect_ok(&format!("DELETE /v1/sessions/{id}"), "").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn filters_and_counts_reveal_nothing_of_another_team() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["write locks/a.*"]).await;
+    let bob = admin.token_with_rules("bob", &["write locks/b.*"]).await;
+    let own = ann.session("ttl=1h&name=worker").await;
+    ann.expect_ok(&format!("POST /v1/locks/a.x/acquire?session={own}"), "").await;
+    for number in 0..8 {
+        let id = bob.session("ttl=1h&name=worker").await;
+        bob.expect_ok(&format!("POST /v1/locks/b.{number}/acquire?session={id}"), "").await;
+    }
+    for list in ["sessions?contains=worker", "locks?prefix=a.&contains=."] {
+        let page = ann.expect_ok(&format!("GET /v1/{list}&limit=1"), "").await;
+        assert_eq!((&page["scanned"], &page["next_cursor"]), (&json!(1), &json!(null)), "{list}");
+        let counted = ann.expect_ok(&format!("GET /v1/{list}&count_only=true"), "").await;
+        assert_eq!((&counted["count"], &counted["scanned"]), (&json!(1), &json!(1)), "{list}");
+    }
+    assert_eq!(ann.call("GET /v1/locks?count_only=true", "").await.status, 403);
+    assert_eq!(admin.expect_ok("GET /v1/sessions?count_only=true", "").await["count"], 9);
+}

@@ -6,6 +6,7 @@
 
 mod dataset;
 mod put_latency;
+mod scans;
 
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/kv?limit=1000&revision={old}",
             "/v1/kv?count_only=true",
             "/v1/kv?delimiter=/",
+            "/v1/kv?contains=none&revision={old}",
             "/v1/kv?prefix=heavy/&limit=1000",
             "/v1/kv?key=small/000001&history=true",
             "/v1/kv?prefix=none/&wait=1ms&after={old}",
@@ -85,6 +87,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/sessions?limit=1000",
             "/v1/sessions?limit=1000&revision={old}",
             "/v1/sessions?watch=true",
+            "/v1/sessions?attention=true",
+            "/v1/sessions?brief=true&limit=1000",
             "/v1/sessions?prefix=f&wait=1ms&after={old}",
         ],
     ),
@@ -105,6 +109,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/locks?limit=1000",
             "/v1/locks?limit=1000&revision={old}",
             "/v1/locks?watch=true",
+            "/v1/locks?attention=true",
+            "/v1/locks?count_only=true&revision={old}",
             "/v1/locks?prefix=none&wait=1ms&after={old}",
         ],
     ),
@@ -114,6 +120,11 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &["/v1/locks/crowded", "/v1/locks/crowded?watch=true", "/v1/locks/none?wait=1ms&after={old}"],
     ),
     ("locks", "/metrics", &["/metrics"]),
+    ("semaphores", "/v1/semaphores", &["/v1/semaphores?attention=true&count_only=true"]),
+    ("elections", "/v1/elections", &["/v1/elections?attention=true&count_only=true"]),
+    ("queues", "/v1/queues", &["/v1/queues?attention=true&count_only=true"]),
+    ("topics", "/v1/topics", &["/v1/topics?attention=true&count_only=true"]),
+    ("services", "/v1/services", &["/v1/services?attention=true&count_only=true"]),
     ("locks", "/v1/sessions", &["/v1/sessions?limit=1000"]),
     ("semaphores", "/v1/semaphores", &["/v1/semaphores?limit=1000", "/v1/semaphores?watch=true"]),
     ("semaphores", "/v1/semaphores/{name}", &["/v1/semaphores/crowded", "/v1/semaphores/crowded?watch=true"]),

@@ -34,7 +34,7 @@ fn session(number: u64) -> SessionId {
     SessionId(1 + number)
 }
 
-fn attached(number: u64) -> Attach {
+pub fn attached(number: u64) -> Attach {
     Attach::Session(session(number))
 }
 
@@ -42,7 +42,7 @@ fn name(of: &str, number: u64) -> Box<str> {
     format!("{of}{number:06}").into()
 }
 
-fn put(key: &str, value: Vec<u8>, attach: Attach) -> Operation {
+pub fn put(key: &str, value: Vec<u8>, attach: Attach) -> Operation {
     Operation::Put(Put {
         key: Key::new(ResourceType::KV, key.as_bytes()),
         value: value.into(),
@@ -63,7 +63,7 @@ impl Dataset {
     }
 
     /// Applies one operation for each item, in any order.
-    async fn each(&self, operations: impl Iterator<Item = Operation>, together: usize) {
+    pub async fn each(&self, operations: impl Iterator<Item = Operation>, together: usize) {
         let (mut operations, mut entries) = (operations.peekable(), Vec::new());
         while operations.peek().is_some() {
             let then = operations.by_ref().take(together).collect();
@@ -73,7 +73,7 @@ impl Dataset {
         stream::iter(entries).for_each_concurrent(TOGETHER, |action| self.propose(action)).await;
     }
 
-    async fn recipes(&self, operations: impl Iterator<Item = recipes::Operation>) {
+    pub async fn recipes(&self, operations: impl Iterator<Item = recipes::Operation>) {
         self.each(operations.map(|operation| operation.encode()), limits::OPERATIONS).await;
     }
 

@@ -1,0 +1,153 @@
+//! Tests which objects of each resource type `attention=true` selects.
+
+use std::time::{Duration, Instant};
+
+use crate::support::client::Client;
+use crate::support::pages::{pages, sum, texts};
+use crate::support::server::{TestServer, start};
+
+/// Sends requests, each written as `METHOD PATH [BODY]` with the path after `/v1/`.
+async fn run(running: &TestServer, requests: &[&str]) {
+    let mut client = Client::connect(running.address).await;
+    for request in requests {
+        let words: Vec<_> = request.splitn(3, ' ').collect();
+        let body = words.get(2).copied().unwrap_or_default();
+        let response = client.call(words[0], &format!("/v1/{}", words[1]), &[], body.as_bytes()).await;
+        assert!(response.status < 300, "{request}: {}", response.text());
+    }
+}
+
+/// Waits until exactly these names need attention, in any order, and checks that the count agrees.
+async fn expect_attention(running: &TestServer, family: &str, expected: &[&str]) {
+    let deadline = Instant::now() + Duration::from_mins(1);
+    loop {
+        let listed = pages(running, &format!("/v1/{family}?attention=true&limit=2")).await;
+        let counted = pages(running, &format!("/v1/{family}?attention=true&count_only=true")).await;
+        let mut found = (texts(&listed, "items", "name"), sum(&counted, "count"));
+        found.0.sort();
+        if found.0 == expected && found.1 == expected.len() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "{family}: expected {expected:?}, found {found:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Receives one message and sends it to the dead letters.
+async fn fail_one(running: &TestServer, source: &str) {
+    let received =
+        running.expect(200, "POST", &format!("/v1/{source}/receive?visibility=1h"), "").await.json();
+    let receipt = received["items"][0]["receipt"].as_str().unwrap();
+    run(running, &[&format!("POST {source}/nack?fatal=true&receipt={receipt}")]).await;
+}
+
+#[tokio::test]
+async fn claims_need_attention_if_they_have_waiters_or_are_overdue() {
+    let running = start(|_| {}).await;
+    let wait = "ttl=1h&wait=1ms&keep=true";
+    run(&running, &[r#"PUT locks/idle {"max_hold":"1h"}"#, "POST locks/held/acquire?ttl=1h"]).await;
+    run(&running, &[r#"PUT locks/overdue {"max_hold":"1ms"}"#, "POST locks/overdue/acquire?ttl=1h"]).await;
+    run(&running, &[r#"PUT locks/overdue-crowd {"max_hold":"1ms"}"#, r#"PUT semaphores/idle {"limit":1}"#])
+        .await;
+    // An object with this many keys is examined differently.
+    for _ in 0..20 {
+        for lock in ["shared-crowd", "overdue-crowd"] {
+            run(&running, &[&format!("POST locks/{lock}/acquire?ttl=1h&mode=shared")]).await;
+        }
+        run(&running, &[&format!("POST locks/waited-crowd/acquire?{wait}")]).await;
+        run(&running, &[&format!("POST semaphores/full-crowd/acquire?limit=20&{wait}")]).await;
+        run(&running, &[&format!("POST semaphores/waited-crowd/acquire?limit=1&{wait}")]).await;
+        run(&running, &[&format!("POST elections/crowd/campaign?{wait}")]).await;
+    }
+    for _ in 0..2 {
+        run(&running, &[&format!("POST locks/waited/acquire?{wait}")]).await;
+        run(&running, &[&format!("POST semaphores/waited/acquire?limit=1&{wait}")]).await;
+        run(&running, &[&format!("POST elections/led/campaign?{wait}")]).await;
+    }
+    expect_attention(&running, "locks", &["overdue", "overdue-crowd", "waited", "waited-crowd"]).await;
+    expect_attention(&running, "semaphores", &["waited", "waited-crowd"]).await;
+    expect_attention(&running, "elections", &[]).await;
+    for (family, total) in [("locks", 7), ("semaphores", 4), ("elections", 2)] {
+        assert_eq!(sum(&pages(&running, &format!("/v1/{family}?count_only=true")).await, "count"), total);
+    }
+}
+
+#[tokio::test]
+async fn queues_need_attention_if_messages_are_stuck_or_dead() {
+    let running = start(|_| {}).await;
+    let barrier = r#"{"kind":"barrier","barrier":{"size":3}}"#;
+    run(
+        &running,
+        &["POST queues/fine/messages x", "POST queues/paused/close", "POST queues/failed/messages x"],
+    )
+    .await;
+    run(&running, &["POST queues/blocked/messages?group=g x", "POST queues/blocked/messages?group=g y"])
+        .await;
+    for queue in ["broken", "filling"] {
+        run(
+            &running,
+            &[&format!("PUT queues/{queue} {barrier}"), &format!("POST queues/{queue}/messages x")],
+        )
+        .await;
+    }
+    run(&running, &["POST queues/broken/break?reason=wrong&items=carry_over"]).await;
+    fail_one(&running, "queues/failed").await;
+    run(&running, &["POST queues/failed/messages y"]).await;
+    expect_attention(&running, "queues", &["blocked", "broken", "failed", "paused"]).await;
+    run(&running, &["POST queues/failed/redrive", "POST queues/paused/open"]).await;
+    expect_attention(&running, "queues", &["blocked", "broken"]).await;
+}
+
+#[tokio::test]
+async fn topics_need_attention_if_a_subscription_lags_or_has_dead_letters() {
+    let running = start(|_| {}).await;
+    // The lagging subscription is not in the first batch that is read.
+    for number in 0..40 {
+        run(&running, &[&format!(r#"PUT topics/many/subscriptions/s{number:02} {{"filter":"k{number}"}}"#)])
+            .await;
+    }
+    for subject in ["behind", "failed", "idle", "quiet.*", "busy.*"] {
+        run(&running, &[&format!("PUT topics/{subject}/subscriptions/s {{}}")]).await;
+    }
+    run(&running, &[r#"PUT topics/filtered/subscriptions/s {"filter":"other"}"#]).await;
+    for topic in ["behind", "failed", "filtered", "many", "unread", "busy.a"] {
+        run(&running, &[&format!("POST topics/{topic}/messages?key=k39 x")]).await;
+    }
+    fail_one(&running, "topics/failed/subscriptions/s").await;
+    expect_attention(&running, "topics", &["behind", "busy.*", "failed", "many"]).await;
+    run(&running, &["DELETE topics/failed.dead", "POST topics/behind/subscriptions/s/receive?visibility=1h"])
+        .await;
+    expect_attention(&running, "topics", &["busy.*", "many"]).await;
+}
+
+#[tokio::test]
+async fn services_need_attention_unless_all_instances_are_healthy() {
+    let running = start(|_| {}).await;
+    run(
+        &running,
+        &[
+            r#"PUT services/empty {"protect":0.5}"#,
+            r#"PUT services/ejected {"eject_errors":1,"eject_for":"1h"}"#,
+        ],
+    )
+    .await;
+    for (service, status) in [("fine", "warning"), ("critical", "critical"), ("ejected", "passing")] {
+        for (id, status) in [("a", status), ("b", "passing"), ("c", "passing")] {
+            let body = format!(r#"{{"address":"10.0.0.7","status":"{status}"}}"#);
+            run(&running, &[&format!("PUT services/{service}/instances/{id}?ttl=1h {body}")]).await;
+        }
+    }
+    run(&running, &["POST services/ejected/instances/a/report?result=error"]).await;
+    expect_attention(&running, "services", &["critical", "ejected", "empty"]).await;
+}
+
+#[tokio::test]
+async fn a_stalled_session_needs_attention() {
+    let running = start(|_| {}).await;
+    run(
+        &running,
+        &["POST sessions?ttl=1h&name=fine", r#"POST sessions?ttl=1h&name=stalled {"stall_after":"1s"}"#],
+    )
+    .await;
+    expect_attention(&running, "sessions", &["stalled"]).await;
+}
