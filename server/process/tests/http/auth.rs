@@ -12,6 +12,7 @@ mod multi_part;
 mod proxies;
 mod revocation;
 mod sessions;
+mod summary;
 mod tokens;
 mod waiters;
 

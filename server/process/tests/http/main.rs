@@ -11,5 +11,6 @@ mod reads;
 mod recipes;
 mod reference;
 mod startup;
+mod summary;
 mod support;
 mod validation;

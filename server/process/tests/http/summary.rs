@@ -1,0 +1,189 @@
+//! Tests of `/v1/summary` on a single node. [`members`] tests it on a cluster, and `auth::summary` its permissions.
+
+mod members;
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::openapi;
+use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::server::{TestServer, start};
+
+async fn read(address: SocketAddr) -> Value {
+    let response = Client::connect(address).await.get("/v1/summary").await;
+    assert_eq!(response.status, 200, "{}", response.text());
+    openapi::check("GET", "/v1/summary", &response);
+    response.json()
+}
+
+/// Returns the first summary that meets a condition.
+async fn until(address: SocketAddr, condition: impl Fn(&Value) -> bool) -> Value {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let summary = read(address).await;
+        if condition(&summary) {
+            return summary;
+        }
+        assert!(Instant::now() < deadline, "the condition was not met in time: {summary:#}");
+        sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The first element of an array whose `field` has this value, or null.
+pub fn find<'a>(array: &'a Value, field: &str, value: &str) -> &'a Value {
+    array.as_array().unwrap().iter().find(|element| element[field] == value).unwrap_or(&Value::Null)
+}
+
+/// The attention items about objects, each as `SEVERITY KIND FAMILY/NAME`.
+pub fn object_items(summary: &Value) -> Vec<String> {
+    let items = summary["attention"].as_array().unwrap().iter().filter(|item| item["family"].is_string());
+    let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+    let line = |item: &Value| {
+        let [severity, kind, family, name] = ["severity", "kind", "family", "name"].map(|it| text(&item[it]));
+        format!("{severity} {kind} {family}/{name}")
+    };
+    items.map(line).collect()
+}
+
+/// Makes `waiter` join the wait queue of a lock. It stays there while the returned connection is open.
+async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Frames {
+    let path = format!("/v1/locks/{lock}/acquire?session={waiter}&owner=ci-7&hold=true&wait=5m");
+    let mut frames = Frames::open(running.address, "POST", &path, &[]).await;
+    assert_eq!(frames.frame().await["type"], "waiting");
+    frames
+}
+
+#[tokio::test]
+async fn objects_are_counted_and_their_problems_are_explained() {
+    let running = start(|_| {}).await;
+    let (holder, waiter) = (running.session().await, running.session().await);
+    running.expect(201, "PUT", "/v1/kv/color", "blue").await;
+    let mut waits = Vec::new();
+    for lock in 0..8 {
+        running.expect(200, "POST", &format!("/v1/locks/l{lock}/acquire?session={holder}"), "").await;
+        if lock > 0 {
+            waits.push(wait_for_lock(&running, &format!("l{lock}"), &waiter).await);
+        }
+    }
+    running.expect(201, "PUT", "/v1/services/web", "{}").await;
+    running.expect(201, "POST", "/v1/queues/mail/messages", "hello").await;
+    let received = running.expect(200, "POST", "/v1/queues/mail/receive?visibility=1h", "").await.json();
+    let receipt = received["items"][0]["receipt"].as_str().unwrap();
+    running.expect(200, "POST", &format!("/v1/queues/mail/nack?receipt={receipt}&fatal=true"), "").await;
+
+    let summary = until(running.address, |summary| summary["counted_at"].is_string()).await;
+    let count = |family| find(&summary["counts"], "family", family);
+    assert_eq!(*count("kv"), json!({ "family": "kv", "total": 1 }));
+    assert_eq!(*count("locks"), json!({ "family": "locks", "total": 8, "attention": 7 }));
+    assert_eq!(*count("sessions"), json!({ "family": "sessions", "total": 2, "attention": 0 }));
+    assert_eq!(*count("counters"), json!({ "family": "counters", "total": 0 }));
+    assert_eq!(
+        object_items(&summary),
+        [
+            "critical no_healthy_instance services/web",
+            "warning waiters locks/l1",
+            "warning waiters locks/l2",
+            "warning waiters locks/l3",
+            "warning waiters locks/l4",
+            "warning waiters locks/l5",
+            "warning objects locks/",
+            "warning dead_letters queues/mail",
+        ]
+    );
+    let message = |kind| find(&summary["attention"], "kind", kind)["message"].as_str().unwrap();
+    assert!(message("waiters").starts_with("The lock `l1` has 1 waiter."), "{summary:#}");
+    assert!(message("objects").starts_with("2 other locks need attention"), "{summary:#}");
+
+    running.expect(200, "DELETE", &format!("/v1/sessions/{waiter}"), "").await;
+    until(running.address, |summary| find(&summary["counts"], "family", "locks")["attention"] == 0).await;
+}
+
+#[tokio::test]
+async fn the_quota_is_reported_before_and_when_it_is_full() {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/kv/large", vec![b'x'; 900_000]).await;
+    assert!(find(&read(running.address).await["attention"], "kind", "quota").is_null());
+    running.expect(200, "POST", "/v1/settings", r#"{"quota_bytes":1048576}"#).await;
+    let summary = read(running.address).await;
+    assert_eq!(find(&summary["attention"], "kind", "quota")["severity"], "warning");
+    assert_eq!(summary["storage"]["quota_bytes"], 1_048_576);
+    assert!(summary["storage"]["used_bytes"].as_u64() > Some(900_000));
+    let rejected = Client::connect(running.address).await.put("/v1/kv/more", &vec![b'x'; 900_000]).await;
+    assert_eq!(rejected.code(), "quota_exceeded");
+    assert_eq!(find(&read(running.address).await["attention"], "kind", "quota")["severity"], "critical");
+}
+
+#[tokio::test]
+async fn a_rejected_deadlock_is_listed_once() {
+    let running = start(|_| {}).await;
+    let (first, second) = (running.session().await, running.session().await);
+    running.expect(200, "POST", &format!("/v1/locks/left/acquire?session={first}"), "").await;
+    running.expect(200, "POST", &format!("/v1/locks/right/acquire?session={second}"), "").await;
+    let _waiting = wait_for_lock(&running, "right", &first).await;
+    assert_eq!(read(running.address).await["deadlocks"], json!([]));
+    for _ in 0..2 {
+        let path = format!("/v1/locks/left/acquire?session={second}&owner=ci-9&wait=1m");
+        assert_eq!(running.expect(409, "POST", &path, "").await.code(), "would_deadlock");
+    }
+    let summary = read(running.address).await;
+    let [deadlock] = &summary["deadlocks"].as_array().unwrap()[..] else { panic!("{summary:#}") };
+    assert_eq!(deadlock["locks"], json!(["left", "right"]));
+    let message = deadlock["message"].as_str().unwrap();
+    assert!(message.contains("`ci-9` waits for `left` and `ci-7` waits for `right`"), "{message}");
+}
+
+#[tokio::test]
+async fn samples_record_activity() {
+    let running = start(|_| {}).await;
+    running.session().await;
+    running.expect(201, "PUT", "/v1/kv/color", "blue").await;
+    let has_key = |sample: &Value| sample["keys"] == 1;
+    let summary = until(running.address, |it| it["samples"].as_array().unwrap().iter().any(has_key)).await;
+    let sample = summary["samples"].as_array().unwrap().iter().find(|it| has_key(it)).unwrap();
+    assert_eq!((&sample["sessions"], sample["errors"].as_f64()), (&json!(1), Some(0.0)));
+    let total = |field: &str| -> f64 {
+        summary["samples"].as_array().unwrap().iter().map(|it| it[field].as_f64().unwrap()).sum()
+    };
+    assert!(total("writes") > 0.0 && total("requests") > 0.0 && total("used_bytes") > 0.0, "{summary:#}");
+}
+
+#[tokio::test]
+async fn a_stream_repeats_samples_only_when_they_change_and_ends_at_shutdown() {
+    const PATH: &str = "/v1/summary?watch=true&heartbeat=1s";
+    let running = start(|_| {}).await;
+    until(running.address, |summary| summary["samples"] != json!([])).await;
+    let mut frames = Frames::open(running.address, "GET", PATH, &[]).await;
+    let mut samples = frames.frame().await["summary"]["samples"].take();
+    assert!(samples[0].is_object(), "the first frame has the samples");
+    let written = running.expect(201, "PUT", "/v1/kv/color", "blue").await.json()["revision"].take();
+    loop {
+        let line = frames.line().await.unwrap();
+        openapi::check_frame("GET", PATH, &line);
+        let mut summary = serde_json::from_str::<Value>(&line).unwrap()["summary"].take();
+        assert_ne!(summary["samples"], samples);
+        match summary["samples"].take() {
+            Value::Null if summary["revision"] == written => break,
+            Value::Null => {}
+            newer => samples = newer,
+        }
+    }
+
+    let mut limited = Frames::open(running.address, "GET", "/v1/summary?watch=true&limit=1", &[]).await;
+    assert_eq!(limited.frame().await["type"], "summary");
+    assert_eq!(limited.frame().await, json!({ "type": "bye", "reason": "limit" }));
+    assert_eq!(limited.line().await, None);
+
+    let last_frame = async {
+        let mut last = String::new();
+        while let Some(line) = frames.line().await {
+            last = line;
+        }
+        drop((frames, limited));
+        last
+    };
+    let ((), last) = tokio::join!(running.server.stop(), last_frame);
+    assert_eq!(last, r#"{"type":"bye","reason":"shutdown"}"#);
+}
