@@ -280,6 +280,7 @@ pub enum SummaryFrame {
         /// The current summary.
         summary: Box<Summary>,
     },
+    /// The server ends the stream. Open a new one on any node.
     Bye {
         /// Why the server ends the stream.
         reason: ByeReason,
