@@ -271,6 +271,14 @@ fn queues() {
         r#"{"items":[{"receipt":"r1:812-0.830","ok":false}],"visibility":"30s","revision":831}"#,
     );
     golden::<Count>(r#"{"count":3,"revision":831}"#);
+    golden::<CountV2>(r#"{"count":3,"revision":831,"skipped":[{"id":"812-0","reason":"not_found"}]}"#);
+    golden::<ConsumerV2>(
+        r#"{"session":"7587d8aa00000001","since":"2026-11-22T05:40:11Z","max":1,"owner":"w"}"#,
+    );
+    golden::<Totals>(r#"{"sent":4,"acked":3,"failed":2,"dead":1,"since":"2026-11-22T05:40:11Z"}"#);
+    golden::<MessageV2>(
+        r#"{"id":"9-0","value_base64":"MTIz","content_type":"application/json","value_size":7,"truncated":true,"deliveries":1,"sent":"2026-11-22T05:40:11Z","owner":"w"}"#,
+    );
     golden::<Controlled>(r#"{"paused":false,"revision":831}"#);
     golden::<Controlled>(r#"{"paused":false,"generation":3,"released":true,"count":10,"revision":831}"#);
     golden::<Consuming>(r#"{"consumer":"7587d8aa00000001","valid_for":"15s","revision":831}"#);

@@ -259,6 +259,12 @@ impl Coracle {
         All::new(self.clone(), "/v1/queues")
     }
 
+    /// Like [`Self::queues`], with the totals of each queue.
+    #[must_use]
+    pub fn queues_v2(&self) -> All<api::queue::QueueV2> {
+        All::new(self.clone(), "/v1/queues")
+    }
+
     /// Returns a handle to register, pick and watch the instances of a service.
     #[must_use]
     pub fn service(&self, name: impl Into<String>) -> Service {

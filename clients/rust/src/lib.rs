@@ -79,7 +79,7 @@ pub use recipes::group::{Group, Join, Membership};
 pub use recipes::guard::ClaimGuard;
 pub use recipes::latch::Latch;
 pub use recipes::lock::{Acquire, Locks};
-pub use recipes::queue::{Job, Queue, SendMessage};
+pub use recipes::queue::{Job, MessageSearch, Queue, SendMessage};
 pub use recipes::receive::{Nack, Receive};
 pub use recipes::registration::{Instance, Registration, RegistrationEnd, RegistrationState};
 pub use recipes::semaphore::Semaphores;

@@ -1,13 +1,14 @@
 //! Queues: sending, receiving and acknowledging messages, and queue administration.
 
 mod job;
+mod search;
 
 use std::future::IntoFuture;
 use std::time::Duration;
 
 use coracle_api::queue::{
-    Controlled, Count, Message, MessageState, OnBreak, Queue as QueueView, QueueConfig, Received, Send,
-    SendMany, Sent, SentMany,
+    Controlled, Count, CountV2, Message, MessageState, MessageV2, OnBreak, Queue as QueueView, QueueConfig,
+    QueueV2, Received, Send, SendMany, Sent, SentMany,
 };
 use coracle_api::{Deleted, SessionId, SettledMany, Value};
 use reqwest::Method;
@@ -20,6 +21,7 @@ use crate::session::all_pages;
 use crate::{Coracle, Error, Fence, WatchBuilder};
 
 pub use job::Job;
+pub use search::MessageSearch;
 
 /// A handle to one queue. The first send creates the queue. All requests can fail with an [`Error`].
 #[derive(Debug, Clone)]
@@ -81,12 +83,23 @@ impl Queue {
         self.delivery_source().renew(receipts, visibility).await
     }
 
-    /// Returns the queue's configuration and status.
+    /// Returns the queue's configuration and status. [`Self::show_v2`] also returns its totals.
     pub async fn show(&self) -> Result<QueueView, Error> {
         self.client.request_json(ApiCall::get(self.path(""))).await
     }
 
+    /// Like [`Self::show`], with the queue's totals and the owners of its waiting receivers.
+    pub async fn show_v2(&self) -> Result<QueueV2, Error> {
+        self.client.request_json(ApiCall::get(self.path(""))).await
+    }
+
+    /// Replaces the queue's configuration. [`Self::configure_v2`] also returns its totals.
     pub async fn configure(&self, config: &QueueConfig) -> Result<QueueView, Error> {
+        self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
+    }
+
+    /// Like [`Self::configure`], but returns the queue as [`Self::show_v2`] does.
+    pub async fn configure_v2(&self, config: &QueueConfig) -> Result<QueueV2, Error> {
         self.client.request_json(ApiCall::write(Method::PUT, self.path("")).json(config)?).await
     }
 
@@ -121,7 +134,18 @@ impl Queue {
         }
     }
 
+    /// Prepares to search the messages or dead letters without receiving them. Await the result to get the matches.
+    pub fn search(&self) -> MessageSearch {
+        MessageSearch::new(self.clone())
+    }
+
+    /// Returns one message without receiving it. [`Self::message_v2`] also returns its owner.
     pub async fn message(&self, id: &str) -> Result<Message, Error> {
+        self.client.request_json(ApiCall::get(self.message_path(id))).await
+    }
+
+    /// Like [`Self::message`], with the owner of a message in flight.
+    pub async fn message_v2(&self, id: &str) -> Result<MessageV2, Error> {
         self.client.request_json(ApiCall::get(self.message_path(id))).await
     }
 
@@ -138,6 +162,17 @@ impl Queue {
     /// Moves dead letters back to their original queues, or to the queue `to`.
     pub async fn redrive(&self, to: Option<&str>) -> Result<Count, Error> {
         self.client.request_json(self.write_call("/redrive").query_some("to", to)).await
+    }
+
+    /// Like [`Self::redrive`], but moves only these 1 to 100 dead letters. The IDs are those in the dead-letter queue.
+    /// Check [`CountV2::skipped`] for the messages that were not moved. Requires feature level 7.
+    pub async fn redrive_ids(&self, ids: &[impl AsRef<str>], to: Option<&str>) -> Result<CountV2, Error> {
+        // A request without IDs would move all dead letters.
+        if ids.is_empty() {
+            return Err(Error::Invalid("a redrive by ID needs at least one ID".to_owned()));
+        }
+        let call = ids.iter().fold(self.write_call("/redrive"), |call, id| call.query("id", id.as_ref()));
+        self.client.request_json(call.query_some("to", to)).await
     }
 
     /// Pauses delivery until [`Queue::open`] is called.
@@ -182,8 +217,13 @@ impl Queue {
         WatchBuilder::new(self.client.clone(), call)
     }
 
-    /// Watches the queue.
+    /// Watches the queue. [`Self::watch_v2`] also reports its totals.
     pub fn watch(&self) -> WatchBuilder<QueueView> {
+        WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
+    }
+
+    /// Like [`Self::watch`], but its snapshot has the queue as [`Self::show_v2`] returns it.
+    pub fn watch_v2(&self) -> WatchBuilder<QueueV2> {
         WatchBuilder::new(self.client.clone(), ApiCall::get(self.path("")))
     }
 
@@ -211,6 +251,15 @@ fn state_name(state: MessageState) -> &'static str {
         MessageState::Delayed => "delayed",
         MessageState::InFlight => "in_flight",
         MessageState::Held => "held",
+    }
+}
+
+impl Receive<Queue> {
+    /// Sets a human-readable name for this receiver, which is shown on its messages while they are in flight. Requires
+    /// feature level 7.
+    pub fn owner(mut self, owner: impl Into<String>) -> Self {
+        self.options.owner = Some(owner.into());
+        self
     }
 }
 

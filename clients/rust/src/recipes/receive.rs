@@ -134,7 +134,8 @@ impl DeliverySource {
                 .write_call("receive")
                 .query("max", options.max.to_string())
                 .query_some("visibility", options.visibility.map(Span::from))
-                .query_some("session", options.session);
+                .query_some("session", options.session)
+                .query_some("owner", options.owner.as_deref());
             for receipt in std::mem::take(&mut acks) {
                 call = call.query("acks", receipt);
             }
@@ -193,6 +194,8 @@ pub(crate) struct ReceiveOptions {
     pub(crate) wait: Duration,
     pub(crate) visibility: Option<Duration>,
     pub(crate) session: Option<SessionId>,
+    /// Only a queue accepts an owner.
+    pub(crate) owner: Option<String>,
 }
 
 /// A request to receive from a [`crate::Queue`] or [`crate::Subscription`]. Awaiting it returns one batch, which is
@@ -207,7 +210,8 @@ pub struct Receive<S> {
 
 impl<S> Receive<S> {
     pub(crate) fn new(source: S) -> Self {
-        let options = ReceiveOptions { max: 1, wait: Duration::ZERO, visibility: None, session: None };
+        let options =
+            ReceiveOptions { max: 1, wait: Duration::ZERO, visibility: None, session: None, owner: None };
         Self { source, options }
     }
 

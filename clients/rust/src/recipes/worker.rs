@@ -46,6 +46,7 @@ pub struct Worker<M> {
     source: DeliverySource,
     concurrency: usize,
     visibility: Option<Duration>,
+    owner: Option<String>,
     grace: Duration,
     on_error: Callback<Error>,
     on_gap: Callback<Gap>,
@@ -72,6 +73,7 @@ impl<M> Worker<M> {
             source,
             concurrency: 1,
             visibility: None,
+            owner: None,
             grace: Duration::from_secs(10),
             on_error: None,
             on_gap: None,
@@ -138,6 +140,15 @@ macro_rules! run_methods {
 }
 
 run_methods! { Message, ReceivedV2; TopicDelivery, TopicReceivedV2; }
+
+impl Worker<Message> {
+    /// Sets a human-readable name for this worker, which is shown on its messages while they are in flight. Requires
+    /// feature level 7.
+    pub fn owner(mut self, owner: impl Into<String>) -> Self {
+        self.owner = Some(owner.into());
+        self
+    }
+}
 
 impl Worker<TopicDelivery> {
     /// Sets a callback for each range of messages that retention removed before they were delivered.
@@ -232,6 +243,7 @@ impl<M> Worker<M> {
             wait: Duration::MAX,
             visibility: Some(renewer.visibility()),
             session: None,
+            owner: self.owner.clone(),
         };
         let on_gap = self.on_gap.clone();
         let report_gap = move |batch: &B| {

@@ -40,7 +40,7 @@ async fn of_queues_and_topics() {
     each![
         send.session(session).wait(SECOND).header("n", "v").fence(fence.clone()),
         queue.send_all(vec![coracle_client::api::Value::from("x").into()]),
-        queue.receive().max(2).visibility(SECOND).session(session).wait(SECOND),
+        queue.receive().max(2).visibility(SECOND).session(session).wait(SECOND).owner("o"),
         queue.ack(vec!["r".into()]),
         queue.nack(vec!["r".into()], &nack),
         queue.renew(vec!["r".into()], Some(SECOND)),
@@ -53,6 +53,8 @@ async fn of_queues_and_topics() {
         queue.remove("7-0"),
         queue.purge(),
         queue.redrive(Some("other")),
+        queue.redrive_ids(&["7-0", "8-0"], Some("other")),
+        queue.search().dead().id("7-0").group("g").contains("x").preview(8).limit(3),
         queue.close(),
         queue.open(),
         queue.open_with(Some(&fence)),

@@ -190,3 +190,22 @@ async fn a_long_nack_reason_is_truncated() {
     let nack = server.lines().into_iter().find(|line| line.contains("/nack")).unwrap();
     assert!(nack.ends_with(&format!("reason={}", "%E2%82%AC".repeat(170))), "{nack}");
 }
+
+#[tokio::test]
+async fn a_redrive_of_no_ids_is_not_sent() {
+    let server = Fake::start(|_| Reply::json(200, r#"{"count":7,"revision":9}"#)).await;
+    let error = client(&[&server.url]).queue("mail").redrive_ids(&[] as &[&str], None).await.unwrap_err();
+    assert!(matches!(error, coracle_client::Error::Invalid(_)), "{error}");
+}
+
+#[tokio::test]
+async fn a_search_continues_after_an_empty_page() {
+    let found = r#"{"id":"7-0","value":"x","sent":"2026-11-22T05:40:11Z"}"#;
+    let server = Fake::start(move |request| {
+        let items = if request.target.contains("cursor=") { found } else { "" };
+        Reply::json(200, format!(r#"{{"items":[{items}],"next_cursor":"c","revision":9}}"#))
+    })
+    .await;
+    let messages = client(&[&server.url]).queue("mail").search().contains("x").limit(1).await.unwrap();
+    assert_eq!(messages.iter().map(|it| &*it.message.id).collect::<Vec<_>>(), ["7-0"]);
+}

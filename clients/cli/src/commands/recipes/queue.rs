@@ -1,19 +1,20 @@
-//! The `queue` command, which sends, receives and acknowledges messages, and manages queues. `queue work` is in the
-//! `worker` submodule.
+//! The `queue` command, which sends, receives and acknowledges messages, and manages queues. The commands that only
+//! read are in the `inspect` submodule, and `queue work` is in `worker`.
 
+mod inspect;
 mod worker;
 
 use clap::Subcommand;
-use coracle_client::api::queue::{Message, MessageState, OnBreak, QueueConfig};
+use coracle_client::api::queue::{Message, OnBreak, QueueConfig, SkipReason};
 use coracle_client::api::{SettledMany, Span};
-use coracle_client::{Fence, Nack, SendMessage};
+use coracle_client::{Fence, Nack, Queue, Receive, SendMessage};
 
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
-use crate::support::exit::{Failure, WAIT_TIMED_OUT};
+use crate::support::exit::{CONDITION_FAILED, Failure, NOT_FOUND, WAIT_TIMED_OUT};
 use crate::support::input;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output::{self, OutputFormat};
 use crate::support::value_arg::{ValueArg, parse_header};
 
@@ -44,11 +45,12 @@ pub enum QueueCommand {
         after_help = "Example:\n  coracle queue nack mail r1:812-0.830 --delay 1m --reason 'mail host is down'"
     )]
     Nack(QueueNackArgs),
-    /// List messages without receiving them
+    /// List or search messages without receiving them
     #[command(
-        after_help = "Examples:\n  coracle queue peek mail\n  coracle queue peek mail --state in-flight --limit 10"
+        after_help = "Examples:\n  coracle queue peek mail\n  coracle queue peek mail --state in-flight --limit 10\n  \
+                      coracle queue peek mail --state dead --contains timeout"
     )]
-    Peek(QueuePeekArgs),
+    Peek(inspect::QueuePeekArgs),
     /// Delete one message, in any state
     #[command(visible_alias = "rm", after_help = "Example:\n  coracle queue delete-message mail 812-0")]
     DeleteMessage {
@@ -58,9 +60,10 @@ pub enum QueueCommand {
         id: String,
     },
     /// List queues
-    #[command(after_help = "Example:\n  coracle queue ls mail.")]
-    Ls(PrefixArg),
-    /// Show a queue's status and message counts
+    #[command(after_help = "Examples:\n  coracle queue ls mail.\n  \
+                            coracle queue ls --attention      paused, or with dead letters, blocked messages or a broken generation")]
+    Ls(AttentionListArgs),
+    /// Show a queue's status, message counts and totals
     #[command(after_help = "Example:\n  coracle queue show mail")]
     Show {
         /// Name of the queue
@@ -90,7 +93,8 @@ pub enum QueueCommand {
     },
     /// Requeue dead letters
     #[command(
-        after_help = "Examples:\n  coracle queue redrive mail.dead\n  coracle queue redrive mail.dead --to mail2"
+        after_help = "Examples:\n  coracle queue redrive mail.dead\n  coracle queue redrive mail.dead --to mail2\n  \
+                      coracle queue redrive mail --id 812-0 --id 815-0"
     )]
     Redrive {
         /// Name of the queue
@@ -98,6 +102,9 @@ pub enum QueueCommand {
         /// Queue to move the messages to [default: the queue in which they failed]
         #[arg(long, value_name = "QUEUE")]
         to: Option<String>,
+        /// ID of a dead letter to move, from `peek --state dead`; can be repeated [default: all dead letters]
+        #[arg(long = "id", value_name = "ID")]
+        ids: Vec<String>,
     },
     /// Stop delivering messages until `queue resume`
     #[command(after_help = "Example:\n  coracle queue pause mail")]
@@ -202,6 +209,9 @@ pub struct QueueReceiveArgs {
     /// Acknowledge the messages after printing them
     #[arg(long)]
     ack: bool,
+    /// Name of this receiver, shown on its messages while they are in flight
+    #[arg(long, value_name = "TEXT")]
+    owner: Option<String>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -239,44 +249,6 @@ impl From<NackOptionArgs> for Nack {
     }
 }
 
-#[derive(Debug, clap::Args)]
-pub struct QueuePeekArgs {
-    /// Name of the queue
-    queue: String,
-    /// State of the messages to list
-    #[arg(long, value_enum)]
-    state: Option<MessageStateArg>,
-    /// Maximum number of messages to list
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
-    limit: u64,
-}
-
-#[derive(Debug, Clone, Copy, clap::ValueEnum)]
-enum MessageStateArg {
-    /// Available for delivery
-    Ready,
-    /// Waiting behind another message of the same group
-    Blocked,
-    /// Waiting for a delay to end
-    Delayed,
-    /// Delivered, but not yet acknowledged
-    InFlight,
-    /// Waiting for the release of a barrier queue
-    Held,
-}
-
-impl From<MessageStateArg> for MessageState {
-    fn from(state: MessageStateArg) -> Self {
-        match state {
-            MessageStateArg::Ready => Self::Ready,
-            MessageStateArg::Blocked => Self::Blocked,
-            MessageStateArg::Delayed => Self::Delayed,
-            MessageStateArg::InFlight => Self::InFlight,
-            MessageStateArg::Held => Self::Held,
-        }
-    }
-}
-
 pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Failure> {
     let named = |name: &str| connection.client().map(|client| client.queue(name));
     let output = connection.output();
@@ -290,23 +262,20 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let QueueNackArgs { queue, receipts, how } = args;
             print_settled(connection, &named(&queue)?.nack(receipts, &how.into()).await?)
         }
-        QueueCommand::Peek(args) => {
-            let messages = named(&args.queue)?.peek(args.state.map(Into::into), args.limit).await?;
-            output.list(&messages, &["ID", "STATE", "TRIES", "SENT", "GROUP", "VALUE"], message_row)
-        }
+        QueueCommand::Peek(args) => inspect::peek(connection, args).await,
         QueueCommand::DeleteMessage { queue, id } => {
             let done = named(&queue)?.remove(&id).await?;
             output.item(&done, &[("deleted", done.deleted.to_string())])
         }
-        QueueCommand::Ls(prefix) => list(connection, prefix.text()?).await,
-        QueueCommand::Show { queue } => show(connection, &queue).await,
+        QueueCommand::Ls(args) => inspect::list(connection, args).await,
+        QueueCommand::Show { queue } => inspect::show(connection, &queue).await,
         QueueCommand::Config { queue, json: None } => {
             let queue_info = named(&queue)?.show().await?;
             output.item(&queue_info.config, &[("config", serde_json::to_string(&queue_info.config)?)])
         }
         QueueCommand::Config { queue, json: Some(json) } => {
             let config: QueueConfig = input::json(&input::value(&json)?.bytes, "a configuration")?;
-            let queue_info = named(&queue)?.configure(&config).await?;
+            let queue_info = named(&queue)?.configure_v2(&config).await?;
             output.item(&queue_info, &[("config", serde_json::to_string(&queue_info.config)?)])
         }
         QueueCommand::Delete { queue } => {
@@ -317,7 +286,10 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
             let done = named(&queue)?.purge().await?;
             output.item(&done, &[("purged", done.count.to_string())])
         }
-        QueueCommand::Redrive { queue, to } => {
+        QueueCommand::Redrive { queue, to, ids } if !ids.is_empty() => {
+            redrive_ids(connection, &queue, &ids, to.as_deref()).await
+        }
+        QueueCommand::Redrive { queue, to, .. } => {
             let done = named(&queue)?.redrive(to.as_deref()).await?;
             output.item(&done, &[("redriven", done.count.to_string())])
         }
@@ -368,15 +340,11 @@ async fn send(connection: &Connection, args: QueueSendArgs) -> Result<(), Failur
     connection.output().item(&sent, &fields)
 }
 
-/// Applies an optional argument to the message builder, if it was given.
-fn apply_if_some<T>(
-    send: SendMessage,
-    given: Option<T>,
-    apply: fn(SendMessage, T) -> SendMessage,
-) -> SendMessage {
+/// Applies an optional argument to a request builder, if it was given.
+fn apply_if_some<B, T>(builder: B, given: Option<T>, apply: fn(B, T) -> B) -> B {
     match given {
-        Some(given) => apply(send, given),
-        None => send,
+        Some(given) => apply(builder, given),
+        None => builder,
     }
 }
 
@@ -386,6 +354,7 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
             .with("max", Some(args.max))
             .with("visibility", args.visibility.filter(|_| !args.ack))
             .with("ack", args.ack.then_some(true))
+            .with("owner", args.owner)
             .wait(args.wait)
             .show(connection);
     }
@@ -394,7 +363,7 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
     if let Some(visibility) = args.visibility {
         receive = receive.visibility(visibility.into());
     }
-    let jobs = receive.await?;
+    let jobs = apply_if_some(receive, args.owner, Receive::<Queue>::owner).await?;
     if jobs.is_empty() {
         report!("coracle: no message is available");
         return Err(Failure::Exit(WAIT_TIMED_OUT));
@@ -417,6 +386,31 @@ async fn receive(connection: &Connection, args: QueueReceiveArgs) -> Result<(), 
     Ok(())
 }
 
+/// Redrives the given dead letters, and fails if any of them was not moved.
+async fn redrive_ids(
+    connection: &Connection,
+    queue: &str,
+    ids: &[String],
+    to: Option<&str>,
+) -> Result<(), Failure> {
+    let done = connection.client()?.queue(queue).redrive_ids(ids, to).await?;
+    connection.output().item(&done, &[("redriven", done.count.to_string())])?;
+    for skipped in &done.skipped {
+        let why = match skipped.reason {
+            SkipReason::NotFound => "there is no such dead letter; `queue peek --state dead` lists their IDs",
+            SkipReason::NotReady => "it is not ready in the dead-letter queue; try again later",
+            SkipReason::NoOrigin => "it was sent directly to the dead-letter queue; add --to",
+            _ => "the server gave an unknown reason; upgrade this program",
+        };
+        report!("coracle: a message was not redriven: {why} id={}", skipped.id);
+    }
+    match done.skipped.first() {
+        None => Ok(()),
+        Some(first) if first.reason == SkipReason::NotFound => Err(Failure::Exit(NOT_FOUND)),
+        Some(_) => Err(Failure::Exit(CONDITION_FAILED)),
+    }
+}
+
 /// Prints the outcome of an `ack` or `nack` for each receipt.
 pub fn print_settled(connection: &Connection, settled: &SettledMany) -> Result<(), Failure> {
     connection.output().list(&settled.items, &["RECEIPT", "OK"], |item| {
@@ -433,65 +427,4 @@ fn print_control_result(
     fields.extend(done.released.map(|released| ("released", released.to_string())));
     fields.extend(done.count.map(|count| ("items", count.to_string())));
     connection.output().item(&done, &fields)
-}
-
-fn message_row(message: &Message) -> Vec<String> {
-    let state = message.state.map(|state| format!("{state:?}").to_lowercase()).unwrap_or_default();
-    vec![
-        message.id.clone(),
-        state,
-        message.deliveries.to_string(),
-        message.sent.to_string(),
-        message.group.as_deref().map(|group| readable(group.as_bytes())).unwrap_or_default(),
-        readable(&message.value.bytes[..message.value.bytes.len().min(60)]),
-    ]
-}
-
-async fn list(connection: &Connection, prefix: &str) -> Result<(), Failure> {
-    let queues = connection.client()?.queues().list(prefix).await?;
-    let header = ["QUEUE", "KIND", "READY", "DELAYED", "IN FLIGHT", "DEAD", "WAITING", "OLDEST", "DROPPED"];
-    connection.output().list(&queues, &header, |queue| {
-        vec![
-            readable(queue.name.as_bytes()),
-            format!("{:?}", queue.config.kind).to_lowercase(),
-            (queue.ready + queue.blocked + queue.held).to_string(),
-            queue.delayed.to_string(),
-            queue.in_flight.to_string(),
-            queue.dead.to_string(),
-            queue.waiting.to_string(),
-            queue.oldest_age.map(|age| age.to_string()).unwrap_or_default(),
-            queue.dropped.unwrap_or(0).to_string(),
-        ]
-    })
-}
-
-async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
-    let queue = connection.client()?.queue(name).show().await?;
-    let mut fields = vec![
-        ("queue", readable(queue.name.as_bytes())),
-        ("kind", format!("{:?}", queue.config.kind).to_lowercase()),
-        ("ready", queue.ready.to_string()),
-        ("blocked", queue.blocked.to_string()),
-        ("delayed", queue.delayed.to_string()),
-        ("in flight", queue.in_flight.to_string()),
-        ("dead", queue.dead.to_string()),
-        ("waiting", queue.waiting.to_string()),
-        ("oldest", queue.oldest_age.map(|age| age.to_string()).unwrap_or_default()),
-    ];
-    fields
-        .extend(queue.dropped.map(|count| ("dropped", format!("{count} (past their ttl or the retention)"))));
-    if queue.config.paused {
-        fields.push(("paused", "yes".to_owned()));
-    }
-    if let Some(filling) = &queue.filling {
-        let progress = filling.progress.clone().unwrap_or_else(|| filling.items.to_string());
-        fields.push(("filling", format!("generation {} has {progress}", filling.generation)));
-        let missing = filling.missing.iter().flatten().map(|id| readable(id.as_bytes()));
-        fields.extend(missing.map(|id| ("missing", id)));
-    }
-    if let Some(draining) = &queue.draining {
-        let (generation, left, size) = (draining.generation, draining.left, draining.size);
-        fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
-    }
-    connection.output().item(&queue, &fields)
 }

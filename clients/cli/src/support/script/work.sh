@@ -1,6 +1,6 @@
 tmp=$(mktemp -d) || exit; trap 'rm -r "$tmp"' EXIT; trap 'exit 130' INT TERM;
 while :; do
-  call -X POST "$url/v1/queues/$queue/receive?format=raw&wait=1m${visibility:+&visibility=$visibility}"
+  call -X POST "$url/v1/queues/$queue/receive?format=raw&wait=1m${visibility:+&visibility=$visibility}${owner:+&owner=$owner}"
     -D "$tmp/head" >"$tmp/body" || exit;
   receipt=$(header coracle-receipt); tries=$(header coracle-deliveries);
   [ -n "$receipt" ] || continue;

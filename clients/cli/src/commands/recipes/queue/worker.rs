@@ -55,6 +55,9 @@ pub struct QueueWorkArgs {
     /// Time between SIGTERM and SIGKILL for the commands when the worker is stopped
     #[arg(long, value_name = "DURATION", default_value = "7s")]
     grace: Span,
+    /// Name of this worker, shown on its messages while they are in flight
+    #[arg(long, value_name = "TEXT")]
+    owner: Option<String>,
     /// Exit after one message, with the command's exit code
     #[arg(long)]
     once: bool,
@@ -133,10 +136,12 @@ fn print_curl(connection: &Connection, work: &QueueWorkArgs) -> Result<(), Failu
     let queue = coracle_client::curl::escape(&work.queue);
     let visibility = work.visibility.map(|span| span.to_string()).unwrap_or_default();
     let (delay, once) = (work.retry_delay.to_string(), work.once.to_string());
+    let owner = work.owner.as_deref().map(coracle_client::curl::escape).unwrap_or_default();
     let variables = [
         ("name", work.queue.as_str()),
         ("queue", queue.as_str()),
         ("visibility", visibility.as_str()),
+        ("owner", owner.as_str()),
         ("delay", delay.as_str()),
         ("once", once.as_str()),
     ];
@@ -150,6 +155,9 @@ async fn receive(queue: &Queue, work: &QueueWorkArgs, is_first: bool) -> Result<
     let mut receive = queue.receive();
     if let Some(visibility) = work.visibility {
         receive = receive.visibility(visibility.into());
+    }
+    if let Some(owner) = &work.owner {
+        receive = receive.owner(owner);
     }
     if is_first {
         receive.await

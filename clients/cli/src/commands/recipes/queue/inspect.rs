@@ -1,0 +1,147 @@
+//! The `queue ls`, `queue show` and `queue peek` commands, which read queues and messages without changing them.
+
+use coracle_client::MessageSearch;
+use coracle_client::api::queue::{MessageState, MessageV2, Totals};
+
+use super::apply_if_some;
+use crate::support::bytes_arg::readable;
+use crate::support::connection::Connection;
+use crate::support::exit::Failure;
+use crate::support::list_args::AttentionListArgs;
+
+/// The number of bytes of a value that a table shows, unless `--preview` is given.
+const TABLE_VALUE_BYTES: usize = 60;
+
+#[derive(Debug, clap::Args)]
+pub struct QueuePeekArgs {
+    /// Name of the queue
+    queue: String,
+    /// State of the messages to list
+    #[arg(long, value_enum)]
+    state: Option<MessageStateArg>,
+    /// ID of the message, or the ID that a dead letter had in its original queue
+    #[arg(long, value_name = "ID")]
+    id: Option<String>,
+    /// Group of the messages to list
+    #[arg(long, value_name = "NAME")]
+    group: Option<String>,
+    /// Text to find, ignoring case, in the value, ID, group, headers or failure reason
+    #[arg(long, value_name = "TEXT")]
+    contains: Option<String>,
+    /// Maximum number of bytes to fetch and show of each value
+    #[arg(long, value_name = "BYTES")]
+    preview: Option<u64>,
+    /// Maximum number of messages to list
+    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u64).range(1..=1000))]
+    limit: u64,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum MessageStateArg {
+    /// Available for delivery
+    Ready,
+    /// Waiting behind another message of the same group
+    Blocked,
+    /// Waiting for a delay to end
+    Delayed,
+    /// Delivered, but not yet acknowledged
+    InFlight,
+    /// Waiting for the release of a barrier queue
+    Held,
+    /// In the queue's dead-letter queue
+    Dead,
+}
+
+fn with_state(search: MessageSearch, state: MessageStateArg) -> MessageSearch {
+    match state {
+        MessageStateArg::Ready => search.state(MessageState::Ready),
+        MessageStateArg::Blocked => search.state(MessageState::Blocked),
+        MessageStateArg::Delayed => search.state(MessageState::Delayed),
+        MessageStateArg::InFlight => search.state(MessageState::InFlight),
+        MessageStateArg::Held => search.state(MessageState::Held),
+        MessageStateArg::Dead => search.dead(),
+    }
+}
+
+pub async fn peek(connection: &Connection, args: QueuePeekArgs) -> Result<(), Failure> {
+    let mut search = connection.client()?.queue(&args.queue).search().limit(args.limit);
+    search = apply_if_some(search, args.state, with_state);
+    search = apply_if_some(search, args.id, MessageSearch::id);
+    search = apply_if_some(search, args.group, MessageSearch::group);
+    search = apply_if_some(search, args.contains, MessageSearch::contains);
+    search = apply_if_some(search, args.preview, MessageSearch::preview);
+    let value_bytes = if args.preview.is_some() { usize::MAX } else { TABLE_VALUE_BYTES };
+    let header = ["ID", "STATE", "TRIES", "SENT", "GROUP", "OWNER", "REASON", "VALUE"];
+    connection.output().list(&search.await?, &header, |found| message_row(found, value_bytes))
+}
+
+/// Builds a message's table row. A dead letter shows the deliveries, group and reason from its original queue.
+fn message_row(found: &MessageV2, value_bytes: usize) -> Vec<String> {
+    let (message, dead) = (&found.message, found.message.dead.as_ref());
+    let text = |text: Option<&String>| text.map(|text| readable(text.as_bytes())).unwrap_or_default();
+    vec![
+        message.id.clone(),
+        message.state.map(|state| format!("{state:?}").to_lowercase()).unwrap_or_default(),
+        dead.map_or(message.deliveries, |dead| dead.deliveries).to_string(),
+        message.sent.to_string(),
+        text(message.group.as_ref().or(dead.and_then(|dead| dead.group.as_ref()))),
+        text(found.owner.as_ref()),
+        text(message.reason.as_ref().or(dead.map(|dead| &dead.reason))),
+        readable(&message.value.bytes[..message.value.bytes.len().min(value_bytes)]),
+    ]
+}
+
+pub async fn list(connection: &Connection, args: AttentionListArgs) -> Result<(), Failure> {
+    let header = ["QUEUE", "KIND", "READY", "DELAYED", "IN FLIGHT", "DEAD", "WAITING", "OLDEST", "DROPPED"];
+    args.print(connection, connection.client()?.queues_v2().query(), &header, |queue| {
+        vec![
+            readable(queue.name.as_bytes()),
+            format!("{:?}", queue.config.kind).to_lowercase(),
+            (queue.ready + queue.blocked + queue.held).to_string(),
+            queue.delayed.to_string(),
+            queue.in_flight.to_string(),
+            queue.dead.to_string(),
+            queue.waiting.to_string(),
+            queue.oldest_age.map(|age| age.to_string()).unwrap_or_default(),
+            queue.dropped.unwrap_or(0).to_string(),
+        ]
+    })
+    .await
+}
+
+pub async fn show(connection: &Connection, name: &str) -> Result<(), Failure> {
+    let queue = connection.client()?.queue(name).show_v2().await?;
+    let mut fields = vec![
+        ("queue", readable(queue.name.as_bytes())),
+        ("kind", format!("{:?}", queue.config.kind).to_lowercase()),
+        ("ready", queue.ready.to_string()),
+        ("blocked", queue.blocked.to_string()),
+        ("delayed", queue.delayed.to_string()),
+        ("in flight", queue.in_flight.to_string()),
+        ("dead", queue.dead.to_string()),
+        ("waiting", queue.waiting.to_string()),
+        ("oldest", queue.oldest_age.map(|age| age.to_string()).unwrap_or_default()),
+    ];
+    fields
+        .extend(queue.dropped.map(|count| ("dropped", format!("{count} (past their ttl or the retention)"))));
+    if let Some(Totals { sent, acked, failed, dead, since, .. }) = queue.totals {
+        fields.push((
+            "totals",
+            format!("{sent} sent, {acked} acked, {failed} failed, {dead} dead since {since}"),
+        ));
+    }
+    if queue.config.paused {
+        fields.push(("paused", "yes".to_owned()));
+    }
+    if let Some(filling) = &queue.filling {
+        let progress = filling.progress.clone().unwrap_or_else(|| filling.items.to_string());
+        fields.push(("filling", format!("generation {} has {progress}", filling.generation)));
+        let missing = filling.missing.iter().flatten().map(|id| readable(id.as_bytes()));
+        fields.extend(missing.map(|id| ("missing", id)));
+    }
+    if let Some(draining) = &queue.draining {
+        let (generation, left, size) = (draining.generation, draining.left, draining.size);
+        fields.push(("draining", format!("generation {generation} has {left} of {size} left")));
+    }
+    connection.output().item(&queue, &fields)
+}
