@@ -49,7 +49,9 @@ pub fn name_frames(schemas: &mut Map<String, Value>) {
         let (mut choices, mut mapping) = (Vec::new(), Map::new());
         for variant in variants {
             let kind = variant["properties"]["type"]["const"].as_str().expect("a frame has a type");
-            let is_shared = unions.iter().filter(|(_, others)| others.contains(variant)).count() > 1;
+            // Only the frames of watches share names. Two other streams may have equal frames by coincidence.
+            let is_shared = unions.iter().filter(|(_, others)| others.contains(variant)).count() > 1
+                && unions.iter().any(|(stem, of_watch)| stem == "Event" && of_watch.contains(variant));
             let name = format!("{}{}Frame", if is_shared { "" } else { stem }, pascal_case(kind));
             let replaced = schemas.insert(name.clone(), variant.clone());
             assert!(replaced.is_none_or(|other| other == *variant), "two schemas are named {name}");
