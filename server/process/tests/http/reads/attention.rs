@@ -151,3 +151,21 @@ async fn a_stalled_session_needs_attention() {
     .await;
     expect_attention(&running, "sessions", &["stalled"]).await;
 }
+
+#[tokio::test]
+async fn a_session_that_is_not_renewed_needs_attention() {
+    let running = start(|_| {}).await;
+    run(&running, &["POST sessions?ttl=1h&name=fine"]).await;
+    let deadline = Instant::now() + Duration::from_mins(1);
+    // A session is suspect only briefly before it expires, so there must always be another one.
+    loop {
+        run(&running, &["POST sessions?ttl=1s&name=late"]).await;
+        let names = texts(&pages(&running, "/v1/sessions?attention=true").await, "items", "name");
+        assert!(names.iter().all(|name| name == "late"), "{names:?}");
+        if !names.is_empty() {
+            return;
+        }
+        assert!(Instant::now() < deadline, "no session became suspect");
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
