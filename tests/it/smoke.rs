@@ -13,6 +13,7 @@ mod faults {
     mod crash;
 }
 mod process {
+    mod demo;
     mod signals;
     mod startup;
 }

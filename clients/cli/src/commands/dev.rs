@@ -1,5 +1,6 @@
 //! The `dev` command, which runs a development cluster of real server processes on this machine.
 
+mod demo;
 pub mod fixture;
 mod ports;
 mod temp_dir;
@@ -31,6 +32,7 @@ const STOP_WITHIN: Duration = Duration::from_secs(12);
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "Examples:\n  coracle dev\n  coracle dev --ephemeral\n  coracle dev --nodes 5 --base-port 9000\n  coracle dev --tls\n  \
+                        coracle dev --demo                   see the web console in use\n  \
                         coracle dev --ephemeral --respawn    restart nodes automatically when you kill them\n\n\
                         Each node is a separate process with its own data directory. Its log is DIR/NAME.log, and its process ID is in\n\
                         DIR/NAME.pid. To test failover, kill a node: kill -9 $(cat coracle-dev/n1.pid)"
@@ -43,9 +45,13 @@ pub struct DevArgs {
     /// Delete the data on exit
     #[arg(long)]
     ephemeral: bool,
+    /// Simulate an application that uses locks, queues, services, keys and topics, to explore in the web console. The
+    /// data is kept in a temporary directory and deleted on exit
+    #[arg(long, conflicts_with = "data")]
+    demo: bool,
     /// Run one temporary node on free ports for a test suite. Prints {"url":...} when it is ready, and stops when
     /// standard input ends
-    #[arg(long, conflicts_with_all = ["nodes", "ephemeral", "respawn", "tls", "base_port", "data", "console_dir"])]
+    #[arg(long, conflicts_with_all = ["nodes", "ephemeral", "demo", "respawn", "tls", "base_port", "data", "console_dir"])]
     pub fixture: bool,
     /// Restart a node one second after it exits
     #[arg(long)]
@@ -87,7 +93,7 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
     let signals = Signals::listen();
     // The temporary directory is removed when this is dropped.
     let mut temporary = None;
-    let data = match (&dev.data, dev.ephemeral) {
+    let data = match (&dev.data, dev.ephemeral || dev.demo) {
         (Some(data), _) => data.clone(),
         (None, false) => PathBuf::from("coracle-dev"),
         (None, true) => temporary.insert(EphemeralDir::new(report_removal)?).path().to_owned(),
@@ -100,11 +106,7 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
     if result.is_ok() {
         result = tokio::select! {
             ready = wait_until_ready(&mut nodes, tls.as_ref()) => match ready {
-                Ok(()) => {
-                    print_hints(&nodes, tls.as_ref());
-                    monitor(&mut nodes, dev.respawn, &signals).await;
-                    Ok(())
-                }
+                Ok(()) => run_until_stopped(&dev, &mut nodes, tls.as_ref(), &signals).await,
                 Err(failure) => Err(failure),
             },
             () = signals.stop() => Ok(()),
@@ -127,6 +129,29 @@ pub async fn run(dev: DevArgs) -> Result<(), Failure> {
         }
     }
     result
+}
+
+/// Monitors the running cluster, and runs the demo in it if that was requested.
+async fn run_until_stopped(
+    dev: &DevArgs,
+    nodes: &mut [DevNode],
+    tls: Option<&DevCertificates>,
+    signals: &Signals,
+) -> Result<(), Failure> {
+    print_hints(nodes, tls);
+    if !dev.demo {
+        monitor(nodes, dev.respawn, signals).await;
+        return Ok(());
+    }
+    let client = Coracle::builder()
+        .endpoints(nodes.iter().map(|node| &node.url))
+        .tls(tls.map(DevCertificates::client).unwrap_or_default())
+        .build()?;
+    println!("\nThe demo is running. Open {}/ in a browser.", nodes[0].url);
+    tokio::select! {
+        () = monitor(nodes, dev.respawn, signals) => Ok(()),
+        never = Box::pin(demo::run(&client)) => match never {},
+    }
 }
 
 fn report_removal(folder: &Path) {
