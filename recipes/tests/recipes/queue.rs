@@ -1,5 +1,6 @@
 //! Tests of queues.
 
+mod feature_level;
 pub(crate) mod golden_commands;
 mod large;
 mod limits;

@@ -25,6 +25,8 @@ pub struct Sent {
     pub group: Option<u8>,
     pub state: State,
     pub deliveries: u32,
+    /// The owner of the latest delivery.
+    pub owner: Option<Box<str>>,
 }
 
 #[derive(Debug, Clone)]
@@ -35,6 +37,16 @@ pub struct Waiter {
     pub private: bool,
     /// Whether its messages also have a visibility timeout.
     pub timed: bool,
+    pub owner: Option<Box<str>>,
+}
+
+#[derive(Debug, Default, PartialEq)]
+pub struct Totals {
+    pub since: u64,
+    pub sent: u64,
+    pub acked: u64,
+    pub failed: u64,
+    pub dead: u64,
 }
 
 #[derive(Default)]
@@ -52,6 +64,7 @@ pub struct Model {
     /// The dead letters, with their original attributes.
     pub dead: Vec<Sent>,
     pub next_private: u64,
+    pub totals: Totals,
 }
 
 impl Model {
@@ -84,12 +97,19 @@ impl Model {
         None
     }
 
-    pub fn deliver(&mut self, max: u32, revision: u64, state: impl Fn(u64) -> State) -> Vec<MessageId> {
+    pub fn deliver(
+        &mut self,
+        max: u32,
+        owner: Option<&str>,
+        revision: u64,
+        state: impl Fn(u64) -> State,
+    ) -> Vec<MessageId> {
         let mut ids = Vec::new();
         while ids.len() < max as usize {
             let Some(at) = self.front() else { break };
             self.messages[at].deliveries += 1;
             self.messages[at].state = state(revision);
+            self.messages[at].owner = owner.map(Into::into);
             ids.push(self.messages[at].id);
         }
         ids
@@ -106,7 +126,7 @@ impl Model {
             let waiter = self.line.remove(at);
             let session = (!waiter.private).then_some(waiter.session);
             let ticket = Some(waiter.ticket);
-            let ids = self.deliver(waiter.max, revision, |delivery| State::Flight {
+            let ids = self.deliver(waiter.max, waiter.owner.as_deref(), revision, |delivery| State::Flight {
                 delivery,
                 until: None,
                 session,
@@ -137,12 +157,14 @@ impl Model {
 
     pub fn fail(&mut self, at: usize, counted: bool, fatal: bool, delay: u64) {
         let message = &mut self.messages[at];
+        self.totals.failed += u64::from(counted || fatal);
         if !counted {
             message.deliveries -= 1;
         }
         if fatal || (counted && message.deliveries >= MAX_DELIVERIES) {
             let message = self.messages.remove(at);
             self.dead.push(message);
+            self.totals.dead += 1;
         } else if delay > 0 {
             message.state = State::Delayed { until: self.now + delay, retry: true };
         } else {

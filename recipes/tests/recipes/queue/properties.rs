@@ -1,5 +1,7 @@
 //! Property test of one queue: random producers, consumers and time steps, compared with a list of messages.
 
+mod redrive;
+
 use std::collections::BTreeSet;
 
 use coracle_recipes::queue::{
@@ -15,7 +17,7 @@ use coracle_store::{
 use proptest::prelude::*;
 
 use crate::driver::message;
-use crate::queue::model::{MAX_DELIVERIES, Model, Sent, State, VISIBILITY, Waiter};
+use crate::queue::model::{MAX_DELIVERIES, Model, Sent, State, Totals, VISIBILITY, Waiter};
 use crate::queue::steps::{Step, steps};
 
 const QUEUE: &str = "q";
@@ -135,7 +137,8 @@ impl Run {
                         delay => State::Delayed { until: self.model.now + delay * 1_000, retry: false },
                     };
                     let (id, priority, group) = (sent.id, *priority, *group);
-                    self.model.messages.push(Sent { id, priority, group, state, deliveries: 0 });
+                    self.model.messages.push(Sent { id, priority, group, state, deliveries: 0, owner: None });
+                    self.model.totals.sent += 1;
                 }
                 self.model.assign(revision);
             }
@@ -192,6 +195,7 @@ impl Run {
                 prop_assert_eq!(acked, at.is_some(), "ack of {:?}", receipt);
                 if let Some(at) = at {
                     prop_assert!(self.acked.insert(receipt.id), "acked twice");
+                    self.model.totals.acked += 1;
                     self.model.messages.remove(at);
                     self.model.assign(revision);
                 }
@@ -240,6 +244,7 @@ impl Run {
                 }
             }
             Step::Redrive(limit) => self.redrive(*limit, revision)?,
+            Step::RedriveIds(indexes) => self.redrive_ids(indexes, revision)?,
             Step::Purge(in_flight) => {
                 self.queue(Operation::Purge(name, Revision(u64::MAX), *in_flight)).unwrap();
                 self.model
@@ -251,6 +256,7 @@ impl Run {
                 let length = self.model.messages.len() as u64;
                 prop_assert_eq!(deleted, Some(Outcome::Moved(length, false)));
                 self.model.messages.clear();
+                self.model.totals = Totals { since: self.store.view().now().0, ..Totals::default() };
                 (self.model.active, self.model.paused) = (None, false);
                 self.configure();
                 self.model.assign(revision);
@@ -281,25 +287,6 @@ impl Run {
         self.queue(Operation::Configure(QUEUE.into(), Some(config))).unwrap();
     }
 
-    /// Redrives dead letters, which must keep their original attributes and send order.
-    fn redrive(&mut self, limit: u32, revision: u64) -> Result<(), TestCaseError> {
-        let wanted = queue::MessageQuery { state: None, after: None, limit: limit as usize };
-        let letters = queue::messages(self.store.view(), "q.dead", &wanted);
-        let mut ids: Vec<_> = letters.iter().map(|letter| letter.death.as_ref().unwrap().id).collect();
-        ids.sort_unstable();
-        let moved = self.queue(Operation::Redrive(QUEUE.into(), None, limit, None));
-        let next = letters.last().filter(|_| self.model.dead.len() > ids.len()).map(|letter| letter.id);
-        prop_assert_eq!(moved, Some(Outcome::Redriven(ids.len() as u64, next)));
-        for (number, id) in (0..).zip(ids) {
-            let at = self.model.dead.iter().position(|dead| dead.id == id).unwrap();
-            let dead = self.model.dead.remove(at);
-            let id = MessageId { revision: Revision(revision), number };
-            self.model.messages.push(Sent { id, state: State::Ready, deliveries: 0, ..dead });
-            self.model.assign(revision);
-        }
-        Ok(())
-    }
-
     fn receive(
         &mut self,
         session: Option<u64>,
@@ -323,7 +310,9 @@ impl Run {
             at_most_once: false,
             node: None,
         };
-        let receive = Receive { queue: QUEUE.into(), terms, attach, wait, acks: Vec::new(), owner: None };
+        let name: Option<Box<str>> = (max > 1).then(|| format!("worker-{private}").into());
+        let receive =
+            Receive { queue: QUEUE.into(), terms, attach, wait, acks: Vec::new(), owner: name.clone() };
         let outcome = self.queue(Operation::Receive(receive));
         let dead = session.is_some_and(|session| !self.model.sessions.contains_key(&session));
         if dead || (self.model.single && session.is_none()) {
@@ -332,7 +321,11 @@ impl Run {
         }
         let mine = !self.model.single || self.model.active.is_none_or(|active| Some(active) == session);
         let now = self.model.departed(revision, session, timed);
-        let ids = if mine { self.model.deliver(max, revision, |_| now.clone()) } else { Vec::new() };
+        let ids = if mine {
+            self.model.deliver(max, name.as_deref(), revision, |_| now.clone())
+        } else {
+            Vec::new()
+        };
         if self.model.single && !ids.is_empty() {
             self.model.active = session;
         }
@@ -347,7 +340,8 @@ impl Run {
                 if session.is_none() {
                     self.model.sessions.insert(private, true);
                 }
-                let waiter = Waiter { ticket, session: owner.0, max, private: session.is_none(), timed };
+                let waiter =
+                    Waiter { ticket, session: owner.0, max, private: session.is_none(), timed, owner: name };
                 self.model.line.push(waiter);
                 self.model.assign(revision);
             }
@@ -378,6 +372,8 @@ impl Run {
                 }
                 _ => false,
             };
+            let in_flight = matches!(message.state, State::Flight { .. });
+            prop_assert_eq!(item.owner.as_ref(), message.owner.as_ref().filter(|_| in_flight));
             prop_assert!(same, "{:?} is not {:?}", item, message);
         }
         let count =
@@ -388,6 +384,8 @@ impl Run {
             prop_assert_eq!(seen.in_flight, count(|state| matches!(state, State::Flight { .. })));
             prop_assert_eq!(seen.waiting, self.model.line.len() as u64);
             prop_assert_eq!(seen.consumer.map(|id| id.0), self.model.active);
+            let queue::Totals { since, sent, acked, failed, dead } = seen.totals.unwrap();
+            prop_assert_eq!(&Totals { since: since.0, sent, acked, failed, dead }, &self.model.totals);
         } else {
             prop_assert!(self.model.messages.is_empty() && self.model.line.is_empty());
         }

@@ -27,6 +27,8 @@ pub enum Step {
     /// Transfers the active consumer's role to this session.
     Transfer(u64),
     Redrive(u32),
+    /// Redrives the nth dead letters by ID. An index can repeat, or be past the last dead letter.
+    RedriveIds(Vec<usize>),
     Purge(bool),
     /// Deletes the queue and configures it again.
     Delete,
@@ -55,6 +57,7 @@ pub fn steps() -> impl Strategy<Value = Vec<Step>> {
         1 => (0..12usize).prop_map(Step::Remove),
         1 => session.prop_map(Step::Transfer),
         2 => (1..5u32).prop_map(Step::Redrive),
+        2 => vec(0..3usize, 1..4).prop_map(Step::RedriveIds),
         1 => any::<bool>().prop_map(Step::Purge),
         1 => Just(Step::Delete),
         1 => any::<bool>().prop_map(Step::Pause),
