@@ -293,3 +293,37 @@ pub enum SummaryFrame {
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Golden JSON, which pins the wire format.
+    const FRAME: &str = concat!(
+        r#"{"type":"summary","summary":{"revision":7,"time":"2026-01-01T00:00:00Z","cluster_id":"c","node":"n1","#,
+        r#""leader":"n1","voters":1,"healthy_voters":0,"fault_tolerance":0,"members":[{"id":"1","name":"n1","#,
+        r#""role":"voter","leader":true,"state":"up","client_url":"http://h","version":"0.1.2","lag":0,"#,
+        r#""disk_free_bytes":1,"disk_total_bytes":2,"fsync":"1ms","certificate_expires":"2026-04-01T00:00:00Z","#,
+        r#""problem":"is shutting down"}],"storage":{"used_bytes":1,"quota_bytes":2},"#,
+        r#""counts":[{"family":"locks","total":2,"attention":1}],"counted_at":"2026-01-01T00:00:00Z","#,
+        r#""attention":[{"kind":"waiters","severity":"warning","message":"m","family":"locks","name":"a"}],"#,
+        r#""deadlocks":[{"time":"2026-01-01T00:00:00Z","message":"m","locks":["a"]}],"#,
+        r#""samples":[{"time":"2026-01-01T00:00:00Z","writes":0.5,"requests":1.5,"errors":0.0,"sessions":1,"#,
+        r#""used_bytes":1,"keys":1}],"token_expiry":{"name":"ci","expires":"2026-04-01T00:00:00Z"}}}"#,
+    );
+
+    #[test]
+    fn a_frame_keeps_its_wire_format() {
+        let frame: SummaryFrame = serde_json::from_str(FRAME).unwrap();
+        assert_eq!(serde_json::to_string(&frame).unwrap(), FRAME);
+    }
+
+    #[test]
+    fn additions_of_newer_servers_are_readable() {
+        assert_eq!(
+            serde_json::from_str::<SummaryFrame>(r#"{"type":"new","x":1}"#).unwrap(),
+            SummaryFrame::Other
+        );
+        assert_eq!(serde_json::from_str::<Severity>(r#""notice""#).unwrap(), Severity::Unknown);
+    }
+}

@@ -35,7 +35,10 @@ impl SharedSurvey {
         }
         let (began, time) = (Instant::now(), runtime::wall_clock());
         let health = app.node.gather_health().await.into_iter().collect();
-        let survey = Arc::new(Survey::new(time, &member::all(app), &health, app.node.why_no_leader()));
+        let quota_bytes = app.node.read(|store| store.settings().quota_bytes);
+        let why_no_leader = app.node.why_no_leader();
+        let survey =
+            Arc::new(Survey::new(time, &member::all(app), &health, why_no_leader.as_deref(), quota_bytes));
         *last = Some((began, survey.clone()));
         survey
     }
@@ -61,7 +64,8 @@ impl Survey {
         time: Timestamp,
         members: &[MemberStatus],
         health: &BTreeMap<u64, MemberHealth>,
-        why_no_leader: Option<String>,
+        why_no_leader: Option<&str>,
+        quota_bytes: u64,
     ) -> Self {
         let leader = members.iter().find(|member| member.leader);
         let lags = match leader.and_then(|leader| health.get(&leader.id)) {
@@ -75,11 +79,13 @@ impl Survey {
         let fault_tolerance = if leader.is_some() { fault_tolerance(&members) } else { 0 };
         let mut attention = Vec::new();
         if leader.is_none() {
-            attention.push(attention::no_leader(why_no_leader.as_deref()));
+            attention.push(attention::no_leader(why_no_leader));
         }
         for member in &members {
             attention.extend(attention::availability(&member.summary, leader.is_some(), fault_tolerance));
-            attention.extend(member.report.and_then(|report| attention::disk(&member.summary, report)));
+            attention.extend(
+                member.report.and_then(|report| attention::disk(&member.summary, report, quota_bytes)),
+            );
             attention.extend(attention::certificate(&member.summary, time));
         }
         Self { time, members: members.into_iter().map(|it| it.summary).collect(), fault_tolerance, attention }

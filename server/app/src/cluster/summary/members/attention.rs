@@ -1,4 +1,4 @@
-//! The attention items about the leader and the members. Their thresholds are those of the alert rules in
+//! The attention items about the leader and the members. Their thresholds follow the alert rules in
 //! `deploy/monitoring/alerts.yml`.
 
 use coracle_api::{AttentionItem, MemberState, MemberSummary, Role, Severity};
@@ -8,6 +8,10 @@ use coracle_store::Timestamp;
 use crate::cluster::summary::{named, percent};
 
 const LOW_DISK_PERCENT: u128 = 15;
+/// Free space is ample, however large the disk is, if it holds the log and a checkpoint of a full quota. A checkpoint
+/// takes up to this many times the size of its rows.
+const CHECKPOINT_OVERHEAD: u64 = 4;
+const LOG_BYTES: u64 = 2 << 30;
 const CERTIFICATE_WARNING_MILLIS: u64 = 14 * 24 * 3600 * 1000;
 
 pub(super) fn no_leader(why: Option<&str>) -> AttentionItem {
@@ -52,12 +56,14 @@ pub(super) fn availability(
     Some(named(AttentionItem::new(kind, severity, message), name))
 }
 
-pub(super) fn disk(member: &MemberSummary, report: &HealthReport) -> Option<AttentionItem> {
+pub(super) fn disk(member: &MemberSummary, report: &HealthReport, quota_bytes: u64) -> Option<AttentionItem> {
     let name = &member.name;
     let (severity, state) = if report.is_disk_full {
         (Severity::Critical, "is full".to_owned())
     } else {
-        let free = percent(report.disk_free_bytes?, report.disk_total_bytes.filter(|total| *total > 0)?);
+        let ample = quota_bytes.saturating_mul(CHECKPOINT_OVERHEAD).saturating_add(LOG_BYTES);
+        let free = report.disk_free_bytes.filter(|free| *free < ample)?;
+        let free = percent(free, report.disk_total_bytes.filter(|total| *total > 0)?);
         (free < LOW_DISK_PERCENT).then(|| (Severity::Warning, format!("has only {free}% free space")))?
     };
     let message = format!("The disk of `{name}` {state}. Free some space, or enlarge the disk.");

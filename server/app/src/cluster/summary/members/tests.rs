@@ -5,6 +5,7 @@ use coracle_raft::types::Member;
 
 use super::*;
 
+const GIB: u64 = 1 << 30;
 const NOW: Timestamp = Timestamp(1_000_000);
 
 /// Voters `n1`, `n2` and so on, which are healthy until a test changes that. `n1` leads.
@@ -55,7 +56,7 @@ impl Cluster {
 
     #[track_caller]
     fn assert(&self, fault_tolerance: u64, attention: &[(&str, Severity, &str)]) {
-        let survey = Survey::new(NOW, &self.members, &self.health, None);
+        let survey = Survey::new(NOW, &self.members, &self.health, None, 2 * GIB);
         let items = survey.attention.iter();
         let items: Vec<_> =
             items.map(|it| (&*it.kind, it.severity, it.name.as_deref().unwrap_or(""))).collect();
@@ -122,15 +123,17 @@ fn nothing_may_fail_without_a_leader() {
 
 #[test]
 fn disks_and_certificates_are_reported_before_they_fail() {
-    let disk = |free, is_full| {
+    let disk = |free, total, is_full| {
         Cluster::of(1).with_report(1, |report| {
-            (report.disk_free_bytes, report.disk_total_bytes) = (Some(free), Some(1000));
+            (report.disk_free_bytes, report.disk_total_bytes) = (Some(free), Some(total));
             report.is_disk_full = is_full;
         })
     };
-    disk(150, false).assert(0, &[]);
-    disk(149, false).assert(0, &[("disk", Warning, "n1")]);
-    disk(500, true).assert(0, &[("disk", Critical, "n1")]);
+    disk(150, 1000, false).assert(0, &[]);
+    disk(10 * GIB, 1000 * GIB, false).assert(0, &[]);
+    disk(9 * GIB, 1000 * GIB, false).assert(0, &[("disk", Warning, "n1")]);
+    disk(149, 1000, false).assert(0, &[("disk", Warning, "n1")]);
+    disk(500, 1000, true).assert(0, &[("disk", Critical, "n1")]);
     let certificate = |days: u64| {
         Cluster::of(1)
             .with_report(1, |it| it.certificate_expires = Some(Timestamp(NOW.0 + days * 86_400_000)))
