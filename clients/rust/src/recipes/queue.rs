@@ -164,7 +164,7 @@ impl Queue {
         self.client.request_json(self.write_call("/redrive").query_some("to", to)).await
     }
 
-    /// Like [`Self::redrive`], but moves only these 1 to 100 dead letters. The IDs are those in the dead-letter queue.
+    /// Like [`Self::redrive`], but moves only these 1 to 50 dead letters. The IDs are those in the dead-letter queue.
     /// Check [`CountV2::skipped`] for the messages that were not moved. Requires feature level 7.
     pub async fn redrive_ids(&self, ids: &[impl AsRef<str>], to: Option<&str>) -> Result<CountV2, Error> {
         // A request without IDs would move all dead letters.

@@ -17,8 +17,8 @@ const MAX_PARAMETERS: usize = 64;
 /// Initial capacity of [`Query::known`], enough for most handlers.
 const KNOWN_CAPACITY: usize = 16;
 
-/// Parameters that may be given more than once.
-const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks"];
+/// Parameters that may be given more than once. If a handler reads only one of them, [`Query::finish`] rejects the rest.
+const REPEATED: &[&str] = &["if_held", "tag", "exclude", "receipt", "acks", "id"];
 
 /// The query string of a request. Handlers consume parameters by name, and [`Query::finish`] rejects any that are left,
 /// so that a typo is never silently ignored.
@@ -225,6 +225,9 @@ impl Query {
     pub fn finish(&self) -> HandlerResult<()> {
         match self.params.iter().find(|p| !p.consumed) {
             None => Ok(()),
+            Some(param) if self.params.iter().any(|p| p.consumed && p.name == param.name) => {
+                Err(bad_query(&param.name, "must not be repeated"))
+            }
             Some(param) => Err(Problem::new(
                 Code::UnknownParameter,
                 format!("unknown query parameter for this request name={}", param.name),

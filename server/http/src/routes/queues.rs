@@ -137,7 +137,7 @@ fn rows() -> Vec<Endpoint> {
         post("/v1/queues/{name}/redrive", queues::redrive).summary("Move dead letters back to their original queues.")
             .description("The path names the original queue, or a dead-letter queue whose name ends in `.dead`.")
             .params(&[
-                MESSAGE_ID.description("Move only these dead letters, at most 100. The response lists those that were not moved in `skipped`. Cannot be combined with `rate` or `limit`.").repeats(),
+                MESSAGE_ID.description("Move only these dead letters, at most 50. The response lists those that were not moved in `skipped`. Cannot be combined with `rate` or `limit`.").repeats(),
                 ParamSpec::name("to").description("Move them to this queue instead."),
                 ParamSpec::new("rate", ParamKind::Number(1, 100_000)).description("Maximum number of messages per second."),
                 ParamSpec::number("limit", 1).description("Maximum number of messages to move."),

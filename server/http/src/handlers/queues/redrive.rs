@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coracle_app::resources::queue::{self as app, RedriveRequest};
-use coracle_recipes::queue::{self, MAX_REDRIVE_IDS, MessageId};
+use coracle_recipes::queue::{self, MessageId};
 use http::StatusCode;
 
 use super::body;
@@ -12,6 +12,9 @@ use crate::request::call::HttpCall;
 use crate::request::names::{self, NAME_SEGMENT};
 use crate::response::problem::{HandlerResult, bad_query};
 use crate::response::respond;
+
+/// The maximum number of IDs in a request. It leaves space for the other parameters within the limit of a query.
+const MAX_IDS: usize = 50;
 
 /// `POST /v1/queues/{q}/redrive`: requeues all dead letters, or only those named by `id`.
 pub async fn redrive(mut call: HttpCall) -> HandlerResult {
@@ -38,9 +41,8 @@ pub async fn redrive(mut call: HttpCall) -> HandlerResult {
 /// Parses all `id` parameters. An empty one is an error, so that an unset shell variable does not redrive everything.
 fn parse_ids(call: &mut HttpCall) -> HandlerResult<BTreeSet<MessageId>> {
     let texts = call.query.texts("id")?;
-    if texts.len() > MAX_REDRIVE_IDS {
-        let detail =
-            format!("too many IDs; send several requests count={} max={MAX_REDRIVE_IDS}", texts.len());
+    if texts.len() > MAX_IDS {
+        let detail = format!("too many IDs; send several requests count={} max={MAX_IDS}", texts.len());
         return Err(bad_query("id", detail));
     }
     texts.iter().map(|text| parse_id(text)).collect()
