@@ -1,7 +1,8 @@
-//! Tests of waits, topics, subscriptions and services.
+//! Tests of waits, queues, topics, subscriptions and services.
 
 mod cancellation;
 mod deliveries;
+mod queues;
 mod service_watches;
 mod services;
 mod subscriptions;

@@ -138,6 +138,11 @@ async fn automatic_actions_need_the_permissions_of_the_configuring_client() {
     let receipt = received["items"][0]["receipt"].as_str().unwrap();
     admin.expect_ok(&format!("POST /v1/queues/b.q/nack?fatal=true&receipt={receipt}"), "").await;
     team.expect_denied("write queues/b.q", "POST /v1/queues/a.q/redrive", "").await;
+    let dead = team.expect_ok("GET /v1/queues/a.q/messages?state=dead", "").await;
+    let by_id = format!("redrive?id={}", dead["items"][0]["id"].as_str().unwrap());
+    team.expect_denied("write queues/b.q", &format!("POST /v1/queues/a.q/{by_id}"), "").await;
+    team.expect_denied("write queues/b.x", &format!("POST /v1/queues/a.q/{by_id}&to=b.x"), "").await;
+    team.expect_denied("write queues/b.x", &format!("POST /v1/queues/a.away/{by_id}"), "").await;
     team.expect_ok("POST /v1/queues/a.q/redrive?to=a.q", "").await;
 }
 

@@ -154,6 +154,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &[
             "/v1/queues/crowded/messages?limit=1000",
             "/v1/queues/heavy/messages?limit=1000",
+            "/v1/queues/crowded/messages?contains=absent",
+            "/v1/queues/heavy/messages?contains=absent&preview=256",
             "/v1/queues/crowded/messages?state=ready&limit=1000",
             "/v1/queues/crowded/messages?state=in_flight&limit=1000",
             "/v1/queues/heavy/messages?state=ready&watch=true",
