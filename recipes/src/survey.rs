@@ -96,7 +96,7 @@ impl SurveyedObject<'_> {
             }
             queue::RESOURCE_TYPE => queue::read(view, name).is_some_and(|it| {
                 let is_broken = || queue::progress(view, name).is_some_and(|it| it.filling.broken.is_some());
-                it.dead > 0
+                dead_letters(view, name, &it) > 0
                     || it.blocked > 0
                     || it.config.paused
                     || (it.config.barrier.is_some() && is_broken())
@@ -130,5 +130,17 @@ impl SurveyedObject<'_> {
     /// Returns all keys of a wait queue, unless there are too many, or a bulk break has left invalid holds among them.
     fn claim_parts(&self) -> Option<&[(&[u8], &Record)]> {
         self.parts.as_deref().filter(|parts| parts.iter().all(|(part, _)| *part != [HOLD]))
+    }
+}
+
+/// Returns the number of dead letters to report for a queue. An unconfigured queue ceases to exist when it is empty, and
+/// its dead letters are then reported for the dead-letter queue itself.
+#[must_use]
+pub fn dead_letters(view: View<'_>, name: &str, queue: &queue::Statistics) -> u64 {
+    match name.strip_suffix(queue::DEAD_LETTER_SUFFIX) {
+        Some(origin) if queue::read(view, origin).is_none() => {
+            queue.dead + queue.ready + queue.blocked + queue.delayed + queue.in_flight
+        }
+        _ => queue.dead,
     }
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::client::{Client, Frames, PATIENCE, request};
 use crate::support::server::{TestServer, start};
 
 async fn read(address: SocketAddr) -> Value {
@@ -49,11 +49,12 @@ pub fn object_items(summary: &Value) -> Vec<String> {
 }
 
 /// Makes `waiter` join the wait queue of a lock. It stays there while the returned connection is open.
-async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Frames {
-    let path = format!("/v1/locks/{lock}/acquire?session={waiter}&owner=ci-7&hold=true&wait=5m");
-    let mut frames = Frames::open(running.address, "POST", &path, &[]).await;
-    assert_eq!(frames.frame().await["type"], "waiting");
-    frames
+async fn wait_for_lock(running: &TestServer, lock: &str, waiter: &str) -> Client {
+    let (parked, mut client) = (running.parked().await, Client::connect(running.address).await);
+    let path = format!("/v1/locks/{lock}/acquire?session={waiter}&owner=ci-7&wait=5m");
+    client.send(&request("POST", &path, &[], b"")).await;
+    running.until_parked(parked + 1).await;
+    client
 }
 
 #[tokio::test]
@@ -90,7 +91,8 @@ async fn objects_are_counted_and_their_problems_are_explained() {
             "warning waiters locks/l4",
             "warning waiters locks/l5",
             "warning objects locks/",
-            "warning dead_letters queues/mail",
+            // The queue `mail` is empty and unconfigured, so only its dead-letter queue exists.
+            "warning dead_letters queues/mail.dead",
         ]
     );
     let message = |kind| find(&summary["attention"], "kind", kind)["message"].as_str().unwrap();

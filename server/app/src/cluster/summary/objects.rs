@@ -1,7 +1,7 @@
 //! Turns the objects that a list returns with `attention=true` into attention items.
 
 use coracle_api::{AttentionItem, Severity};
-use coracle_recipes::{self as recipes, lock, queue, semaphore, service};
+use coracle_recipes::{self as recipes, lock, queue, semaphore, service, survey};
 use coracle_store::{Store, View};
 
 use super::{named, quantity};
@@ -102,8 +102,8 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
     let precise = match family {
         "locks" => waiters(lock::waiting(view, name)),
         "semaphores" => semaphore::read(view, name, 0).and_then(|it| waiters(it.waiting as u64)),
-        "queues" => queue::read(view, name).filter(|it| it.dead > 0).map(|it| {
-            let letters = quantity(it.dead, "dead letter");
+        "queues" => dead_letters(view, name).map(|count| {
+            let letters = quantity(count, "dead letter");
             let advice = "Find out why the messages failed, then redrive or delete them.";
             warning("dead_letters", format!("The queue `{name}` has {letters}. {advice}"))
         }),
@@ -114,6 +114,10 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
         let condition = condition(family);
         warning("objects", format!("The {noun} `{name}` {condition}. Inspect it to find the cause."))
     })
+}
+
+fn dead_letters(view: View<'_>, name: &str) -> Option<u64> {
+    Some(survey::dead_letters(view, name, &queue::read(view, name)?)).filter(|count| *count > 0)
 }
 
 fn explain_service(view: View<'_>, name: &str) -> Option<AttentionItem> {

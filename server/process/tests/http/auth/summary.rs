@@ -4,17 +4,16 @@ use serde_json::{Value, json};
 
 use super::{TestPrincipal, start_with_auth};
 use crate::summary::{find, object_items};
-use crate::support::client::Frames;
+use crate::support::client::Client;
 
 /// Makes `a.open` and `b.hidden` wait for each other's holders, up to the request that would complete the deadlock.
-async fn deadlock(admin: &TestPrincipal) -> Frames {
+async fn deadlock(admin: &TestPrincipal) -> Client {
     let (first, second) = (admin.session("ttl=1h").await, admin.session("ttl=1h").await);
     admin.expect_ok(&format!("POST /v1/locks/a.open/acquire?session={first}"), "").await;
     admin.expect_ok(&format!("POST /v1/locks/b.hidden/acquire?session={second}"), "").await;
-    let wait =
-        format!("POST /v1/locks/b.hidden/acquire?session={first}&owner=hidden-owner&hold=true&wait=5m");
-    let mut waiting = admin.stream(&wait).await;
-    assert_eq!(waiting.frame().await["type"], "waiting");
+    let wait = format!("POST /v1/locks/b.hidden/acquire?session={first}&owner=hidden-owner&wait=5m");
+    let waiting = admin.send(&wait, &[], "").await;
+    admin.until_parked(1).await;
     let closing = format!("POST /v1/locks/a.open/acquire?session={second}&owner=ci-9&wait=1m");
     admin.expect_error("would_deadlock", &closing, "").await;
     waiting
