@@ -82,7 +82,7 @@ pub(crate) fn redact_rejection(
 
 pub(crate) fn authorize_condition(authorizer: Authorizer<'_>, condition: &Condition) -> AuthResult {
     let (resource_type, name) = match condition {
-        Condition::LockHeld(name, _) => (lock::RESOURCE_TYPE, name),
+        Condition::LockHeld(name, _) | Condition::LockTokensUpTo(name, _) => (lock::RESOURCE_TYPE, name),
         Condition::PermitsHeld(name, _) => (semaphore::RESOURCE_TYPE, name),
         Condition::IsLeader(name, _) => (election::RESOURCE_TYPE, name),
         Condition::Counter(name, ..) => (counter::RESOURCE_TYPE, name),

@@ -248,6 +248,9 @@ pub enum Condition {
     /// The lock, semaphore or election with this resource type and name exists. Requires feature level 4.
     #[n(9)]
     Exists(#[n(0)] Box<str>, #[n(1)] Box<str>),
+    /// No current hold of the lock has a greater fencing token. Requires feature level 7.
+    #[n(10)]
+    LockTokensUpTo(#[n(0)] Box<str>, #[n(1)] Revision),
 }
 
 impl Operation {
@@ -387,6 +390,7 @@ impl coracle_store::Program for Recipes {
         }
         match condition {
             Condition::LockHeld(name, token) => lock::check(view, &name, token),
+            Condition::LockTokensUpTo(name, token) => lock::check_tokens_up_to(view, &name, token),
             Condition::PermitsHeld(name, token) => semaphore::check(view, &name, token),
             Condition::IsLeader(name, token) => election::check(view, &name, token),
             Condition::Counter(name, is, than) => counter::check(view, &name, is, than),

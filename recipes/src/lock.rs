@@ -199,6 +199,14 @@ pub(crate) fn check(view: View<'_>, name: &str, token: Revision) -> Result<(), S
     Err(Rejection::FenceStale(lock.holds(view).next_back().map(|(_, hold)| hold.token)).into())
 }
 
+/// Checks that no current hold has a fencing token greater than `max`.
+pub(crate) fn check_tokens_up_to(view: View<'_>, name: &str, max: Revision) -> Result<(), StoreRejection> {
+    match Lock::new(name).holds(view).next_back() {
+        Some((_, newest)) if newest.token > max => Err(Rejection::FenceStale(Some(newest.token)).into()),
+        _ => Ok(()),
+    }
+}
+
 /// Corrects the counts and grants the next waiters, after the store has deleted the claims of ended sessions.
 pub(crate) fn on_sessions_ended(txn: &mut Txn<'_>, gone: &[&(Key, Arc<Record>)], cause: Cause) {
     grant::on_sessions_ended(txn, gone, cause);

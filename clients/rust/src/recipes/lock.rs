@@ -292,6 +292,13 @@ impl Locks {
             .await
     }
 
+    /// Like [`Self::break_holds`], but fails with `fence_stale` if a holder has a fencing token greater than
+    /// `max_token`. Pass the greatest token that you saw, so that a later holder is never affected.
+    pub async fn break_holds_up_to(&self, name: &str, reason: &str, max_token: u64) -> Result<Broken, Error> {
+        let call = ApiCall::write(Method::DELETE, lock_path(name)).query("reason", reason);
+        self.client.request_json(call.query("max_token", max_token.to_string())).await
+    }
+
     /// Transfers a hold from one session to another, bypassing the wait queue.
     pub async fn transfer(&self, name: &str, from: SessionId, to: SessionId) -> Result<Renewed, Error> {
         let call = ApiCall::write(Method::POST, lock_path(name) + "/transfer")

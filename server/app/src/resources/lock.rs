@@ -65,13 +65,18 @@ pub async fn release(app: &App, caller: Caller, claim: Held) -> Result<AppReply<
 /// Breaks every hold, and ends any period in which `min_hold` or `lock_delay` keeps the lock closed.
 ///
 /// # Errors
-/// The lock is neither held nor closed.
+/// The lock is neither held nor closed, or a hold has a fencing token greater than `max_token`.
 pub async fn break_all(
     app: &App,
-    caller: Caller,
+    mut caller: Caller,
     name: &str,
     reason: Box<str>,
+    max_token: Option<coracle_store::Revision>,
 ) -> Result<AppReply<LockBroken>, ApiError> {
+    if let Some(max_token) = max_token {
+        app.require_level(coracle_store::FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+        caller.guards.push(coracle_recipes::Condition::LockTokensUpTo(name.into(), max_token).encode());
+    }
     app.run_recipe(caller, Operation::Break(name.into(), reason)).await?.and_then(|outcome| match outcome {
         Outcome::Freed(ended, _) => Ok(LockBroken { ended, more: false }),
         Outcome::BrokenMany(ended, _) => Ok(LockBroken { ended, more: true }),

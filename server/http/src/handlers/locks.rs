@@ -113,8 +113,9 @@ pub async fn transfer(call: HttpCall) -> HandlerResult {
 pub async fn break_all(mut call: HttpCall) -> HandlerResult {
     let name = call.name(NAME_SEGMENT)?;
     let reason = claims::reason(&mut call)?;
+    let max_token = call.query.number("max_token", 0..=u64::MAX)?.map(coracle_store::Revision);
     let caller = call.write_caller_no_body().await?;
-    let broken = app::break_all(&call.state, caller, &name, reason).await?;
+    let broken = app::break_all(&call.state, caller, &name, reason, max_token).await?;
     Ok(respond::write_result(&broken, StatusCode::OK, &body::broken(&broken)))
 }
 

@@ -10,6 +10,10 @@ use crate::handlers::locks;
 use crate::routes::endpoint::{Endpoint, RouteGroup, delete, get, post, put};
 use crate::routes::params::{CLAIM, KEEP, NOTE, OWNER, ParamSpec, REASON, TO, WAIT};
 
+const MAX_TOKEN: ParamSpec = ParamSpec::number("max_token", 0).description(
+    "Fail with `fence_stale` if a holder has a greater fencing token, because it acquired the lock later.",
+);
+
 const MODE: ParamSpec = ParamSpec::word("mode", &["exclusive", "shared"])
     .description("`exclusive` allows one holder. `shared` allows several, if all of them use it.");
 
@@ -43,7 +47,7 @@ fn rows() -> Vec<Endpoint> {
         put("/v1/locks/{name}", locks::configure).summary("Set a lock's `lock_delay`, `min_hold` and `max_hold`, or reset them with `{}`.")
             .json::<LockConfig>().example_body(r#"{"lock_delay":"5s","min_hold":"1s","max_hold":"1h"}"#).mutating().responses::<Lock>(200).responses::<Lock>(201),
         delete("/v1/locks/{name}", locks::break_all).summary("Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect.")
-            .params(&[REASON]).mutating().responses::<Broken>(200).problems(&[LockNotFound]),
+            .params(&[REASON, MAX_TOKEN]).mutating().responses::<Broken>(200).problems(&[LockNotFound]),
         post("/v1/locks/{name}/acquire", locks::acquire).acquiring().summary("Acquire a lock, or wait for it.")
             .description("202 means that the session keeps its position in the wait queue. Repeat the request on any node to continue waiting.")
             .params(&[MODE, REENTRANT, CONVERT, WAIT, KEEP, OWNER, NOTE]).with_lifetime().example_query("ttl=1m").with_claim_name().mutating()

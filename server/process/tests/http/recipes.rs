@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod deliveries;
+mod lock_break;
 mod queues;
 mod service_watches;
 mod services;

@@ -56,6 +56,9 @@ pub enum LockCommand {
         /// Reason for breaking the lock, which is recorded
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
+        /// Greatest fencing token to break; fail if a later holder has acquired the lock
+        #[arg(long, value_name = "TOKEN")]
+        max_token: Option<u64>,
     },
     /// Transfer a held lock to another session, ahead of the wait queue
     #[command(
@@ -94,8 +97,12 @@ pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure>
         Some(LockCommand::Hold(args)) => hold(connection, args).await,
         Some(LockCommand::Ls(args)) => list(connection, &args).await,
         Some(LockCommand::Show { name }) => show(connection, &name).await,
-        Some(LockCommand::Break { name, reason }) => {
-            let broken = connection.client()?.locks().break_holds(&name, &reason).await?;
+        Some(LockCommand::Break { name, reason, max_token }) => {
+            let locks = connection.client()?.locks();
+            let broken = match max_token {
+                Some(max_token) => locks.break_holds_up_to(&name, &reason, max_token).await?,
+                None => locks.break_holds(&name, &reason).await?,
+            };
             if broken.broken.is_empty() {
                 report!("coracle: the lock had no holder; its min_hold or lock_delay period was ended");
             }

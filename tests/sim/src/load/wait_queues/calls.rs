@@ -83,7 +83,9 @@ impl HolderAction {
             (Self::Release, Permits(_)) => semaphore::release(app, caller, permits).await.map(drop),
             (Self::Release, Priority(_)) => election::resign(app, caller, lead, false).await.map(drop),
             (Self::Transfer(to), _) => holder::transfer(app, caller, hold, to).await.map(drop),
-            (Self::Break, Lock(_)) => lock::break_all(app, caller, name, "stuck".into()).await.map(drop),
+            (Self::Break, Lock(_)) => {
+                lock::break_all(app, caller, name, "stuck".into(), None).await.map(drop)
+            }
             (Self::Break, Permits(_)) => semaphore::break_all(app, caller, name, "".into()).await.map(drop),
             (Self::Proclaim, Priority(_)) => {
                 election::proclaim(app, caller, lead, value, content_type).await.map(drop)
