@@ -91,8 +91,8 @@ pub struct EventV2 {
     pub progress: Option<Progress>,
     /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
     pub traceparent: Option<String>,
-    /// The user or token whose request made the revision, if authentication is enabled. A grant to a waiter has the
-    /// principal whose release caused it.
+    /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+    /// delivery that another client's request caused, such as a release.
     pub principal: Option<String>,
     /// Why a hold or a barrier was broken, or why a delivery failed.
     pub reason: Option<String>,
@@ -168,8 +168,8 @@ pub(crate) struct EventWire {
     /// The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     traceparent: Option<String>,
-    /// The user or token whose request made the revision, if authentication is enabled. A grant to a waiter has the
-    /// principal whose release caused it.
+    /// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+    /// delivery that another client's request caused, such as a release.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     principal: Option<String>,
     /// Why a hold or a barrier was broken, or why a delivery failed.

@@ -1,5 +1,7 @@
 //! Lists past events, newest first, with a bounded amount of work per page.
 
+pub mod attribution;
+
 use std::sync::Arc;
 
 use coracle_recipes as recipes;
@@ -81,7 +83,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> His
         for (count, (change, index)) in (1..).zip(events) {
             let (position, event) =
                 (EventPosition { revision: change.revision, index }, &change.events[index]);
-            if position < before && query.matches(change, event) && permissions.allows_event(event) {
+            if position < before && query.matches(app, change, event) && permissions.allows_event(event) {
                 if page.events.len() == query.limit || bytes > PAGE_BYTES {
                     page.next = Some(EventPosition { index: index + 1, ..position });
                     return page;
@@ -107,10 +109,12 @@ impl EventPosition {
 }
 
 impl HistoryQuery {
-    fn matches(&self, change: &Change, event: &Event) -> bool {
-        let author = change.author().map(|author| &*author.0);
-        if self.author.as_deref().is_some_and(|wanted| author != Some(wanted)) || !self.filter.matches(event)
-        {
+    fn matches(&self, app: &App, change: &Change, event: &Event) -> bool {
+        let is_author = |wanted: &str| {
+            change.author().is_some_and(|it| *it.0 == *wanted)
+                && attribution::author(app, change, event).is_some()
+        };
+        if !self.filter.matches(event) || !self.author.as_deref().is_none_or(is_author) {
             return false;
         }
         if self.ops.is_empty() && self.item.is_none() {

@@ -1,7 +1,8 @@
 //! Serializes events, for streams and for the history.
 
 use coracle_api::TraceParent;
-use coracle_app::resources::history::SessionTransition;
+use coracle_app::App;
+use coracle_app::resources::history::{SessionTransition, attribution};
 use coracle_recipes::{EventDescription, EventDetails, counter, election, group};
 use coracle_store::{Cause, Change, ContentType, Event, ResourceType, SessionId, session};
 
@@ -123,14 +124,10 @@ fn append_value(out: &mut Vec<u8>, event: &Event, values: EventValues) {
     out.push(b'}');
 }
 
-/// Appends the leader's owner, priority and value to an event's JSON object, which must still be open.
+/// Appends the leader's priority and value to an event's JSON object, which must still be open.
 fn append_leader_fields(out: &mut Vec<u8>, event: &Event, values: EventValues) {
     if let Some(Some(led)) = election::leader_after(event) {
-        let election::Leader { owner, candidacy, .. } = led;
-        if !owner.is_empty() {
-            json::field(out, "owner");
-            json::string(out, &owner);
-        }
+        let candidacy = led.candidacy;
         json::number_field(out, "priority", u64::from(candidacy.priority));
         values.append(out, &candidacy.value, &candidacy.content_type);
     }
@@ -161,11 +158,11 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescriptio
 }
 
 /// Adds the author, cause and other details of the event at `index` in `change` to the JSON object at the end of `out`.
-pub fn add_details(out: &mut Vec<u8>, change: &Change, index: usize) {
-    let EventDetails { cause, reason, owner, status } = coracle_recipes::event_details(change, index);
+pub fn add_details(out: &mut Vec<u8>, app: &App, change: &Change, index: usize) {
+    let EventDetails { cause, reason, owner, status } = attribution::details(app, change, index);
     // The store's own cause has been written already.
     let cause = cause.filter(|_| change.events[index].cause == Cause::Command);
-    let principal = change.author().map(|author| &*author.0);
+    let principal = attribution::author(app, change, &change.events[index]).map(|author| &*author.0);
     out.pop();
     for (name, text) in [
         ("cause", cause),

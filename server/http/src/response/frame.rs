@@ -11,7 +11,7 @@ use http::{HeaderName, HeaderValue, header};
 
 use crate::message::{Body, Response};
 pub use crate::response::event::{any_event, kv_event, named_event};
-use crate::response::{event, json};
+use crate::response::json;
 
 /// A buffer of finished frames in either of the two formats.
 pub struct FrameBuffer {
@@ -108,13 +108,13 @@ impl FrameBuffer {
         self.end();
     }
 
-    /// A `change` frame with the events that `write` accepts; no frame if it accepts none. A large frame is
+    /// A `change` frame with the events that `write` accepts, given each with its index; no frame if it accepts none. A large frame is
     /// [packed](coracle_app::request::body_budget::Packed). `extra` is further fields, each with a leading comma.
     pub fn change(
         &mut self,
         change: &Change,
         extra: &[u8],
-        mut write: impl FnMut(&mut Vec<u8>, &Event) -> bool,
+        mut write: impl FnMut(&mut Vec<u8>, &Event, usize) -> bool,
     ) -> bool {
         let body = self.begin("change", Some(change.revision));
         json::number_field(body, "revision", change.revision.0);
@@ -129,9 +129,7 @@ impl FrameBuffer {
             if before > empty {
                 body.push(b',');
             }
-            if write(body, event) {
-                event::add_details(body, change, index);
-            } else {
+            if !write(body, event, index) {
                 body.truncate(before);
             }
             pack(body, before);
@@ -253,7 +251,7 @@ mod tests {
     #[test]
     fn a_change_is_one_line_that_the_wire_type_reads() {
         let mut frames = FrameBuffer::new(false);
-        assert!(frames.change(&change(), b"", |out, event| {
+        assert!(frames.change(&change(), b"", |out, event, _| {
             kv_event(out, event);
             true
         }));
@@ -275,9 +273,9 @@ mod tests {
     #[test]
     fn filtered_events_are_omitted() {
         let mut frames = FrameBuffer::new(false);
-        assert!(!frames.change(&change(), b"", |_, _| false));
+        assert!(!frames.change(&change(), b"", |_, _, _| false));
         assert!(frames.is_empty());
-        frames.change(&change(), b"", |out, event| {
+        frames.change(&change(), b"", |out, event, _| {
             kv_event(out, event);
             event.key.name() == b"gone"
         });

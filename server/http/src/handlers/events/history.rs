@@ -1,5 +1,6 @@
 //! Handler for `/v1/history`, which lists past events.
 
+use coracle_app::App;
 use coracle_app::request::body_budget::Packer;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
 use http::StatusCode;
@@ -38,7 +39,7 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let query = HistoryQuery { filter, item, ops, author, before, limit };
     let page = app::list(&call.state, &call.plain_caller().principal, &query).await;
-    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&page, list)))
+    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&call.state, &page, list)))
 }
 
 fn encode_cursor(EventPosition { revision, index }: EventPosition, list: u64) -> String {
@@ -53,7 +54,7 @@ fn decode_cursor(text: &str, list: u64) -> HandlerResult<EventPosition> {
 }
 
 /// Serializes a page as a [`coracle_api::History`].
-fn body(page: &HistoryPage, list: u64) -> Packer {
+fn body(app: &App, page: &HistoryPage, list: u64) -> Packer {
     let mut body = Packer::with_capacity(128 + 192 * page.events.len());
     body.buffer().extend_from_slice(b"{\"items\":[");
     for (number, (change, index)) in page.events.iter().enumerate() {
@@ -63,7 +64,7 @@ fn body(page: &HistoryPage, list: u64) -> Packer {
         }
         // The page has no internal events, which would not be written.
         event::any_event_with(out, &change.events[*index], EventValues::SizeOnly);
-        event::add_details(out, change, *index);
+        event::add_details(out, app, change, *index);
         out.pop();
         json::number_field(out, "revision", change.revision.0);
         json::field(out, "time");

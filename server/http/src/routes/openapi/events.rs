@@ -69,3 +69,12 @@ pub fn document(event: &mut Value) {
     fields["priority"] =
         json!({ "description": "The leader's priority, in an election.", "type": "integer", "minimum": 0 });
 }
+
+/// Like [`document`], for the schema of `HistoryEvent`, which has no stored values.
+pub fn document_past(event: &mut Value) {
+    document(event);
+    event["properties"]["value"]["description"] = "A counter's new value, as a number.".into();
+    if let Some(fields) = event["properties"].as_object_mut() {
+        fields.retain(|name, _| !matches!(&**name, "value_base64" | "exact_base64" | "content_type"));
+    }
+}

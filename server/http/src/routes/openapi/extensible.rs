@@ -35,7 +35,7 @@ pub fn flatten_enum(schema: &mut Value, keyword: &str) {
 
 /// Gives each variant of each frame union its own schema, and lets the unions accept unknown frames.
 ///
-/// A variant that several unions share is named after its type, like `ChangeFrame`. Any other is also named after its
+/// A variant that several kinds of watch share is named after its type, like `ChangeFrame`. Any other is also named after its
 /// union, like `EntrySnapshotFrame`.
 pub fn name_frames(schemas: &mut Map<String, Value>) {
     let unions: Vec<(String, Vec<Value>)> = schemas

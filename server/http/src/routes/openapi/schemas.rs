@@ -71,7 +71,7 @@ impl Schemas {
         }
         extensible::name_frames(&mut answers);
         events::document(&mut answers["Event"]);
-        events::document(&mut answers["HistoryEvent"]);
+        events::document_past(&mut answers["HistoryEvent"]);
         answers["Problem"]["additionalProperties"] = true.into();
         for (name, field) in problem_fields {
             answers["Problem"]["properties"][name] = field;

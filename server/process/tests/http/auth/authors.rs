@@ -61,3 +61,30 @@ async fn changed_names_follow_the_current_permissions() {
     admin.expect_ok("PUT /v1/kv/a.1", "x").await;
     assert_eq!(frames.next_non_progress().await["changes"], json!([{ "family": "kv", "names": ["a.1"] }]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_grant_to_a_waiter_names_its_session_and_not_the_releaser() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["admin locks/*"]).await;
+    let bob = admin.token_with_rules("bob", &["admin locks/*"]).await;
+    let (first, second) = (ann.session("ttl=1h&name=ci-7").await, bob.session("ttl=1h&name=ci-9").await);
+    ann.expect_ok(&format!("POST /v1/locks/deploy/acquire?session={first}&owner=job-1"), "").await;
+    bob.expect_ok(&format!("POST /v1/locks/deploy/acquire?session={second}&wait=1ms&keep=true"), "").await;
+    ann.expect_ok(&format!("DELETE /v1/sessions/{first}"), "").await;
+    bob.expect_ok(&format!("DELETE /v1/sessions/{second}"), "").await;
+
+    let page = admin.expect_ok("GET /v1/history?family=locks&op=acquired,waiting,released", "").await;
+    let events = page["items"].as_array().unwrap().iter().rev();
+    let events: Value =
+        events.map(|event| json!([event["op"], event["owner"], event["principal"]])).collect();
+    let expected = json!([
+        ["acquired", "job-1", "token:ann"],
+        ["waiting", "ci-9", "token:bob"],
+        ["released", "job-1", "token:ann"],
+        ["acquired", "ci-9", null],
+        ["released", "ci-9", "token:bob"],
+    ]);
+    assert_eq!(events, expected);
+    let of_ann = admin.expect_ok("GET /v1/history?family=locks&principal=token:ann", "").await;
+    assert_eq!(authors(&of_ann["items"]), json!([["released", "token:ann"], ["acquired", "token:ann"]]));
+}

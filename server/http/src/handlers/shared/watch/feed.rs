@@ -17,6 +17,7 @@ use coracle_store::{Change, Revision};
 use tokio::time::Instant;
 
 use super::{EventWriter, StreamParams};
+use crate::response::event::add_details;
 use crate::response::frame::FrameBuffer;
 use crate::response::frame_cache::{CachedFrameKind, FrameCacheKey};
 use crate::response::{json, wire};
@@ -205,11 +206,18 @@ impl WatchFeed {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
                     let written = written.insert(0);
                     let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
-                    feed.frames.change(change, if is_degraded { DEGRADED } else { b"" }, |out, event| {
-                        let is_told = selection.matches(event) && write_event(out, event);
-                        *written += usize::from(is_told);
-                        is_told
-                    })
+                    feed.frames.change(
+                        change,
+                        if is_degraded { DEGRADED } else { b"" },
+                        |out, event, index| {
+                            let is_told = selection.matches(event) && write_event(out, event);
+                            if is_told {
+                                add_details(out, &feed.state, change, index);
+                            }
+                            *written += usize::from(is_told);
+                            is_told
+                        },
+                    )
                 },
             );
             if is_told {
