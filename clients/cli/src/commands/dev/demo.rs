@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 
 use coracle_client::api::Value;
 use coracle_client::{Coracle, Error, Session};
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use tokio::time::sleep;
 
 /// The TTL of sessions and service instances, which is long enough to outlast a leader election.
@@ -33,6 +35,11 @@ pub async fn run(client: &Coracle) -> Infallible {
         topics::run(client),
     );
     std::future::pending().await
+}
+
+/// Runs processes concurrently, starting them in order. Unlike `join_all`, it polls only those that were woken.
+async fn run_all(processes: impl Iterator<Item = impl Future<Output = ()>>) {
+    processes.collect::<FuturesUnordered<_>>().collect::<()>().await;
 }
 
 /// Repeats `attempt` until it succeeds. `process` names the simulated process in error reports.

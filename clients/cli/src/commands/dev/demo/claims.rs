@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use coracle_client::{Acquire, ClaimGuard, Coracle, Error, Session};
-use futures::future::{join_all, select_all};
+use futures::future::select_all;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::sleep;
 
 use self::Claim::{Leadership, Lock, Permit};
-use super::{open_session, repeat};
+use super::{open_session, repeat, run_all};
 
 const PAUSE: Duration = Duration::from_secs(5);
 
@@ -83,7 +83,7 @@ pub async fn run(client: &Coracle) {
     let processes = CLAIMANTS.iter().map(|claimant| {
         repeat(claimant.name, PAUSE, async || claimant.run(client, arrivals.lock().await).await)
     });
-    join_all(processes).await;
+    run_all(processes).await;
 }
 
 impl Claimant {

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use coracle_client::api::queue::{Barrier, Delivery, Names, QueueBackoff, QueueConfig, QueueKind};
 use coracle_client::{Coracle, Error, Job, Nack, Queue, SendMessage};
-use futures::future::join_all;
 use serde_json::json;
 use tokio::time::sleep;
 
-use super::{cycle, json_value, open_session, repeat, retry, vary};
+use super::{cycle, json_value, open_session, repeat, retry, run_all, vary};
 
 const DEAD_LETTERS_MAX: u64 = 12;
 const LONG_POLL: Duration = Duration::from_secs(20);
@@ -105,7 +104,7 @@ fn reminder(queue: &Queue, number: usize) -> SendMessage {
 }
 
 pub async fn run(client: &Coracle) {
-    tokio::join!(join_all(WORKLOADS.iter().map(|workload| workload.run(client))), collect_reports(client));
+    tokio::join!(run_all(WORKLOADS.iter().map(|workload| workload.run(client))), collect_reports(client));
 }
 
 impl Workload {
@@ -128,7 +127,7 @@ impl Workload {
             Ok(())
         });
         let workers = self.workers.iter().map(|worker| self.run_worker(client, &queue, worker));
-        tokio::join!(producer, join_all(workers));
+        tokio::join!(producer, run_all(workers));
     }
 
     async fn run_worker(&self, client: &Coracle, queue: &Queue, worker: &str) {

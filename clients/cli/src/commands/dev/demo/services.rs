@@ -4,11 +4,10 @@ use std::time::Duration;
 
 use coracle_client::api::{ServiceConfig, Status};
 use coracle_client::{Coracle, Error, Instance, Registration, Service};
-use futures::future::join_all;
 use tokio::time::sleep;
 
 use self::Condition::{Critical, Draining, Ejected, Passing, Warning};
-use super::{TTL, cycle, repeat, retry};
+use super::{TTL, cycle, repeat, retry, run_all};
 
 /// How long a drain or an ejection lasts.
 const OUT_OF_SERVICE: Duration = Duration::from_mins(15);
@@ -55,7 +54,7 @@ const DEPLOYMENTS: &[Deployment] = &[
 ];
 
 pub async fn run(client: &Coracle) {
-    join_all(DEPLOYMENTS.iter().map(|deployment| deployment.run(client.service(deployment.service)))).await;
+    run_all(DEPLOYMENTS.iter().map(|deployment| deployment.run(client.service(deployment.service)))).await;
 }
 
 impl Deployment {
@@ -68,7 +67,7 @@ impl Deployment {
                 self.run_instance(service, index).await
             })
         });
-        join_all(instances).await;
+        run_all(instances).await;
     }
 
     /// Returns when the instance has been drained or removed.

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use coracle_client::api::{PublishItem, SubscriptionConfig, TopicConfig};
 use coracle_client::{Coracle, Error, Topic};
-use futures::future::join_all;
 use serde_json::json;
 
-use super::{cycle, json_value, repeat, retry, vary};
+use super::{cycle, json_value, repeat, retry, run_all, vary};
 
 const MESSAGES_MAX: u64 = 2000;
 /// The number of messages that each topic starts with.
@@ -50,7 +49,7 @@ fn stock(number: usize) -> (String, serde_json::Value) {
 }
 
 pub async fn run(client: &Coracle) {
-    join_all(FEEDS.iter().map(|feed| feed.run(client.topic(feed.topic)))).await;
+    run_all(FEEDS.iter().map(|feed| feed.run(client.topic(feed.topic)))).await;
 }
 
 impl Feed {
@@ -73,7 +72,7 @@ impl Feed {
             .subscriptions
             .iter()
             .map(|&(name, lag)| retry(name, async move || consume(topic, name, lag).await));
-        tokio::join!(publisher, join_all(subscribers));
+        tokio::join!(publisher, run_all(subscribers));
     }
 
     fn item(&self, number: usize) -> PublishItem {
