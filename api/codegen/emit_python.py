@@ -95,7 +95,7 @@ def sent(type_: Type, module: str = "") -> str:
 
 def is_present(struct: Struct, field: Field) -> bool:
     """Whether the decoded object always has the field, even if the JSON names vary."""
-    if struct.name == "Event":
+    if struct.name in ("Event", "HistoryEvent"):
         return field.required
     has_twin = any(other.name == f"{field.name}_base64" for other in struct.fields)
     is_stored_value = field.type.kind == "value" and struct.name != "QueueFinalizer"

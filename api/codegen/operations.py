@@ -19,10 +19,15 @@ STREAM_ONLY = {"watch=true", "hold=true", "format=prometheus"}
 SKIPPED = {"openapi", "kv.put_exact", "kv.append_exact"}
 
 # The result without any flag, for operations whose flags select another kind of response.
-RESULTS = {"kv_get": "Entry", "kv_list": "KvList", "queues_messages_create": "QueueSent"}
+RESULTS = {
+    "kv_get": "Entry",
+    "kv_list": "KvList",
+    "queues_messages_create": "QueueSent",
+    "sessions_list": "SessionPage",
+}
 
 # Clients decode stream frames by hand, and need these structs for their contents.
-STREAMED = ("Event", "TopicMessage")
+STREAMED = ("ChangedNames", "Event", "TopicMessage")
 
 
 def load(document: Json) -> Api:
@@ -80,6 +85,10 @@ def _calls(schemas: Schemas, method: str, path: str, node: Json) -> Iterator[Ope
         doc = "List sessions, with counts of what is attached to them."
         brief = _with_flag(call, "brief", "sessions_list_brief", doc)
         yield replace(brief, result=schemas.named("SessionBriefPage"))
+    elif call.name == "queues_redrive":
+        # An empty list sends no `id`, which would move all dead letters. Clients have a method for
+        # a redrive by ID, which checks that.
+        yield _without(call, "id")
     elif call.name == "counters_put":
         yield replace(call, body=Body(Type("int"), required=True))
     elif any(param.name == "batch" for param in call.query):

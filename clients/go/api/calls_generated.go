@@ -329,6 +329,8 @@ func (c *Client) BarriersLeave(ctx context.Context, name string, params *Barrier
 // BarriersListParams are the query parameters of [Client.BarriersList].
 type BarriersListParams struct {
 	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
 	Revision    *int64    `query:"revision"`
@@ -451,7 +453,20 @@ func (c *Client) ElectionsGet(ctx context.Context, name string, params *Election
 }
 
 // ElectionsListParams are the query parameters of [Client.ElectionsList].
-type ElectionsListParams = BarriersListParams
+type ElectionsListParams struct {
+	Prefix      string    `query:"prefix"`
+	Contains    string    `query:"contains"`
+	CountOnly   *bool     `query:"count_only"`
+	Attention   *bool     `query:"attention"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Revision    *int64    `query:"revision"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+	Wait        *Duration `query:"wait"`
+	After       *int64    `query:"after"`
+}
 
 // ElectionsList sends GET /v1/elections. List elections that have a leader. The result is nil if the response
 // has no body (204 or 304).
@@ -623,6 +638,26 @@ func (c *Client) GroupsMembersPut(ctx context.Context, name string, id string, b
 	return call[Joined](ctx, c, wire.Keyed("PUT", "/v1/groups/{name}/members/{id}", name, id).Raw(body.Bytes, body.ContentType).Params(params))
 }
 
+// HistoryParams are the query parameters of [Client.History].
+type HistoryParams struct {
+	Family      string    `query:"family"`
+	Prefix      string    `query:"prefix"`
+	Name        string    `query:"name"`
+	Item        string    `query:"item"`
+	Op          string    `query:"op"`
+	Principal   string    `query:"principal"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// History sends GET /v1/history. List past events, newest first.
+func (c *Client) History(ctx context.Context, params *HistoryParams) (*History, error) {
+	return call[History](ctx, c, wire.New("GET", "/v1/history").Params(params))
+}
+
 // KVAppendParams are the query parameters of [Client.KVAppend].
 type KVAppendParams struct {
 	Key     string    `query:"key,required"`
@@ -709,6 +744,7 @@ type KVListParams struct {
 	Start       string    `query:"start"`
 	End         string    `query:"end"`
 	KeysOnly    *bool     `query:"keys_only"`
+	Contains    string    `query:"contains"`
 	CountOnly   *bool     `query:"count_only"`
 	Delimiter   string    `query:"delimiter"`
 	Order       string    `query:"order"`
@@ -851,8 +887,9 @@ func (c *Client) LocksCreate(ctx context.Context, body AcquireMany, params *Lock
 
 // LocksDeleteParams are the query parameters of [Client.LocksDelete].
 type LocksDeleteParams struct {
-	Reason string   `query:"reason"`
-	IfHeld []string `query:"if_held"`
+	Reason   string   `query:"reason"`
+	MaxToken *int64   `query:"max_token"`
+	IfHeld   []string `query:"if_held"`
 }
 
 // LocksDelete sends DELETE /v1/locks/{name}. Break a lock: end every hold, and any lock_delay or min_hold in
@@ -871,7 +908,7 @@ func (c *Client) LocksGet(ctx context.Context, name string, params *LocksGetPara
 }
 
 // LocksListParams are the query parameters of [Client.LocksList].
-type LocksListParams = BarriersListParams
+type LocksListParams = ElectionsListParams
 
 // LocksList sends GET /v1/locks. List locks that are held or waited for. The result is nil if the response has
 // no body (204 or 304).
@@ -1026,7 +1063,7 @@ func (c *Client) QueuesGet(ctx context.Context, name string, params *QueuesGetPa
 }
 
 // QueuesListParams are the query parameters of [Client.QueuesList].
-type QueuesListParams = BarriersListParams
+type QueuesListParams = ElectionsListParams
 
 // QueuesList sends GET /v1/queues. List queues. The result is nil if the response has no body (204 or 304).
 func (c *Client) QueuesList(ctx context.Context, params *QueuesListParams) (*QueuePage, error) {
@@ -1080,6 +1117,10 @@ func (c *Client) QueuesMessagesGet(ctx context.Context, name string, id string, 
 type QueuesMessagesListParams struct {
 	State       string    `query:"state"`
 	Generation  *int64    `query:"generation"`
+	ID          string    `query:"id"`
+	Group       string    `query:"group"`
+	Contains    string    `query:"contains"`
+	Preview     *int64    `query:"preview"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
 	Revision    *int64    `query:"revision"`
@@ -1167,6 +1208,7 @@ type QueuesReceiveParams struct {
 	Ack        *bool     `query:"ack"`
 	After      *int64    `query:"after"`
 	Acks       []string  `query:"acks"`
+	Owner      string    `query:"owner"`
 	Wait       *Duration `query:"wait"`
 	Session    string    `query:"session"`
 	TTL        *Duration `query:"ttl"`
@@ -1236,7 +1278,10 @@ func (c *Client) SemaphoresAcquire(ctx context.Context, name string, params *Sem
 }
 
 // SemaphoresDeleteParams are the query parameters of [Client.SemaphoresDelete].
-type SemaphoresDeleteParams = LocksDeleteParams
+type SemaphoresDeleteParams struct {
+	Reason string   `query:"reason"`
+	IfHeld []string `query:"if_held"`
+}
 
 // SemaphoresDelete sends DELETE /v1/semaphores/{name}. End every hold of a semaphore, and remove its limit once
 // it has no waiters.
@@ -1254,7 +1299,7 @@ func (c *Client) SemaphoresGet(ctx context.Context, name string, params *Semapho
 }
 
 // SemaphoresListParams are the query parameters of [Client.SemaphoresList].
-type SemaphoresListParams = BarriersListParams
+type SemaphoresListParams = ElectionsListParams
 
 // SemaphoresList sends GET /v1/semaphores. List semaphores. The result is nil if the response has no body (204
 // or 304).
@@ -1437,7 +1482,7 @@ func (c *Client) ServicesInstancesReport(ctx context.Context, name string, id st
 }
 
 // ServicesListParams are the query parameters of [Client.ServicesList].
-type ServicesListParams = BarriersListParams
+type ServicesListParams = ElectionsListParams
 
 // ServicesList sends GET /v1/services. List services. The result is nil if the response has no body (204 or
 // 304).
@@ -1509,12 +1554,21 @@ func (c *Client) SessionsGet(ctx context.Context, id string, params *SessionsGet
 }
 
 // SessionsListParams are the query parameters of [Client.SessionsList].
-type SessionsListParams = BarriersListParams
+type SessionsListParams = ElectionsListParams
 
 // SessionsList sends GET /v1/sessions. List sessions. The result is nil if the response has no body (204 or
 // 304).
 func (c *Client) SessionsList(ctx context.Context, params *SessionsListParams) (*SessionPage, error) {
 	return call[SessionPage](ctx, c, wire.New("GET", "/v1/sessions").Param("format", "json").Params(params))
+}
+
+// SessionsListBriefParams are the query parameters of [Client.SessionsListBrief].
+type SessionsListBriefParams = ElectionsListParams
+
+// SessionsListBrief sends GET /v1/sessions. List sessions, with counts of what is attached to them. The result
+// is nil if the response has no body (204 or 304).
+func (c *Client) SessionsListBrief(ctx context.Context, params *SessionsListBriefParams) (*SessionBriefPage, error) {
+	return call[SessionBriefPage](ctx, c, wire.New("GET", "/v1/sessions").Param("format", "json").Param("brief", "true").Params(params))
 }
 
 // SessionsRenewParams are the query parameters of [Client.SessionsRenew].
@@ -1536,6 +1590,14 @@ func (c *Client) Settings(ctx context.Context, body SettingsChange, params *Sett
 	return call[ClusterSettings](ctx, c, wire.Keyed("POST", "/v1/settings").JSON(body).Params(params))
 }
 
+// SummaryParams are the query parameters of [Client.Summary].
+type SummaryParams = AuthDryRunParams
+
+// Summary sends GET /v1/summary. Get how many voters may fail and what needs attention, even without a leader.
+func (c *Client) Summary(ctx context.Context, params *SummaryParams) (*Summary, error) {
+	return call[Summary](ctx, c, wire.New("GET", "/v1/summary").Param("format", "json").Params(params))
+}
+
 // TopicsDeleteParams are the query parameters of [Client.TopicsDelete].
 type TopicsDeleteParams = AuthInitParams
 
@@ -1554,7 +1616,7 @@ func (c *Client) TopicsGet(ctx context.Context, topic string, params *TopicsGetP
 }
 
 // TopicsListParams are the query parameters of [Client.TopicsList].
-type TopicsListParams = BarriersListParams
+type TopicsListParams = ElectionsListParams
 
 // TopicsList sends GET /v1/topics. List topics, and patterns that have subscriptions. The result is nil if the
 // response has no body (204 or 304).

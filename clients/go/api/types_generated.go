@@ -168,6 +168,17 @@ const (
 	QueueOnDeadlineBreak   QueueOnDeadline = "break"
 )
 
+// QueueSkipReason is an enumeration. A newer server may add values.
+type QueueSkipReason string
+
+// The known values of QueueSkipReason.
+const (
+	QueueSkipReasonNotFound QueueSkipReason = "not_found"
+	QueueSkipReasonNotReady QueueSkipReason = "not_ready"
+	QueueSkipReasonNoOrigin QueueSkipReason = "no_origin"
+	QueueSkipReasonOther    QueueSkipReason = "other"
+)
+
 // Role is an enumeration. A newer server may add values.
 type Role string
 
@@ -188,6 +199,15 @@ const (
 	SessionStateUnknown SessionState = "unknown"
 	SessionStateSuspect SessionState = "suspect"
 	SessionStateStalled SessionState = "stalled"
+)
+
+// Severity is an enumeration. A newer server may add values.
+type Severity string
+
+// The known values of Severity.
+const (
+	SeverityCritical Severity = "critical"
+	SeverityWarning  Severity = "warning"
 )
 
 // SubscriptionMode is an enumeration. A newer server may add values.
@@ -253,6 +273,24 @@ type AcquiredOrWaiting struct {
 	Token int64 `json:"token,omitzero"`
 }
 
+// ActivitySample: One node's activity since the previous sample, and the size of its state.
+type ActivitySample struct {
+	// Responses of this node with a 5xx status per second.
+	Errors float64 `json:"errors"`
+	// The number of keys in the key-value store.
+	Keys int64 `json:"keys"`
+	// Responses of this node per second.
+	Requests float64 `json:"requests"`
+	// The number of sessions.
+	Sessions int64 `json:"sessions"`
+	// When the sample was taken.
+	Time time.Time `json:"time"`
+	// The bytes of live data.
+	UsedBytes int64 `json:"used_bytes"`
+	// Log entries per second. This includes the writes through all nodes.
+	Writes float64 `json:"writes"`
+}
+
 // Attached: An item attached to a session other than a key or claim: a service instance, group membership or
 // delivery.
 type Attached struct {
@@ -264,6 +302,22 @@ type Attached struct {
 	State string `json:"state"`
 	// The part of the object, if any: the ID of a service instance, group member or message.
 	Item string `json:"item,omitzero"`
+}
+
+// AttentionItem: Something that needs an operator's attention.
+type AttentionItem struct {
+	// What it is about: no_leader, member_down, member_lagging, member_unhealthy, quota, disk, certificate,
+	// exposed_port, token, waiters, dead_letters, no_healthy_instance, or objects for any other objects that a list
+	// returns with attention=true. Newer servers may add kinds.
+	Kind string `json:"kind"`
+	// Full sentences that state what is wrong and what to do. Names and commands are in backticks.
+	Message string `json:"message"`
+	// How urgent it is.
+	Severity Severity `json:"severity"`
+	// The resource type, if it is about objects.
+	Family string `json:"family,omitzero"`
+	// The name of the object, member or token, if it is about exactly one. For a session, it is the ID.
+	Name string `json:"name,omitzero"`
 }
 
 // AuthCheck: Response of GET /v1/auth/check.
@@ -337,6 +391,23 @@ type AuthRolePage struct {
 	NextCursor string `json:"next_cursor,omitzero"`
 }
 
+// AuthRule: A permission rule. It has exactly one of name, prefix and start, none of which is percent-encoded.
+type AuthRule struct {
+	// The resource type, such as locks or cluster, or auth for a rule such as read backup. * stands for all types
+	// except auth, but includes sessions and cluster only if prefix is empty.
+	Family string `json:"family"`
+	// Every verb that the rule grants. A rule with admin also lists all other verbs.
+	Verbs []string `json:"verbs"`
+	// The end of that range, which is not included. Absent if the range has no end.
+	End string `json:"end,omitzero"`
+	// The only name that the rule matches.
+	Name string `json:"name,omitzero"`
+	// The prefix of the names that the rule matches. It is empty if the rule matches all names.
+	Prefix string `json:"prefix,omitzero"`
+	// The first key of the range that the rule matches.
+	Start string `json:"start,omitzero"`
+}
+
 // AuthStatus: The cluster's authentication status.
 type AuthStatus struct {
 	// Whether authentication is enabled.
@@ -384,12 +455,17 @@ type Barrier struct {
 
 // BarrierPage: One page of a list, at one revision.
 type BarrierPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Barrier `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // Blocker: A holder or earlier waiter that blocks an acquire. Listed in 202 responses and in the error
@@ -433,6 +509,16 @@ type Candidate struct {
 	Since time.Time `json:"since"`
 	// Free-form text with which the client identified itself, if any.
 	Owner string `json:"owner,omitzero"`
+}
+
+// ChangedNames: The objects of one resource type that have changed.
+type ChangedNames struct {
+	// The resource type, such as kv, sessions or locks.
+	Family string `json:"family"`
+	// True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer than 1,024 bytes.
+	Many bool `json:"many,omitzero"`
+	// Up to 100 names in byte order: keys for kv, and IDs for sessions. Absent if many is set.
+	Names []string `json:"names,omitzero"`
 }
 
 // Cluster: Response of GET /v1/cluster: the cluster's status as seen by the responding node.
@@ -562,12 +648,17 @@ type Counter struct {
 
 // CounterPage: One page of a list, at one revision.
 type CounterPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Counter `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // Deleted: Response to deleting a key or a range of keys.
@@ -612,12 +703,17 @@ type Election struct {
 
 // ElectionPage: One page of a list, at one revision.
 type ElectionPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Election `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // EnteredOrEntering: The fields of either Entered or Entering.
@@ -654,6 +750,8 @@ type Entry struct {
 	Key string `json:"-"`
 	// The session that the key is attached to, if any.
 	Session string `json:"session,omitzero"`
+	// The size of the value in bytes. Only present in a list with keys_only.
+	Size int64 `json:"size,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
 }
@@ -693,7 +791,9 @@ type Event struct {
 	Family string `json:"family"`
 	// The operation, which depends on the resource type. Newer servers may add operations.
 	Op string `json:"op"`
-	// The reason for a change that no request asked for directly, such as session_expired.
+	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a removed message
+	// acked, dead_lettered, expired, deleted, purged or redriven; for a returned one nacked or timed_out. Newer
+	// servers may add causes.
 	Cause string `json:"cause,omitzero"`
 	// True if the key did not exist before.
 	Create bool `json:"create,omitzero"`
@@ -709,14 +809,23 @@ type Event struct {
 	Owner string `json:"owner,omitzero"`
 	// The revision of the previous change. It is 0 or absent if the key did not exist.
 	PreviousRevision int64 `json:"previous_revision,omitzero"`
+	// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+	// delivery that another client's request caused, such as a release.
+	Principal string `json:"principal,omitzero"`
 	// The leader's priority, in an election.
 	Priority int64 `json:"priority,omitzero"`
 	// The session's progress, if it reports any.
 	Progress *Progress `json:"progress,omitzero"`
+	// Why a hold or a barrier was broken, or why a delivery failed.
+	Reason string `json:"reason,omitzero"`
 	// The session that the key is attached to, or the session of the holder or waiter.
 	Session string `json:"session,omitzero"`
+	// The size in bytes of a value that was left out.
+	Size int64 `json:"size,omitzero"`
 	// The session's state, for an event about a live session.
 	State SessionState `json:"state,omitzero"`
+	// The status of a service instance after the event.
+	Status InstanceStatus `json:"status,omitzero"`
 	// The fencing token, if the event is a grant.
 	Token int64 `json:"token,omitzero"`
 	// The W3C traceparent of the request that caused the event, if it was traced and the node still has it.
@@ -756,6 +865,16 @@ func (x Event) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
+// FamilyCount: The number of objects of one resource type, including those that the caller may not read.
+type FamilyCount struct {
+	// The resource type, such as locks.
+	Family string `json:"family"`
+	// The number of objects.
+	Total int64 `json:"total"`
+	// The number of objects that its list returns with attention=true. Absent if the list has no such filter.
+	Attention int64 `json:"attention,omitzero"`
+}
+
 // Fence: Response of GET /v1/fences/{resource}. A fence that was never checked has the token 0.
 type Fence struct {
 	// The revision at which token was last raised, or 0 if the fence was never checked.
@@ -768,12 +887,17 @@ type Fence struct {
 
 // FencePage: One page of a list, at one revision.
 type FencePage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Fence `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // FencePassed: Response to a successful fence check. Lower tokens are rejected from now on.
@@ -859,12 +983,33 @@ func (x GroupMember) MarshalJSON() ([]byte, error) {
 
 // GroupPage: One page of a list, at one revision.
 type GroupPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Group `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
+}
+
+// History: One page of past events, newest first.
+type History struct {
+	// The events of this and all earlier revisions are no longer retained.
+	CompactRevision int64 `json:"compact_revision"`
+	// The matching events. A page can be short or empty and still have a next_cursor.
+	Items []HistoryEvent `json:"items"`
+	// The node's revision when it began to read the page.
+	Revision int64 `json:"revision"`
+	// The number of stored events that the search covered, including internal ones and those of other objects.
+	Scanned int64 `json:"scanned"`
+	// Pass this as cursor to continue with older events. It is absent at the beginning of the history.
+	NextCursor string `json:"next_cursor,omitzero"`
+	// The time of the oldest retained change, if there is one.
+	Since time.Time `json:"since,omitzero"`
 }
 
 // HistoryCompacted: Response to a history compaction.
@@ -873,6 +1018,86 @@ type HistoryCompacted struct {
 	CompactRevision int64 `json:"compact_revision"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
+}
+
+// HistoryEvent: A past event, with the size of a stored value instead of the value.
+type HistoryEvent struct {
+	// The resource type, such as kv, sessions or locks.
+	Family string `json:"family"`
+	// The operation, which depends on the resource type. Newer servers may add operations.
+	Op string `json:"op"`
+	// The revision of the change that the event is part of.
+	Revision int64 `json:"revision"`
+	// Time is the field time.
+	Time time.Time `json:"time"`
+	// Why the event happened, if op does not say: session_expired, session_closed or broken; for a removed message
+	// acked, dead_lettered, expired, deleted, purged or redriven; for a returned one nacked or timed_out. Newer
+	// servers may add causes.
+	Cause string `json:"cause,omitzero"`
+	// True if the key did not exist before.
+	Create bool `json:"create,omitzero"`
+	// The affected part of the object, such as a message, service instance or group member.
+	Item string `json:"item,omitzero"`
+	// The key, which may contain any bytes.
+	Key string `json:"-"`
+	// The lock mode, if applicable.
+	Mode Mode `json:"mode,omitzero"`
+	// The object's name, for all resource types except kv.
+	Name string `json:"name,omitzero"`
+	// Free-form text with which the client identified itself, if any.
+	Owner string `json:"owner,omitzero"`
+	// The revision of the previous change. It is 0 or absent if the key did not exist.
+	PreviousRevision int64 `json:"previous_revision,omitzero"`
+	// The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+	// delivery that another client's request caused, such as a release.
+	Principal string `json:"principal,omitzero"`
+	// The leader's priority, in an election.
+	Priority int64 `json:"priority,omitzero"`
+	// The session's progress, if it reports any.
+	Progress *Progress `json:"progress,omitzero"`
+	// Why a hold or a barrier was broken, or why a delivery failed.
+	Reason string `json:"reason,omitzero"`
+	// The session that the key is attached to, or the session of the holder or waiter.
+	Session string `json:"session,omitzero"`
+	// The size in bytes of a value that was left out.
+	Size int64 `json:"size,omitzero"`
+	// The session's state, for an event about a live session.
+	State SessionState `json:"state,omitzero"`
+	// The status of a service instance after the event.
+	Status InstanceStatus `json:"status,omitzero"`
+	// The fencing token, if the event is a grant.
+	Token int64 `json:"token,omitzero"`
+	// The W3C traceparent of the request that caused the event, if it was traced and the node still has it.
+	Traceparent string `json:"traceparent,omitzero"`
+	// A counter's new value, as a number.
+	Value any `json:"value,omitzero"`
+	// The number of changes to the key since it was created, including this one. It is 0 or absent for a delete.
+	Version int64 `json:"version,omitzero"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (x *HistoryEvent) UnmarshalJSON(data []byte) error {
+	type plain HistoryEvent
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(x)
+	err := json.Unmarshal(data, &w)
+	x.Key = w.keyFields.decode()
+	return err
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x HistoryEvent) MarshalJSON() ([]byte, error) {
+	type plain HistoryEvent
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(&x)
+	w.keyFields.encode(x.Key)
+	return json.Marshal(w)
 }
 
 // Holder: A current holder of a lock.
@@ -1002,17 +1227,21 @@ type KVHistory struct {
 
 // KVList: One page of keys, in the requested order.
 type KVList struct {
-	// The keys of this page. Empty with count_only.
+	// The keys of this page. Empty with count_only. With contains, a page can be short or empty even if it is not
+	// the last one.
 	Items []Entry `json:"items"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
-	// The number of keys in the whole range. Only present with count_only.
+	// The number of keys. Only present with count_only. It covers the whole range, unless contains is given and
+	// there is a next_cursor.
 	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
 	// The common prefixes, if the request had a delimiter. They count toward limit, and are paged together with
 	// items in key order.
 	Prefixes []Prefix `json:"prefixes,omitzero"`
+	// The number of keys that were examined for this page. Only present with contains or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // KVVersion: One retained version of a key.
@@ -1054,12 +1283,17 @@ type LatchConfig struct {
 
 // LatchPage: One page of a list, at one revision.
 type LatchPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Latch `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // Leader: The leader of an election.
@@ -1272,12 +1506,17 @@ type LockConfigRequest struct {
 
 // LockPage: One page of a list, at one revision.
 type LockPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Lock `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // LockRef: One lock in a request that acquires several.
@@ -1351,8 +1590,12 @@ type Me struct {
 	Principal string `json:"principal"`
 	// The names of the principal's roles.
 	Roles []string `json:"roles"`
+	// Whether the principal is an administrator, which means that it has the rule admin *.
+	Admin bool `json:"admin,omitzero"`
 	// When the request's token or login expires. Absent if the credential does not expire.
 	Expires time.Time `json:"expires,omitzero"`
+	// The rules of allow as data. A rule whose name is not valid UTF-8 appears only in allow.
+	Rules []AuthRule `json:"rules,omitzero"`
 	// The name of the request's token. Absent for a login, a password or a certificate.
 	TokenName string `json:"token_name,omitzero"`
 }
@@ -1419,6 +1662,36 @@ type MemberPage struct {
 type MemberRemoved struct {
 	// The ID of the removed member, which is never reused.
 	Removed string `json:"removed"`
+}
+
+// MemberSummary: A member's health, as the member reported it to the responding node.
+type MemberSummary struct {
+	// The base URL for clients.
+	ClientURL string `json:"client_url"`
+	// The member's ID.
+	ID string `json:"id"`
+	// Whether the member is the Raft leader.
+	Leader bool `json:"leader"`
+	// The member's name.
+	Name string `json:"name"`
+	// The member's Raft role.
+	Role Role `json:"role"`
+	// Whether the member responded to the query for this summary.
+	State MemberState `json:"state"`
+	// The earliest expiry of the member's certificates and CAs.
+	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
+	// The free space on the disk of the member's data directory.
+	DiskFreeBytes int64 `json:"disk_free_bytes,omitzero"`
+	// The size of that disk.
+	DiskTotalBytes int64 `json:"disk_total_bytes,omitzero"`
+	// The duration of the last fsync of the member's log, rounded up to milliseconds.
+	Fsync Duration `json:"fsync,omitzero"`
+	// The number of log entries by which the member trails the leader.
+	Lag int64 `json:"lag,omitzero"`
+	// Why the member does not count as healthy, as a clause that follows its name, such as is shutting down.
+	Problem string `json:"problem,omitzero"`
+	// The member's software version.
+	Version string `json:"version,omitzero"`
 }
 
 // NewBarrier: Body of PUT /v1/barriers/{name}.
@@ -1805,6 +2078,8 @@ type Queue struct {
 	Oldest time.Time `json:"oldest,omitzero"`
 	// The age of the oldest remaining message. Absent if the queue is empty.
 	OldestAge Duration `json:"oldest_age,omitzero"`
+	// What has happened to the queue's messages since it was created. Absent below feature level 7.
+	Totals *QueueTotals `json:"totals,omitzero"`
 }
 
 // QueueBackoff: Exponential backoff for redelivery. The delay after the n-th failed delivery is min *
@@ -1955,6 +2230,8 @@ type QueueConsumer struct {
 	Session string `json:"session"`
 	// When the receiver started waiting.
 	Since time.Time `json:"since"`
+	// The owner of the receive, or else the session's name. Absent if it has neither.
+	Owner string `json:"owner,omitzero"`
 }
 
 // QueueConsuming: Response to transferring a single_active queue to another consumer.
@@ -1987,6 +2264,8 @@ type QueueCount struct {
 	Count int64 `json:"count"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
+	// The messages that a redrive named with id but did not move. Absent if there are none.
+	Skipped []QueueSkipped `json:"skipped,omitzero"`
 }
 
 // QueueDeadLetter: The origin of a dead letter, and why it left its queue.
@@ -2128,6 +2407,8 @@ type QueueMessage struct {
 	Name string `json:"name,omitzero"`
 	// The item's index in its released generation, starting at 0.
 	Ordinal int64 `json:"ordinal,omitzero"`
+	// The owner of the receive, or else its session's name. Only present when a message in flight is read.
+	Owner string `json:"owner,omitzero"`
 	// The priority in a queue of kind priority: 0 to 9, highest first.
 	Priority int64 `json:"priority,omitzero"`
 	// The reason that the consumer gave for the last failed delivery.
@@ -2144,6 +2425,8 @@ type QueueMessage struct {
 	Size int64 `json:"size,omitzero"`
 	// The message's state. Only present when messages are read without being received.
 	State QueueMessageState `json:"state,omitzero"`
+	// True if preview cut the value. value_base64 then has its first bytes, which may end within a character.
+	Truncated bool `json:"truncated,omitzero"`
 	// When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with its
 	// session. A receiver should use valid_for, which does not depend on its own clock.
 	Until time.Time `json:"until,omitzero"`
@@ -2152,6 +2435,8 @@ type QueueMessage struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 	// The stored bytes and their content type.
 	Value Value `json:"-"`
+	// The size of the whole value in bytes. Only present with preview.
+	ValueSize int64 `json:"value_size,omitzero"`
 }
 
 // UnmarshalJSON implements [json.Unmarshaler].
@@ -2181,22 +2466,32 @@ func (x QueueMessage) MarshalJSON() ([]byte, error) {
 
 // QueueMessagePage: One page of a list, at one revision.
 type QueueMessagePage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []QueueMessage `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // QueuePage: One page of a list, at one revision.
 type QueuePage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Queue `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // QueueReceived: Response to a receive.
@@ -2297,6 +2592,31 @@ type QueueSentMany struct {
 	Revision int64 `json:"revision"`
 }
 
+// QueueSkipped: A message that a redrive named but did not move.
+type QueueSkipped struct {
+	// The ID that the request named.
+	ID string `json:"id"`
+	// Why the message was not moved.
+	Reason QueueSkipReason `json:"reason"`
+}
+
+// QueueTotals: Counters that start when a queue is created. They restart when it is deleted, and when an
+// unconfigured queue disappears because it has no messages and no waiting receivers. Compare two readings only
+// if since is the same.
+type QueueTotals struct {
+	// The number of messages acknowledged.
+	Acked int64 `json:"acked"`
+	// The number of messages moved to the dead-letter queue.
+	Dead int64 `json:"dead"`
+	// The number of failed deliveries: nacks, visibility timeouts and expired sessions. A message can fail many
+	// times.
+	Failed int64 `json:"failed"`
+	// The number of messages added, including redriven messages and arriving dead letters, but not duplicates.
+	Sent int64 `json:"sent"`
+	// When counting began.
+	Since time.Time `json:"since"`
+}
+
 // Receipts: A list of receipts: the body of ack, nack and renew, and the response of receipts.
 type Receipts struct {
 	// The receipts of the deliveries.
@@ -2331,6 +2651,17 @@ type Registration struct {
 	Weight *int64 `json:"weight,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
+}
+
+// RejectedDeadlock: A lock request that was rejected with would_deadlock because it would have completed a cycle
+// of waiters.
+type RejectedDeadlock struct {
+	// The locks in the cycle that the caller may read.
+	Locks []string `json:"locks"`
+	// Full sentences that describe the cycle.
+	Message string `json:"message"`
+	// When the request was last rejected.
+	Time time.Time `json:"time"`
 }
 
 // Released: Response to a release.
@@ -2433,12 +2764,17 @@ type SemaphoreConfig struct {
 
 // SemaphorePage: One page of a list, at one revision.
 type SemaphorePage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Semaphore `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // ServerVersion: Response of GET /version.
@@ -2524,12 +2860,17 @@ type ServiceInstances struct {
 
 // ServicePage: One page of a list, at one revision.
 type ServicePage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Service `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // Session: The current state of a session, as returned by GET /v1/sessions.
@@ -2573,6 +2914,56 @@ type Session struct {
 	ValidFor Duration `json:"valid_for,omitzero"`
 }
 
+// SessionBrief: A session in a list with brief=true, which counts what is attached to it instead of listing it.
+type SessionBrief struct {
+	// How much is attached to the session.
+	Counts SessionCounts `json:"counts"`
+	// The revision at which the session was created.
+	CreateRevision int64 `json:"create_revision"`
+	// The session's ID.
+	ID string `json:"id"`
+	// What happens to the session's keys when it ends. The default is delete.
+	OnExpire OnExpire `json:"on_expire"`
+	// The session's liveness state.
+	State SessionState `json:"state"`
+	// The session's time to live.
+	TTL Duration `json:"ttl"`
+	// When the session was created.
+	Created time.Time `json:"created,omitzero"`
+	// How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds.
+	LockDelay Duration `json:"lock_delay,omitzero"`
+	// Application-defined metadata.
+	Meta map[string]string `json:"meta,omitzero"`
+	// A descriptive name for the session.
+	Name string `json:"name,omitzero"`
+	// The principal that opened the session, such as the name in a client certificate, or anonymous.
+	Owner string `json:"owner,omitzero"`
+	// The progress that the session last reported, if any.
+	Progress *Progress `json:"progress,omitzero"`
+	// The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent, it
+	// never stalls.
+	StallAfter Duration `json:"stall_after,omitzero"`
+	// Since when the progress has not changed. Only present for a stalled session.
+	StalledSince time.Time `json:"stalled_since,omitzero"`
+	// Time until the session expires, according to the Raft leader. Absent if unknown.
+	ValidFor Duration `json:"valid_for,omitzero"`
+}
+
+// SessionBriefPage: One page of a list, at one revision.
+type SessionBriefPage struct {
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
+	Items []SessionBrief `json:"items"`
+	// The revision at which all pages of this list are read.
+	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
+	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
+	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
+}
+
 // SessionClaim: Identifies something that a session holds or held.
 type SessionClaim struct {
 	// The resource type, such as locks or kv.
@@ -2591,6 +2982,18 @@ type SessionClosed struct {
 	Released []SessionClaim `json:"released"`
 	// The revision at which the request was applied or read.
 	Revision int64 `json:"revision"`
+}
+
+// SessionCounts: The lengths of the lists in a full session.
+type SessionCounts struct {
+	// The number of claims that the session holds.
+	Holds int64 `json:"holds"`
+	// The number of service instances, group memberships and other items.
+	Items int64 `json:"items"`
+	// The number of keys.
+	Keys int64 `json:"keys"`
+	// The number of claims with which the session is waiting.
+	Waits int64 `json:"waits"`
 }
 
 // SessionCreate: Body of POST /v1/sessions.
@@ -2636,12 +3039,17 @@ type SessionHold struct {
 
 // SessionPage: One page of a list, at one revision.
 type SessionPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Session `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // SessionRenew: The optional body of POST /v1/sessions/{id}/renew.
@@ -2725,6 +3133,14 @@ type StateHash struct {
 	Revision int64 `json:"revision"`
 }
 
+// StorageUsage: The use of the storage quota.
+type StorageUsage struct {
+	// The quota. Above it, writes that add data are rejected.
+	QuotaBytes int64 `json:"quota_bytes"`
+	// The bytes of live data.
+	UsedBytes int64 `json:"used_bytes"`
+}
+
 // Subscription: The current state of a durable subscription.
 type Subscription struct {
 	// The total number of acknowledged deliveries.
@@ -2797,6 +3213,43 @@ type SubscriptionPage struct {
 	NextCursor string `json:"next_cursor,omitzero"`
 }
 
+// Summary: Response of GET /v1/summary: the cluster's health, and what needs attention.
+type Summary struct {
+	// What needs attention, the most severe first. Only objects that the caller may read are named.
+	Attention []AttentionItem `json:"attention"`
+	// The cluster's ID.
+	ClusterID string `json:"cluster_id"`
+	// The number of objects of each resource type. A resource type is missing until its first count has finished.
+	Counts []FamilyCount `json:"counts"`
+	// The last deadlocks that the responding node has rejected, the newest first.
+	Deadlocks []RejectedDeadlock `json:"deadlocks"`
+	// How many healthy voters may fail or be restarted right now without losing the quorum.
+	FaultTolerance int64 `json:"fault_tolerance"`
+	// The number of voters that have no problem: they are up, caught up and connected, and have disk space.
+	HealthyVoters int64 `json:"healthy_voters"`
+	// All voters and learners.
+	Members []MemberSummary `json:"members"`
+	// The name of the responding node.
+	Node string `json:"node"`
+	// The revision that the responding node has applied.
+	Revision int64 `json:"revision"`
+	// The use of the storage quota.
+	Storage StorageUsage `json:"storage"`
+	// When the members were queried, by the clock of the responding node.
+	Time time.Time `json:"time"`
+	// The number of voters.
+	Voters int64 `json:"voters"`
+	// When the oldest of the counts was taken. Absent while a resource type is missing from counts.
+	CountedAt time.Time `json:"counted_at,omitzero"`
+	// The name of the Raft leader. If it is absent, there is none, and the figures may be out of date.
+	Leader string `json:"leader,omitzero"`
+	// The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream omits
+	// them if they have not changed since the previous frame.
+	Samples []ActivitySample `json:"samples,omitzero"`
+	// The next access token to expire. Absent if there is none, or if the caller may not list tokens.
+	TokenExpiry *TokenExpiry `json:"token_expiry,omitzero"`
+}
+
 // Token: An access token.
 type Token struct {
 	// When the token's lifetime started.
@@ -2834,6 +3287,14 @@ type TokenConfig struct {
 	TTL *Duration `json:"ttl,omitzero"`
 	// The user that the token acts as. The token shares that user's roles, limits and sessions.
 	User string `json:"user,omitzero"`
+}
+
+// TokenExpiry: An access token and its expiry.
+type TokenExpiry struct {
+	// When the token expires.
+	Expires time.Time `json:"expires"`
+	// The token's name.
+	Name string `json:"name"`
 }
 
 // TokenPage: One page of a list, at one revision.
@@ -3065,12 +3526,17 @@ type TopicMessages struct {
 
 // TopicPage: One page of a list, at one revision.
 type TopicPage struct {
-	// The items of this page.
+	// The items of this page. A filtered page can be short or empty even if it is not the last one.
 	Items []Topic `json:"items"`
 	// The revision at which all pages of this list are read.
 	Revision int64 `json:"revision"`
+	// The number of matching objects among those scanned. Only present with count_only. If there is a next_cursor,
+	// add the counts of the following pages.
+	Count int64 `json:"count,omitzero"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+	// The number of objects that were examined for this page. Only present with a filter or count_only.
+	Scanned int64 `json:"scanned,omitzero"`
 }
 
 // TopicReceived: Response to receiving from a subscription.

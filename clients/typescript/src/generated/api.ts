@@ -174,7 +174,7 @@ export class Api extends ApiBase {
   }
 
   /** List barriers. */
-  barriersList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.BarrierPage | undefined> {
+  barriersList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.BarrierPage | undefined> {
     return this.call('GET /v1/barriers?format=json', params, options);
   }
 
@@ -214,7 +214,7 @@ export class Api extends ApiBase {
   }
 
   /** List counters. */
-  countersList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.CounterPage | undefined> {
+  countersList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.CounterPage | undefined> {
     return this.call('GET /v1/counters?format=json', params, options);
   }
 
@@ -234,7 +234,7 @@ export class Api extends ApiBase {
   }
 
   /** List elections that have a leader. */
-  electionsList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.ElectionPage | undefined> {
+  electionsList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.ElectionPage | undefined> {
     return this.call('GET /v1/elections?format=json', params, options);
   }
 
@@ -279,7 +279,7 @@ export class Api extends ApiBase {
   }
 
   /** List resources whose tokens have been checked. */
-  fencesList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.FencePage | undefined> {
+  fencesList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.FencePage | undefined> {
     return this.call('GET /v1/fences?format=json', params, options);
   }
 
@@ -289,7 +289,7 @@ export class Api extends ApiBase {
   }
 
   /** List groups that have members. */
-  groupsList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.GroupPage | undefined> {
+  groupsList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.GroupPage | undefined> {
     return this.call('GET /v1/groups?format=json', params, options);
   }
 
@@ -306,6 +306,11 @@ export class Api extends ApiBase {
   /** Join a group, or update a member's value. */
   groupsMembersPut(params: { name: string; id: string; progress?: number; session?: string; ttl?: Duration; claim?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Joined> {
     return this.call('PUT /v1/groups/{name}/members/{id}', params, options, { body: 'value' });
+  }
+
+  /** List past events, newest first. */
+  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.History> {
+    return this.call('GET /v1/history', params, options);
   }
 
   /** Create a sequential key under a folder. */
@@ -334,7 +339,7 @@ export class Api extends ApiBase {
   }
 
   /** List keys. */
-  kvList(params: { prefix?: string; start?: string; end?: string; keys_only?: boolean; count_only?: boolean; delimiter?: string; order?: 'asc' | 'desc'; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.KvList | undefined> {
+  kvList(params: { prefix?: string; start?: string; end?: string; keys_only?: boolean; contains?: string; count_only?: boolean; delimiter?: string; order?: 'asc' | 'desc'; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.KvList | undefined> {
     return this.call('GET /v1/kv?format=json', params, options);
   }
 
@@ -369,7 +374,7 @@ export class Api extends ApiBase {
   }
 
   /** List latches. */
-  latchesList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.LatchPage | undefined> {
+  latchesList(params: { prefix?: string; contains?: string; count_only?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.LatchPage | undefined> {
     return this.call('GET /v1/latches?format=json', params, options);
   }
 
@@ -394,7 +399,7 @@ export class Api extends ApiBase {
   }
 
   /** Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect. */
-  locksDelete(params: { name: string; reason?: string }, options?: WriteOptions): Promise<api.Broken> {
+  locksDelete(params: { name: string; reason?: string; max_token?: number }, options?: WriteOptions): Promise<api.Broken> {
     return this.call('DELETE /v1/locks/{name}', params, options);
   }
 
@@ -404,7 +409,7 @@ export class Api extends ApiBase {
   }
 
   /** List locks that are held or waited for. */
-  locksList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.LockPage | undefined> {
+  locksList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.LockPage | undefined> {
     return this.call('GET /v1/locks?format=json', params, options);
   }
 
@@ -494,7 +499,7 @@ export class Api extends ApiBase {
   }
 
   /** List queues. */
-  queuesList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.QueuePage | undefined> {
+  queuesList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.QueuePage | undefined> {
     return this.call('GET /v1/queues?format=json', params, options);
   }
 
@@ -519,7 +524,7 @@ export class Api extends ApiBase {
   }
 
   /** List messages without receiving them. */
-  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
+  queuesMessagesList(params: { name: string; state?: 'ready' | 'blocked' | 'delayed' | 'in_flight' | 'held' | 'dead'; generation?: number; id?: string; group?: string; contains?: string; preview?: number; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number }, options?: CallOptions): Promise<api.QueueMessagePage | undefined> {
     return this.call('GET /v1/queues/{name}/messages?format=json', params, options);
   }
 
@@ -549,7 +554,7 @@ export class Api extends ApiBase {
   }
 
   /** Receive messages, or wait for them. */
-  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; wait?: Duration; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
+  queuesReceive(params: { name: string; max?: number; visibility?: Duration; ack?: boolean; after?: number; acks?: readonly string[]; owner?: string; wait?: Duration; session?: string; ttl?: Duration }, options?: WriteOptions): Promise<api.QueueReceived | undefined> {
     return this.call('POST /v1/queues/{name}/receive?format=json', params, options);
   }
 
@@ -584,7 +589,7 @@ export class Api extends ApiBase {
   }
 
   /** List semaphores. */
-  semaphoresList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SemaphorePage | undefined> {
+  semaphoresList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SemaphorePage | undefined> {
     return this.call('GET /v1/semaphores?format=json', params, options);
   }
 
@@ -659,7 +664,7 @@ export class Api extends ApiBase {
   }
 
   /** List services. */
-  servicesList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.ServicePage | undefined> {
+  servicesList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.ServicePage | undefined> {
     return this.call('GET /v1/services?format=json', params, options);
   }
 
@@ -689,8 +694,13 @@ export class Api extends ApiBase {
   }
 
   /** List sessions. */
-  sessionsList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SessionPage | undefined> {
+  sessionsList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SessionPage | undefined> {
     return this.call('GET /v1/sessions?format=json', params, options);
+  }
+
+  /** List sessions, with counts of what is attached to them. */
+  sessionsListBrief(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.SessionBriefPage | undefined> {
+    return this.call('GET /v1/sessions?format=json&brief=true', params, options);
   }
 
   /** Renew a session. */
@@ -701,6 +711,11 @@ export class Api extends ApiBase {
   /** Change the cluster's settings. */
   settings(params: { body: api.SettingsChange }, options?: WriteOptions): Promise<api.ClusterSettings> {
     return this.call('POST /v1/settings', params, options, { body: 'json' });
+  }
+
+  /** Get how many voters may fail and what needs attention, even without a leader. */
+  summary(params: { consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.Summary> {
+    return this.call('GET /v1/summary?format=json', params, options);
   }
 
   /** Delete a topic with its messages, limits and subscriptions. */
@@ -714,7 +729,7 @@ export class Api extends ApiBase {
   }
 
   /** List topics, and patterns that have subscriptions. */
-  topicsList(params: { prefix?: string; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.TopicPage | undefined> {
+  topicsList(params: { prefix?: string; contains?: string; count_only?: boolean; attention?: boolean; limit?: number; cursor?: string; revision?: number; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; wait?: Duration; after?: number } = {}, options?: CallOptions): Promise<api.TopicPage | undefined> {
     return this.call('GET /v1/topics?format=json', params, options);
   }
 

@@ -22,8 +22,10 @@ export type QueueMessageRole = 'batch' | 'finalizer';
 export type QueueMessageState = 'ready' | 'delayed' | 'in_flight' | 'blocked' | 'held';
 export type QueueOnBreak = 'dead_letter' | 'drop' | 'carry_over';
 export type QueueOnDeadline = 'release' | 'break';
+export type QueueSkipReason = 'not_found' | 'not_ready' | 'no_origin' | 'other';
 export type Role = 'voter' | 'learner' | 'unknown';
 export type SessionState = 'active' | 'expired' | 'unknown' | 'suspect' | 'stalled';
+export type Severity = 'critical' | 'warning';
 export type SubscriptionMode = 'shared' | 'exclusive';
 
 /** Body of `POST /v1/locks`, which acquires several locks atomically: all or none. */
@@ -80,6 +82,24 @@ export interface AcquiredOrWaiting {
   token?: number;
 }
 
+/** One node's activity since the previous sample, and the size of its state. */
+export interface ActivitySample {
+  /** Responses of this node with a 5xx status per second. */
+  errors: number;
+  /** The number of keys in the key-value store. */
+  keys: number;
+  /** Responses of this node per second. */
+  requests: number;
+  /** The number of sessions. */
+  sessions: number;
+  /** When the sample was taken. */
+  time: string;
+  /** The bytes of live data. */
+  used_bytes: number;
+  /** Log entries per second. This includes the writes through all nodes. */
+  writes: number;
+}
+
 /** An item attached to a session other than a key or claim: a service instance, group membership or delivery. */
 export interface Attached {
   /** The resource type, such as `locks` or `kv`. */
@@ -90,6 +110,24 @@ export interface Attached {
   state: string;
   /** The part of the object, if any: the ID of a service instance, group member or message. */
   item?: string;
+}
+
+/** Something that needs an operator's attention. */
+export interface AttentionItem {
+  /**
+   * What it is about: `no_leader`, `member_down`, `member_lagging`, `member_unhealthy`, `quota`, `disk`,
+   * `certificate`, `exposed_port`, `token`, `waiters`, `dead_letters`, `no_healthy_instance`, or `objects` for any
+   * other objects that a list returns with `attention=true`. Newer servers may add kinds.
+   */
+  kind: string;
+  /** Full sentences that state what is wrong and what to do. Names and commands are in backticks. */
+  message: string;
+  /** How urgent it is. */
+  severity: Open<Severity>;
+  /** The resource type, if it is about objects. */
+  family?: string;
+  /** The name of the object, member or token, if it is about exactly one. For a session, it is the ID. */
+  name?: string;
 }
 
 /** Response of `GET /v1/auth/check`. */
@@ -165,6 +203,25 @@ export interface AuthRolePage {
   next_cursor?: string;
 }
 
+/** A permission rule. It has exactly one of `name`, `prefix` and `start`, none of which is percent-encoded. */
+export interface AuthRule {
+  /**
+   * The resource type, such as `locks` or `cluster`, or `auth` for a rule such as `read backup`. `*` stands for all
+   * types except `auth`, but includes `sessions` and `cluster` only if `prefix` is empty.
+   */
+  family: string;
+  /** Every verb that the rule grants. A rule with `admin` also lists all other verbs. */
+  verbs: string[];
+  /** The end of that range, which is not included. Absent if the range has no end. */
+  end?: string;
+  /** The only name that the rule matches. */
+  name?: string;
+  /** The prefix of the names that the rule matches. It is empty if the rule matches all names. */
+  prefix?: string;
+  /** The first key of the range that the rule matches. */
+  start?: string;
+}
+
 /** The cluster's authentication status. */
 export interface AuthStatus {
   /** Whether authentication is enabled. */
@@ -214,12 +271,19 @@ export interface Barrier {
 
 /** One page of a list, at one revision. */
 export interface BarrierPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Barrier[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** A holder or earlier waiter that blocks an acquire. Listed in 202 responses and in the error `lock_held`. */
@@ -262,6 +326,16 @@ export interface Candidate {
   since: string;
   /** Free-form text with which the client identified itself, if any. */
   owner?: string;
+}
+
+/** The objects of one resource type that have changed. */
+export interface ChangedNames {
+  /** The resource type, such as `kv`, `sessions` or `locks`. */
+  family: string;
+  /** True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer than 1,024 bytes. */
+  many?: boolean;
+  /** Up to 100 names in byte order: keys for `kv`, and IDs for `sessions`. Absent if `many` is set. */
+  names?: string[];
 }
 
 /** Response of `GET /v1/cluster`: the cluster's status as seen by the responding node. */
@@ -387,12 +461,19 @@ export interface Counter {
 
 /** One page of a list, at one revision. */
 export interface CounterPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Counter[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** Response to deleting a key or a range of keys. */
@@ -437,12 +518,19 @@ export interface Election {
 
 /** One page of a list, at one revision. */
 export interface ElectionPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Election[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** The fields of either Entered or Entering. */
@@ -481,6 +569,8 @@ export interface Entry {
   key_base64?: string;
   /** The session that the key is attached to, if any. */
   session?: string;
+  /** The size of the value in bytes. Only present in a list with `keys_only`. */
+  size?: number;
   /** The stored value and its content type. */
   value?: Value;
 }
@@ -491,7 +581,11 @@ export interface Event {
   family: string;
   /** The operation, which depends on the resource type. Newer servers may add operations. */
   op: string;
-  /** The reason for a change that no request asked for directly, such as `session_expired`. */
+  /**
+   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
+   * message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
+   * `timed_out`. Newer servers may add causes.
+   */
   cause?: string;
   /** True if the key did not exist before. */
   create?: boolean;
@@ -509,14 +603,25 @@ export interface Event {
   owner?: string;
   /** The revision of the previous change. It is 0 or absent if the key did not exist. */
   previous_revision?: number;
+  /**
+   * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+   * delivery that another client's request caused, such as a release.
+   */
+  principal?: string;
   /** The leader's priority, in an election. */
   priority?: number;
   /** The session's progress, if it reports any. */
   progress?: Progress;
+  /** Why a hold or a barrier was broken, or why a delivery failed. */
+  reason?: string;
   /** The session that the key is attached to, or the session of the holder or waiter. */
   session?: string;
+  /** The size in bytes of a value that was left out. */
+  size?: number;
   /** The session's state, for an event about a live session. */
   state?: Open<SessionState>;
+  /** The status of a service instance after the event. */
+  status?: Open<InstanceStatus>;
   /** The fencing token, if the event is a grant. */
   token?: number;
   /** The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it. */
@@ -525,6 +630,16 @@ export interface Event {
   value?: Value;
   /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
   version?: number;
+}
+
+/** The number of objects of one resource type, including those that the caller may not read. */
+export interface FamilyCount {
+  /** The resource type, such as `locks`. */
+  family: string;
+  /** The number of objects. */
+  total: number;
+  /** The number of objects that its list returns with `attention=true`. Absent if the list has no such filter. */
+  attention?: number;
 }
 
 /** Response of `GET /v1/fences/{resource}`. A fence that was never checked has the token 0. */
@@ -539,12 +654,19 @@ export interface Fence {
 
 /** One page of a list, at one revision. */
 export interface FencePage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Fence[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** Response to a successful fence check. Lower tokens are rejected from now on. */
@@ -609,12 +731,35 @@ export interface GroupMember {
 
 /** One page of a list, at one revision. */
 export interface GroupPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Group[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
+}
+
+/** One page of past events, newest first. */
+export interface History {
+  /** The events of this and all earlier revisions are no longer retained. */
+  compact_revision: number;
+  /** The matching events. A page can be short or empty and still have a `next_cursor`. */
+  items: HistoryEvent[];
+  /** The node's revision when it began to read the page. */
+  revision: number;
+  /** The number of stored events that the search covered, including internal ones and those of other objects. */
+  scanned: number;
+  /** Pass this as `cursor` to continue with older events. It is absent at the beginning of the history. */
+  next_cursor?: string;
+  /** The time of the oldest retained change, if there is one. */
+  since?: string;
 }
 
 /** Response to a history compaction. */
@@ -623,6 +768,66 @@ export interface HistoryCompacted {
   compact_revision: number;
   /** The revision at which the request was applied or read. */
   revision: number;
+}
+
+/** A past event, with the `size` of a stored value instead of the value. */
+export interface HistoryEvent {
+  /** The resource type, such as `kv`, `sessions` or `locks`. */
+  family: string;
+  /** The operation, which depends on the resource type. Newer servers may add operations. */
+  op: string;
+  /** The revision of the change that the event is part of. */
+  revision: number;
+  time: string;
+  /**
+   * Why the event happened, if `op` does not say: `session_expired`, `session_closed` or `broken`; for a removed
+   * message `acked`, `dead_lettered`, `expired`, `deleted`, `purged` or `redriven`; for a returned one `nacked` or
+   * `timed_out`. Newer servers may add causes.
+   */
+  cause?: string;
+  /** True if the key did not exist before. */
+  create?: boolean;
+  /** The affected part of the object, such as a message, service instance or group member. */
+  item?: string;
+  /** The key, if the resource type is `kv` and the key is valid UTF-8. */
+  key?: string;
+  /** The key in base64, instead of `key`, if it is not valid UTF-8. */
+  key_base64?: string;
+  /** The lock mode, if applicable. */
+  mode?: Open<Mode>;
+  /** The object's name, for all resource types except `kv`. */
+  name?: string;
+  /** Free-form text with which the client identified itself, if any. */
+  owner?: string;
+  /** The revision of the previous change. It is 0 or absent if the key did not exist. */
+  previous_revision?: number;
+  /**
+   * The user or token whose request caused the event, if authentication is enabled. It is absent on a grant or
+   * delivery that another client's request caused, such as a release.
+   */
+  principal?: string;
+  /** The leader's priority, in an election. */
+  priority?: number;
+  /** The session's progress, if it reports any. */
+  progress?: Progress;
+  /** Why a hold or a barrier was broken, or why a delivery failed. */
+  reason?: string;
+  /** The session that the key is attached to, or the session of the holder or waiter. */
+  session?: string;
+  /** The size in bytes of a value that was left out. */
+  size?: number;
+  /** The session's state, for an event about a live session. */
+  state?: Open<SessionState>;
+  /** The status of a service instance after the event. */
+  status?: Open<InstanceStatus>;
+  /** The fencing token, if the event is a grant. */
+  token?: number;
+  /** The W3C `traceparent` of the request that caused the event, if it was traced and the node still has it. */
+  traceparent?: string;
+  /** A counter's new value, as a number. */
+  value?: unknown;
+  /** The number of changes to the key since it was created, including this one. It is 0 or absent for a delete. */
+  version?: number;
 }
 
 /** A current holder of a lock. */
@@ -754,11 +959,17 @@ export interface KvHistory {
 
 /** One page of keys, in the requested order. */
 export interface KvList {
-  /** The keys of this page. Empty with `count_only`. */
+  /**
+   * The keys of this page. Empty with `count_only`. With `contains`, a page can be short or empty even if it is not
+   * the last one.
+   */
   items: Entry[];
   /** The revision at which the request was applied or read. */
   revision: number;
-  /** The number of keys in the whole range. Only present with `count_only`. */
+  /**
+   * The number of keys. Only present with `count_only`. It covers the whole range, unless `contains` is given and
+   * there is a `next_cursor`.
+   */
   count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
@@ -767,6 +978,8 @@ export interface KvList {
    * `items` in key order.
    */
   prefixes?: Prefix[];
+  /** The number of keys that were examined for this page. Only present with `contains` or `count_only`. */
+  scanned?: number;
 }
 
 /** One retained version of a key. */
@@ -810,12 +1023,19 @@ export interface LatchConfig {
 
 /** One page of a list, at one revision. */
 export interface LatchPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Latch[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** The leader of an election. */
@@ -1017,12 +1237,19 @@ export interface LockConfigRequest {
 
 /** One page of a list, at one revision. */
 export interface LockPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Lock[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** One lock in a request that acquires several. */
@@ -1101,8 +1328,12 @@ export interface Me {
   principal: string;
   /** The names of the principal's roles. */
   roles: string[];
+  /** Whether the principal is an administrator, which means that it has the rule `admin *`. */
+  admin?: boolean;
   /** When the request's token or login expires. Absent if the credential does not expire. */
   expires?: string;
+  /** The rules of `allow` as data. A rule whose name is not valid UTF-8 appears only in `allow`. */
+  rules?: AuthRule[];
   /** The name of the request's token. Absent for a login, a password or a certificate. */
   token_name?: string;
 }
@@ -1166,6 +1397,36 @@ export interface MemberPage {
 export interface MemberRemoved {
   /** The ID of the removed member, which is never reused. */
   removed: string;
+}
+
+/** A member's health, as the member reported it to the responding node. */
+export interface MemberSummary {
+  /** The base URL for clients. */
+  client_url: string;
+  /** The member's ID. */
+  id: string;
+  /** Whether the member is the Raft leader. */
+  leader: boolean;
+  /** The member's name. */
+  name: string;
+  /** The member's Raft role. */
+  role: Open<Role>;
+  /** Whether the member responded to the query for this summary. */
+  state: Open<MemberState>;
+  /** The earliest expiry of the member's certificates and CAs. */
+  certificate_expires?: string;
+  /** The free space on the disk of the member's data directory. */
+  disk_free_bytes?: number;
+  /** The size of that disk. */
+  disk_total_bytes?: number;
+  /** The duration of the last fsync of the member's log, rounded up to milliseconds. */
+  fsync?: string;
+  /** The number of log entries by which the member trails the leader. */
+  lag?: number;
+  /** Why the member does not count as healthy, as a clause that follows its name, such as `is shutting down`. */
+  problem?: string;
+  /** The member's software version. */
+  version?: string;
 }
 
 /** Body of `PUT /v1/barriers/{name}`. */
@@ -1487,6 +1748,8 @@ export interface Queue {
   oldest?: string;
   /** The age of the oldest remaining message. Absent if the queue is empty. */
   oldest_age?: string;
+  /** What has happened to the queue's messages since it was created. Absent below feature level 7. */
+  totals?: QueueTotals;
 }
 
 /**
@@ -1647,6 +1910,8 @@ export interface QueueConsumer {
   session: string;
   /** When the receiver started waiting. */
   since: string;
+  /** The `owner` of the receive, or else the session's name. Absent if it has neither. */
+  owner?: string;
 }
 
 /** Response to transferring a `single_active` queue to another consumer. */
@@ -1679,6 +1944,8 @@ export interface QueueCount {
   count: number;
   /** The revision at which the request was applied or read. */
   revision: number;
+  /** The messages that a redrive named with `id` but did not move. Absent if there are none. */
+  skipped?: QueueSkipped[];
 }
 
 /** The origin of a dead letter, and why it left its queue. */
@@ -1783,6 +2050,8 @@ export interface QueueMessage {
   name?: string;
   /** The item's index in its released generation, starting at 0. */
   ordinal?: number;
+  /** The `owner` of the receive, or else its session's name. Only present when a message in flight is read. */
+  owner?: string;
   /** The priority in a queue of kind `priority`: 0 to 9, highest first. */
   priority?: number;
   /** The reason that the consumer gave for the last failed delivery. */
@@ -1799,6 +2068,8 @@ export interface QueueMessage {
   size?: number;
   /** The message's state. Only present when messages are read without being received. */
   state?: Open<QueueMessageState>;
+  /** True if `preview` cut the value. `value_base64` then has its first bytes, which may end within a character. */
+  truncated?: boolean;
   /**
    * When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery ends only with its
    * session. A receiver should use `valid_for`, which does not depend on its own clock.
@@ -1811,26 +2082,42 @@ export interface QueueMessage {
   valid_for?: string;
   /** The stored value and its content type. */
   value?: Value;
+  /** The size of the whole value in bytes. Only present with `preview`. */
+  value_size?: number;
 }
 
 /** One page of a list, at one revision. */
 export interface QueueMessagePage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: QueueMessage[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** One page of a list, at one revision. */
 export interface QueuePage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Queue[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** Response to a receive. */
@@ -1923,6 +2210,34 @@ export interface QueueSentMany {
   revision: number;
 }
 
+/** A message that a redrive named but did not move. */
+export interface QueueSkipped {
+  /** The ID that the request named. */
+  id: string;
+  /** Why the message was not moved. */
+  reason: Open<QueueSkipReason>;
+}
+
+/**
+ * Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured queue
+ * disappears because it has no messages and no waiting receivers. Compare two readings only if `since` is the same.
+ */
+export interface QueueTotals {
+  /** The number of messages acknowledged. */
+  acked: number;
+  /** The number of messages moved to the dead-letter queue. */
+  dead: number;
+  /**
+   * The number of failed deliveries: nacks, visibility timeouts and expired sessions. A message can fail many
+   * times.
+   */
+  failed: number;
+  /** The number of messages added, including redriven messages and arriving dead letters, but not duplicates. */
+  sent: number;
+  /** When counting began. */
+  since: string;
+}
+
 /** A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`. */
 export interface Receipts {
   /** The receipts of the deliveries. */
@@ -1957,6 +2272,16 @@ export interface Registration {
   weight?: number | undefined;
   /** The instance's zone, which a pick can prefer. */
   zone?: string | undefined;
+}
+
+/** A lock request that was rejected with `would_deadlock` because it would have completed a cycle of waiters. */
+export interface RejectedDeadlock {
+  /** The locks in the cycle that the caller may read. */
+  locks: string[];
+  /** Full sentences that describe the cycle. */
+  message: string;
+  /** When the request was last rejected. */
+  time: string;
 }
 
 /** Response to a release. */
@@ -2063,12 +2388,19 @@ export interface SemaphoreConfig {
 
 /** One page of a list, at one revision. */
 export interface SemaphorePage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Semaphore[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** Response of `GET /version`. */
@@ -2162,12 +2494,19 @@ export interface ServiceInstances {
 
 /** One page of a list, at one revision. */
 export interface ServicePage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Service[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** The current state of a session, as returned by `GET /v1/sessions`. */
@@ -2213,6 +2552,60 @@ export interface Session {
   valid_for?: string;
 }
 
+/** A session in a list with `brief=true`, which counts what is attached to it instead of listing it. */
+export interface SessionBrief {
+  /** How much is attached to the session. */
+  counts: SessionCounts;
+  /** The revision at which the session was created. */
+  create_revision: number;
+  /** The session's ID. */
+  id: string;
+  /** What happens to the session's keys when it ends. The default is `delete`. */
+  on_expire: Open<OnExpire>;
+  /** The session's liveness state. */
+  state: Open<SessionState>;
+  /** The session's time to live. */
+  ttl: string;
+  /** When the session was created. */
+  created?: string;
+  /** How long a lock is unavailable after this session expires while holding it: 0 to 60 seconds. */
+  lock_delay?: string;
+  /** Application-defined metadata. */
+  meta?: Record<string, string>;
+  /** A descriptive name for the session. */
+  name?: string;
+  /** The principal that opened the session, such as the name in a client certificate, or `anonymous`. */
+  owner?: string;
+  /** The progress that the session last reported, if any. */
+  progress?: Progress;
+  /**
+   * The session is stalled if its progress does not change for this long: 1 second to 24 hours. If absent, it never
+   * stalls.
+   */
+  stall_after?: string;
+  /** Since when the progress has not changed. Only present for a stalled session. */
+  stalled_since?: string;
+  /** Time until the session expires, according to the Raft leader. Absent if unknown. */
+  valid_for?: string;
+}
+
+/** One page of a list, at one revision. */
+export interface SessionBriefPage {
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
+  items: SessionBrief[];
+  /** The revision at which all pages of this list are read. */
+  revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
+  /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
+  next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
+}
+
 /** Identifies something that a session holds or held. */
 export interface SessionClaim {
   /** The resource type, such as `locks` or `kv`. */
@@ -2231,6 +2624,18 @@ export interface SessionClosed {
   released: SessionClaim[];
   /** The revision at which the request was applied or read. */
   revision: number;
+}
+
+/** The lengths of the lists in a full session. */
+export interface SessionCounts {
+  /** The number of claims that the session holds. */
+  holds: number;
+  /** The number of service instances, group memberships and other items. */
+  items: number;
+  /** The number of keys. */
+  keys: number;
+  /** The number of claims with which the session is waiting. */
+  waits: number;
 }
 
 /** Body of `POST /v1/sessions`. */
@@ -2278,12 +2683,19 @@ export interface SessionHold {
 
 /** One page of a list, at one revision. */
 export interface SessionPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Session[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** The optional body of `POST /v1/sessions/{id}/renew`. */
@@ -2374,6 +2786,14 @@ export interface StateHash {
   revision: number;
 }
 
+/** The use of the storage quota. */
+export interface StorageUsage {
+  /** The quota. Above it, writes that add data are rejected. */
+  quota_bytes: number;
+  /** The bytes of live data. */
+  used_bytes: number;
+}
+
 /** The current state of a durable subscription. */
 export interface Subscription {
   /** The total number of acknowledged deliveries. */
@@ -2447,6 +2867,45 @@ export interface SubscriptionPage {
   next_cursor?: string;
 }
 
+/** Response of `GET /v1/summary`: the cluster's health, and what needs attention. */
+export interface Summary {
+  /** What needs attention, the most severe first. Only objects that the caller may read are named. */
+  attention: AttentionItem[];
+  /** The cluster's ID. */
+  cluster_id: string;
+  /** The number of objects of each resource type. A resource type is missing until its first count has finished. */
+  counts: FamilyCount[];
+  /** The last deadlocks that the responding node has rejected, the newest first. */
+  deadlocks: RejectedDeadlock[];
+  /** How many healthy voters may fail or be restarted right now without losing the quorum. */
+  fault_tolerance: number;
+  /** The number of voters that have no `problem`: they are up, caught up and connected, and have disk space. */
+  healthy_voters: number;
+  /** All voters and learners. */
+  members: MemberSummary[];
+  /** The name of the responding node. */
+  node: string;
+  /** The revision that the responding node has applied. */
+  revision: number;
+  /** The use of the storage quota. */
+  storage: StorageUsage;
+  /** When the members were queried, by the clock of the responding node. */
+  time: string;
+  /** The number of voters. */
+  voters: number;
+  /** When the oldest of the counts was taken. Absent while a resource type is missing from `counts`. */
+  counted_at?: string;
+  /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
+  leader?: string;
+  /**
+   * The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream omits
+   * them if they have not changed since the previous frame.
+   */
+  samples?: ActivitySample[];
+  /** The next access token to expire. Absent if there is none, or if the caller may not list tokens. */
+  token_expiry?: TokenExpiry;
+}
+
 /** An access token. */
 export interface Token {
   /** When the token's lifetime started. */
@@ -2486,6 +2945,14 @@ export interface TokenConfig {
   ttl?: Duration | undefined;
   /** The user that the token acts as. The token shares that user's roles, limits and sessions. */
   user?: string | undefined;
+}
+
+/** An access token and its expiry. */
+export interface TokenExpiry {
+  /** When the token expires. */
+  expires: string;
+  /** The token's name. */
+  name: string;
 }
 
 /** One page of a list, at one revision. */
@@ -2679,12 +3146,19 @@ export interface TopicMessages {
 
 /** One page of a list, at one revision. */
 export interface TopicPage {
-  /** The items of this page. */
+  /** The items of this page. A filtered page can be short or empty even if it is not the last one. */
   items: Topic[];
   /** The revision at which all pages of this list are read. */
   revision: number;
+  /**
+   * The number of matching objects among those scanned. Only present with `count_only`. If there is a
+   * `next_cursor`, add the counts of the following pages.
+   */
+  count?: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+  /** The number of objects that were examined for this page. Only present with a filter or `count_only`. */
+  scanned?: number;
 }
 
 /** Response to receiving from a subscription. */

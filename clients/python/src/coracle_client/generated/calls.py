@@ -323,15 +323,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def barriers_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.BarrierPage | None:
         """List barriers."""
         return await self._call_optional(
-            "GET", "/v1/barriers", models.BarrierPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/barriers", models.BarrierPage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
         )
 
     async def barriers_open(
@@ -401,15 +403,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def counters_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.CounterPage | None:
         """List counters."""
         return await self._call_optional(
-            "GET", "/v1/counters", models.CounterPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/counters", models.CounterPage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
         )
 
     async def counters_put(
@@ -446,15 +450,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def elections_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.ElectionPage | None:
         """List elections that have a leader."""
         return await self._call_optional(
-            "GET", "/v1/elections", models.ElectionPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/elections", models.ElectionPage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
         )
 
     async def elections_proclaim(
@@ -532,15 +538,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def fences_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.FencePage | None:
         """List resources whose tokens have been checked."""
         return await self._call_optional(
-            "GET", "/v1/fences", models.FencePage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/fences", models.FencePage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def groups_get(
@@ -556,15 +564,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def groups_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.GroupPage | None:
         """List groups that have members."""
         return await self._call_optional(
-            "GET", "/v1/groups", models.GroupPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/groups", models.GroupPage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def groups_members_delete(
@@ -599,6 +609,18 @@ class AsyncApi(PlainCalls):
             "PUT", f"/v1/groups/{segment(name, 'name')}/members/{segment(id, 'id')}", models.Joined,
             {"progress": progress, "session": session, "ttl": milliseconds(ttl, "ttl"), "claim": claim,
             "if_held": if_held}, value=body, needs_key=True,
+        )
+
+    async def history(
+        self, *, family: str | None = None, prefix: str | None = None, name: str | None = None, item: str | None = None,
+        op: str | None = None, principal: str | None = None, limit: int | None = None, cursor: str | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.History:
+        """List past events, newest first."""
+        return await self._call(
+            "GET", "/v1/history", models.History, {"family": family, "prefix": prefix, "name": name, "item": item,
+            "op": op, "principal": principal, "limit": limit, "cursor": cursor, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
         )
 
     async def kv_append(
@@ -659,17 +681,18 @@ class AsyncApi(PlainCalls):
 
     async def kv_list(
         self, *, prefix: str | None = None, start: str | None = None, end: str | None = None,
-        keys_only: bool | None = None, count_only: bool | None = None, delimiter: str | None = None,
-        order: str | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
-        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
-        wait: Duration | None = None, after: int | None = None,
+        keys_only: bool | None = None, contains: str | None = None, count_only: bool | None = None,
+        delimiter: str | None = None, order: str | None = None, limit: int | None = None, cursor: str | None = None,
+        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
     ) -> models.KvList | None:
         """List keys."""
         return await self._call_optional(
             "GET", "/v1/kv", models.KvList, {"prefix": prefix, "start": start, "end": end, "keys_only": keys_only,
-            "count_only": count_only, "delimiter": delimiter, "order": order, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "contains": contains, "count_only": count_only, "delimiter": delimiter, "order": order, "limit": limit,
+            "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def kv_put(
@@ -729,15 +752,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def latches_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.LatchPage | None:
         """List latches."""
         return await self._call_optional(
-            "GET", "/v1/latches", models.LatchPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/latches", models.LatchPage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def latches_put(
@@ -783,12 +808,13 @@ class AsyncApi(PlainCalls):
         )
 
     async def locks_delete(
-        self, name: str, *, reason: str | None = None, if_held: Sequence[str] | None = None,
+        self, name: str, *, reason: str | None = None, max_token: int | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.Broken:
         """Break a lock: end every hold, and any `lock_delay` or `min_hold` in effect."""
         return await self._call(
-            "DELETE", f"/v1/locks/{segment(name, 'name')}", models.Broken, {"reason": reason, "if_held": if_held},
-            needs_key=True,
+            "DELETE", f"/v1/locks/{segment(name, 'name')}", models.Broken, {"reason": reason, "max_token": max_token,
+            "if_held": if_held}, needs_key=True,
         )
 
     async def locks_get(
@@ -803,15 +829,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def locks_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.LockPage | None:
         """List locks that are held or waited for."""
         return await self._call_optional(
-            "GET", "/v1/locks", models.LockPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/locks", models.LockPage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "attention": attention, "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def locks_put(
@@ -964,15 +992,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.QueuePage | None:
         """List queues."""
         return await self._call_optional(
-            "GET", "/v1/queues", models.QueuePage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/queues", models.QueuePage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "attention": attention, "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def queues_messages_create(
@@ -1022,7 +1052,8 @@ class AsyncApi(PlainCalls):
         )
 
     async def queues_messages_list(
-        self, name: str, *, state: str | None = None, generation: int | None = None, limit: int | None = None,
+        self, name: str, *, state: str | None = None, generation: int | None = None, id: str | None = None,
+        group: str | None = None, contains: str | None = None, preview: int | None = None, limit: int | None = None,
         cursor: str | None = None, revision: int | None = None, consistency: str | None = None,
         max_stale: Duration | None = None, min_revision: int | None = None, wait: Duration | None = None,
         after: int | None = None,
@@ -1030,9 +1061,10 @@ class AsyncApi(PlainCalls):
         """List messages without receiving them."""
         return await self._call_optional(
             "GET", f"/v1/queues/{segment(name, 'name')}/messages", models.QueueMessagePage, {"state": state,
-            "generation": generation, "limit": limit, "cursor": cursor, "revision": revision,
-            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
-            "wait": wait, "after": after, "format": "json"},
+            "generation": generation, "id": id, "group": group, "contains": contains, "preview": preview,
+            "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def queues_nack(
@@ -1087,15 +1119,16 @@ class AsyncApi(PlainCalls):
 
     async def queues_receive(
         self, name: str, *, max: int | None = None, visibility: Duration | None = None, ack: bool | None = None,
-        after: int | None = None, acks: Sequence[str] | None = None, wait: Duration | None = None,
-        session: str | None = None, ttl: Duration | None = None, if_held: Sequence[str] | None = None,
+        after: int | None = None, acks: Sequence[str] | None = None, owner: str | None = None,
+        wait: Duration | None = None, session: str | None = None, ttl: Duration | None = None,
+        if_held: Sequence[str] | None = None,
     ) -> models.QueueReceived | None:
         """Receive messages, or wait for them."""
         return await self._call_optional(
             "POST", f"/v1/queues/{segment(name, 'name')}/receive", models.QueueReceived, {"max": max,
             "visibility": milliseconds(visibility, "visibility"), "ack": ack, "after": after, "acks": acks,
-            "wait": wait, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held, "format": "json"},
-            needs_key=True,
+            "owner": owner, "wait": wait, "session": session, "ttl": milliseconds(ttl, "ttl"), "if_held": if_held,
+            "format": "json"}, needs_key=True,
         )
 
     async def queues_redrive(
@@ -1160,15 +1193,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def semaphores_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.SemaphorePage | None:
         """List semaphores."""
         return await self._call_optional(
-            "GET", "/v1/semaphores", models.SemaphorePage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/semaphores", models.SemaphorePage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
         )
 
     async def semaphores_put(
@@ -1318,15 +1353,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def services_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.ServicePage | None:
         """List services."""
         return await self._call_optional(
-            "GET", "/v1/services", models.ServicePage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/services", models.ServicePage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
         )
 
     async def services_pick(
@@ -1384,15 +1421,31 @@ class AsyncApi(PlainCalls):
         )
 
     async def sessions_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.SessionPage | None:
         """List sessions."""
         return await self._call_optional(
-            "GET", "/v1/sessions", models.SessionPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/sessions", models.SessionPage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json"},
+        )
+
+    async def sessions_list_brief(
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
+    ) -> models.SessionBriefPage | None:
+        """List sessions, with counts of what is attached to them."""
+        return await self._call_optional(
+            "GET", "/v1/sessions", models.SessionBriefPage, {"prefix": prefix, "contains": contains,
+            "count_only": count_only, "attention": attention, "limit": limit, "cursor": cursor, "revision": revision,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision,
+            "wait": wait, "after": after, "format": "json", "brief": "true"},
         )
 
     async def sessions_renew(
@@ -1411,6 +1464,15 @@ class AsyncApi(PlainCalls):
         """Change the cluster's settings."""
         return await self._call(
             "POST", "/v1/settings", models.ClusterSettings, {"if_held": if_held}, json=body, needs_key=True,
+        )
+
+    async def summary(
+        self, *, consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.Summary:
+        """Get how many voters may fail and what needs attention, even without a leader."""
+        return await self._call(
+            "GET", "/v1/summary", models.Summary, {"consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "format": "json"},
         )
 
     async def topics_delete(
@@ -1434,15 +1496,17 @@ class AsyncApi(PlainCalls):
         )
 
     async def topics_list(
-        self, *, prefix: str | None = None, limit: int | None = None, cursor: str | None = None,
-        revision: int | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None, wait: Duration | None = None, after: int | None = None,
+        self, *, prefix: str | None = None, contains: str | None = None, count_only: bool | None = None,
+        attention: bool | None = None, limit: int | None = None, cursor: str | None = None, revision: int | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        wait: Duration | None = None, after: int | None = None,
     ) -> models.TopicPage | None:
         """List topics, and patterns that have subscriptions."""
         return await self._call_optional(
-            "GET", "/v1/topics", models.TopicPage, {"prefix": prefix, "limit": limit, "cursor": cursor,
-            "revision": revision, "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision, "wait": wait, "after": after, "format": "json"},
+            "GET", "/v1/topics", models.TopicPage, {"prefix": prefix, "contains": contains, "count_only": count_only,
+            "attention": attention, "limit": limit, "cursor": cursor, "revision": revision, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "wait": wait,
+            "after": after, "format": "json"},
         )
 
     async def topics_messages_create(
@@ -1689,6 +1753,7 @@ class Api(PlainCalls):
     groups_members_delete = blocking(AsyncApi.groups_members_delete)
     groups_members_get = blocking(AsyncApi.groups_members_get)
     groups_members_put = blocking(AsyncApi.groups_members_put)
+    history = blocking(AsyncApi.history)
     kv_append = blocking(AsyncApi.kv_append)
     kv_delete = blocking(AsyncApi.kv_delete)
     kv_delete_range = blocking(AsyncApi.kv_delete_range)
@@ -1766,8 +1831,10 @@ class Api(PlainCalls):
     sessions_delete = blocking(AsyncApi.sessions_delete)
     sessions_get = blocking(AsyncApi.sessions_get)
     sessions_list = blocking(AsyncApi.sessions_list)
+    sessions_list_brief = blocking(AsyncApi.sessions_list_brief)
     sessions_renew = blocking(AsyncApi.sessions_renew)
     settings = blocking(AsyncApi.settings)
+    summary = blocking(AsyncApi.summary)
     topics_delete = blocking(AsyncApi.topics_delete)
     topics_get = blocking(AsyncApi.topics_get)
     topics_list = blocking(AsyncApi.topics_list)

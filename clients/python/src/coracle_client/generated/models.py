@@ -4,6 +4,7 @@
 from __future__ import annotations
 
 from datetime import datetime, timedelta
+from typing import Any
 
 from ..model import Model
 from ..value import Value
@@ -39,12 +40,32 @@ class AcquiredOrWaiting(Model):
     token: int | None
 
 
+class ActivitySample(Model):
+    """One node's activity since the previous sample, and the size of its state."""
+    errors: float
+    keys: int
+    requests: float
+    sessions: int
+    time: datetime
+    used_bytes: int
+    writes: float
+
+
 class Attached(Model):
     """An item attached to a session other than a key or claim: a service instance, group membership or delivery."""
     family: str
     name: str
     state: str
     item: str | None
+
+
+class AttentionItem(Model):
+    """Something that needs an operator's attention."""
+    kind: str
+    message: str
+    severity: str
+    family: str | None
+    name: str | None
 
 
 class AuthCheck(Model):
@@ -89,6 +110,16 @@ class AuthRolePage(Model):
     next_cursor: str | None
 
 
+class AuthRule(Model):
+    """A permission rule."""
+    family: str
+    verbs: list[str]
+    end: str | None
+    name: str | None
+    prefix: str | None
+    start: str | None
+
+
 class AuthStatus(Model):
     """The cluster's authentication status."""
     closed: bool
@@ -116,7 +147,9 @@ class BarrierPage(Model):
     """One page of a list, at one revision."""
     items: list[Barrier]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class Blocker(Model):
@@ -144,6 +177,13 @@ class Candidate(Model):
     session: str
     since: datetime
     owner: str | None
+
+
+class ChangedNames(Model):
+    """The objects of one resource type that have changed."""
+    family: str
+    many: bool | None
+    names: list[str] | None
 
 
 class Cluster(Model):
@@ -201,7 +241,9 @@ class CounterPage(Model):
     """One page of a list, at one revision."""
     items: list[Counter]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class Deleted(Model):
@@ -234,7 +276,9 @@ class ElectionPage(Model):
     """One page of a list, at one revision."""
     items: list[Election]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class EnteredOrEntering(Model):
@@ -257,6 +301,7 @@ class Entry(Model):
     version: int
     key: str
     session: str | None
+    size: int | None
     value: Value
 
 
@@ -272,14 +317,25 @@ class Event(Model):
     name: str | None
     owner: str | None
     previous_revision: int | None
+    principal: str | None
     priority: int | None
     progress: Progress | None
+    reason: str | None
     session: str | None
+    size: int | None
     state: str | None
+    status: str | None
     token: int | None
     traceparent: str | None
     value: Value | None
     version: int | None
+
+
+class FamilyCount(Model):
+    """The number of objects of one resource type, including those that the caller may not read."""
+    family: str
+    total: int
+    attention: int | None
 
 
 class Fence(Model):
@@ -293,7 +349,9 @@ class FencePage(Model):
     """One page of a list, at one revision."""
     items: list[Fence]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class FencePassed(Model):
@@ -337,13 +395,53 @@ class GroupPage(Model):
     """One page of a list, at one revision."""
     items: list[Group]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
+
+
+class History(Model):
+    """One page of past events, newest first."""
+    compact_revision: int
+    items: list[HistoryEvent]
+    revision: int
+    scanned: int
+    next_cursor: str | None
+    since: datetime | None
 
 
 class HistoryCompacted(Model):
     """Response to a history compaction."""
     compact_revision: int
     revision: int
+
+
+class HistoryEvent(Model):
+    """A past event, with the `size` of a stored value instead of the value."""
+    family: str
+    op: str
+    revision: int
+    time: datetime
+    cause: str | None
+    create: bool | None
+    item: str | None
+    key: str | None
+    mode: str | None
+    name: str | None
+    owner: str | None
+    previous_revision: int | None
+    principal: str | None
+    priority: int | None
+    progress: Progress | None
+    reason: str | None
+    session: str | None
+    size: int | None
+    state: str | None
+    status: str | None
+    token: int | None
+    traceparent: str | None
+    value: Any
+    version: int | None
 
 
 class Holder(Model):
@@ -427,6 +525,7 @@ class KvList(Model):
     count: int | None
     next_cursor: str | None
     prefixes: list[Prefix] | None
+    scanned: int | None
 
 
 class KvVersion(Model):
@@ -450,7 +549,9 @@ class LatchPage(Model):
     """One page of a list, at one revision."""
     items: list[Latch]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class Leader(Model):
@@ -552,7 +653,9 @@ class LockPage(Model):
     """One page of a list, at one revision."""
     items: list[Lock]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class LoggedIn(Model):
@@ -592,7 +695,9 @@ class Me(Model):
     closed: bool
     principal: str
     roles: list[str]
+    admin: bool | None
     expires: datetime | None
+    rules: list[AuthRule] | None
     token_name: str | None
 
 
@@ -626,6 +731,23 @@ class MemberPage(Model):
 class MemberRemoved(Model):
     """The result of removing a member."""
     removed: str
+
+
+class MemberSummary(Model):
+    """A member's health, as the member reported it to the responding node."""
+    client_url: str
+    id: str
+    leader: bool
+    name: str
+    role: str
+    state: str
+    certificate_expires: datetime | None
+    disk_free_bytes: int | None
+    disk_total_bytes: int | None
+    fsync: timedelta | None
+    lag: int | None
+    problem: str | None
+    version: str | None
 
 
 class OperationResult(Model):
@@ -745,6 +867,7 @@ class Queue(Model):
     generations_waiting: int | None
     oldest: datetime | None
     oldest_age: timedelta | None
+    totals: QueueTotals | None
 
 
 class QueueBackoff(Model):
@@ -791,6 +914,7 @@ class QueueConsumer(Model):
     max: int
     session: str
     since: datetime
+    owner: str | None
 
 
 class QueueConsuming(Model):
@@ -813,6 +937,7 @@ class QueueCount(Model):
     """Response to a purge or redrive."""
     count: int
     revision: int
+    skipped: list[QueueSkipped] | None
 
 
 class QueueDeadLetter(Model):
@@ -872,6 +997,7 @@ class QueueMessage(Model):
     items: list[QueueMessage] | None
     name: str | None
     ordinal: int | None
+    owner: str | None
     priority: int | None
     reason: str | None
     receipt: str | None
@@ -880,23 +1006,29 @@ class QueueMessage(Model):
     since: datetime | None
     size: int | None
     state: str | None
+    truncated: bool | None
     until: datetime | None
     valid_for: timedelta | None
     value: Value
+    value_size: int | None
 
 
 class QueueMessagePage(Model):
     """One page of a list, at one revision."""
     items: list[QueueMessage]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class QueuePage(Model):
     """One page of a list, at one revision."""
     items: list[Queue]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class QueueReceived(Model):
@@ -936,9 +1068,31 @@ class QueueSentMany(Model):
     revision: int
 
 
+class QueueSkipped(Model):
+    """A message that a redrive named but did not move."""
+    id: str
+    reason: str
+
+
+class QueueTotals(Model):
+    """Counters that start when a queue is created."""
+    acked: int
+    dead: int
+    failed: int
+    sent: int
+    since: datetime
+
+
 class Receipts(Model):
     """A list of receipts: the body of `ack`, `nack` and `renew`, and the response of `receipts`."""
     receipts: list[str]
+
+
+class RejectedDeadlock(Model):
+    """A lock request that was rejected with `would_deadlock` because it would have completed a cycle of waiters."""
+    locks: list[str]
+    message: str
+    time: datetime
 
 
 class Released(Model):
@@ -991,7 +1145,9 @@ class SemaphorePage(Model):
     """One page of a list, at one revision."""
     items: list[Semaphore]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class ServerVersion(Model):
@@ -1036,7 +1192,9 @@ class ServicePage(Model):
     """One page of a list, at one revision."""
     items: list[Service]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class Session(Model):
@@ -1061,6 +1219,34 @@ class Session(Model):
     valid_for: timedelta | None
 
 
+class SessionBrief(Model):
+    """A session in a list with `brief=true`, which counts what is attached to it instead of listing it."""
+    counts: SessionCounts
+    create_revision: int
+    id: str
+    on_expire: str
+    state: str
+    ttl: timedelta
+    created: datetime | None
+    lock_delay: timedelta | None
+    meta: dict[str, str] | None
+    name: str | None
+    owner: str | None
+    progress: Progress | None
+    stall_after: timedelta | None
+    stalled_since: datetime | None
+    valid_for: timedelta | None
+
+
+class SessionBriefPage(Model):
+    """One page of a list, at one revision."""
+    items: list[SessionBrief]
+    revision: int
+    count: int | None
+    next_cursor: str | None
+    scanned: int | None
+
+
 class SessionClaim(Model):
     """Identifies something that a session holds or held."""
     family: str
@@ -1073,6 +1259,14 @@ class SessionClosed(Model):
     """Response of `DELETE /v1/sessions/{id}`."""
     released: list[SessionClaim]
     revision: int
+
+
+class SessionCounts(Model):
+    """The lengths of the lists in a full session."""
+    holds: int
+    items: int
+    keys: int
+    waits: int
 
 
 class SessionCreated(Model):
@@ -1095,7 +1289,9 @@ class SessionPage(Model):
     """One page of a list, at one revision."""
     items: list[Session]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class SessionRenewed(Model):
@@ -1137,6 +1333,12 @@ class StateHash(Model):
     revision: int
 
 
+class StorageUsage(Model):
+    """The use of the storage quota."""
+    quota_bytes: int
+    used_bytes: int
+
+
 class Subscription(Model):
     """The current state of a durable subscription."""
     acked: int
@@ -1168,6 +1370,26 @@ class SubscriptionPage(Model):
     next_cursor: str | None
 
 
+class Summary(Model):
+    """Response of `GET /v1/summary`: the cluster's health, and what needs attention."""
+    attention: list[AttentionItem]
+    cluster_id: str
+    counts: list[FamilyCount]
+    deadlocks: list[RejectedDeadlock]
+    fault_tolerance: int
+    healthy_voters: int
+    members: list[MemberSummary]
+    node: str
+    revision: int
+    storage: StorageUsage
+    time: datetime
+    voters: int
+    counted_at: datetime | None
+    leader: str | None
+    samples: list[ActivitySample] | None
+    token_expiry: TokenExpiry | None
+
+
 class Token(Model):
     """An access token."""
     _secrets = ('token',)
@@ -1181,6 +1403,12 @@ class Token(Model):
     self_issued: bool | None
     token: str | None
     user: str | None
+
+
+class TokenExpiry(Model):
+    """An access token and its expiry."""
+    expires: datetime
+    name: str
 
 
 class TokenPage(Model):
@@ -1276,7 +1504,9 @@ class TopicPage(Model):
     """One page of a list, at one revision."""
     items: list[Topic]
     revision: int
+    count: int | None
     next_cursor: str | None
+    scanned: int | None
 
 
 class TopicReceived(Model):

@@ -255,7 +255,10 @@ public final class Api {
 
     /** List barriers. <code>GET /v1/barriers</code>. */
     public Optional<Model.BarrierPage> barriersList() { return barriersList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
     public Optional<Model.BarrierPage> barriersList(Query query) {
         return Blocking.await(() -> async.barriersList(query));
     }
@@ -311,7 +314,10 @@ public final class Api {
 
     /** List counters. <code>GET /v1/counters</code>. */
     public Optional<Model.CounterPage> countersList() { return countersList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
     public Optional<Model.CounterPage> countersList(Query query) {
         return Blocking.await(() -> async.countersList(query));
     }
@@ -342,7 +348,10 @@ public final class Api {
 
     /** List elections that have a leader. <code>GET /v1/elections</code>. */
     public Optional<Model.ElectionPage> electionsList() { return electionsList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.ElectionPage> electionsList(Query query) {
         return Blocking.await(() -> async.electionsList(query));
     }
@@ -406,7 +415,10 @@ public final class Api {
 
     /** List resources whose tokens have been checked. <code>GET /v1/fences</code>. */
     public Optional<Model.FencePage> fencesList() { return fencesList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
     public Optional<Model.FencePage> fencesList(Query query) {
         return Blocking.await(() -> async.fencesList(query));
     }
@@ -420,7 +432,10 @@ public final class Api {
 
     /** List groups that have members. <code>GET /v1/groups</code>. */
     public Optional<Model.GroupPage> groupsList() { return groupsList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
     public Optional<Model.GroupPage> groupsList(Query query) {
         return Blocking.await(() -> async.groupsList(query));
     }
@@ -444,6 +459,13 @@ public final class Api {
     /** Accepts progress, session, ttl, claim, if_held. */
     public Model.Joined groupsMembersPut(String name, String id, Value body, Query query) {
         return Blocking.await(() -> async.groupsMembersPut(name, id, body, query));
+    }
+
+    /** List past events, newest first. <code>GET /v1/history</code>. */
+    public Model.History history() { return history(new Query()); }
+    /** Accepts family, prefix, name, item, op, principal, limit, cursor, consistency, max_stale, min_revision. */
+    public Model.History history(Query query) {
+        return Blocking.await(() -> async.history(query));
     }
 
     /** Create a sequential key under a folder. <code>POST /v1/kv</code>. */
@@ -487,7 +509,7 @@ public final class Api {
     /** List keys. <code>GET /v1/kv</code>. */
     public Optional<Model.KvList> kvList() { return kvList(new Query()); }
     /**
-     * Accepts prefix, start, end, keys_only, count_only, delimiter, order, limit, cursor, revision,
+     * Accepts prefix, start, end, keys_only, contains, count_only, delimiter, order, limit, cursor, revision,
      * consistency, max_stale, min_revision, wait, after.
      */
     public Optional<Model.KvList> kvList(Query query) {
@@ -538,7 +560,10 @@ public final class Api {
 
     /** List latches. <code>GET /v1/latches</code>. */
     public Optional<Model.LatchPage> latchesList() { return latchesList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, limit, cursor, revision, consistency, max_stale, min_revision,
+     * wait, after.
+     */
     public Optional<Model.LatchPage> latchesList(Query query) {
         return Blocking.await(() -> async.latchesList(query));
     }
@@ -577,7 +602,7 @@ public final class Api {
      * <code>DELETE /v1/locks/{name}</code>.
      */
     public Model.Broken locksDelete(String name) { return locksDelete(name, new Query()); }
-    /** Accepts reason, if_held. */
+    /** Accepts reason, max_token, if_held. */
     public Model.Broken locksDelete(String name, Query query) {
         return Blocking.await(() -> async.locksDelete(name, query));
     }
@@ -591,7 +616,10 @@ public final class Api {
 
     /** List locks that are held or waited for. <code>GET /v1/locks</code>. */
     public Optional<Model.LockPage> locksList() { return locksList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.LockPage> locksList(Query query) {
         return Blocking.await(() -> async.locksList(query));
     }
@@ -717,7 +745,10 @@ public final class Api {
 
     /** List queues. <code>GET /v1/queues</code>. */
     public Optional<Model.QueuePage> queuesList() { return queuesList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.QueuePage> queuesList(Query query) {
         return Blocking.await(() -> async.queuesList(query));
     }
@@ -753,7 +784,10 @@ public final class Api {
 
     /** List messages without receiving them. <code>GET /v1/queues/{name}/messages</code>. */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name) { return queuesMessagesList(name, new Query()); }
-    /** Accepts state, generation, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts state, generation, id, group, contains, preview, limit, cursor, revision, consistency,
+     * max_stale, min_revision, wait, after.
+     */
     public Optional<Model.QueueMessagePage> queuesMessagesList(String name, Query query) {
         return Blocking.await(() -> async.queuesMessagesList(name, query));
     }
@@ -807,7 +841,7 @@ public final class Api {
 
     /** Receive messages, or wait for them. <code>POST /v1/queues/{name}/receive</code>. */
     public Optional<Model.QueueReceived> queuesReceive(String name) { return queuesReceive(name, new Query()); }
-    /** Accepts max, visibility, ack, after, acks, wait, session, ttl, if_held. */
+    /** Accepts max, visibility, ack, after, acks, owner, wait, session, ttl, if_held. */
     public Optional<Model.QueueReceived> queuesReceive(String name, Query query) {
         return Blocking.await(() -> async.queuesReceive(name, query));
     }
@@ -859,7 +893,10 @@ public final class Api {
 
     /** List semaphores. <code>GET /v1/semaphores</code>. */
     public Optional<Model.SemaphorePage> semaphoresList() { return semaphoresList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.SemaphorePage> semaphoresList(Query query) {
         return Blocking.await(() -> async.semaphoresList(query));
     }
@@ -977,7 +1014,10 @@ public final class Api {
 
     /** List services. <code>GET /v1/services</code>. */
     public Optional<Model.ServicePage> servicesList() { return servicesList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.ServicePage> servicesList(Query query) {
         return Blocking.await(() -> async.servicesList(query));
     }
@@ -1022,9 +1062,22 @@ public final class Api {
 
     /** List sessions. <code>GET /v1/sessions</code>. */
     public Optional<Model.SessionPage> sessionsList() { return sessionsList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.SessionPage> sessionsList(Query query) {
         return Blocking.await(() -> async.sessionsList(query));
+    }
+
+    /** List sessions, with counts of what is attached to them. <code>GET /v1/sessions</code>. */
+    public Optional<Model.SessionBriefPage> sessionsListBrief() { return sessionsListBrief(new Query()); }
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
+    public Optional<Model.SessionBriefPage> sessionsListBrief(Query query) {
+        return Blocking.await(() -> async.sessionsListBrief(query));
     }
 
     /** Renew a session. <code>POST /v1/sessions/{id}/renew</code>. */
@@ -1039,6 +1092,16 @@ public final class Api {
     /** Accepts if_held. */
     public Model.ClusterSettings settings(Requests.SettingsChange body, Query query) {
         return Blocking.await(() -> async.settings(body, query));
+    }
+
+    /**
+     * Get how many voters may fail and what needs attention, even without a leader. <code>GET
+     * /v1/summary</code>.
+     */
+    public Model.Summary summary() { return summary(new Query()); }
+    /** Accepts consistency, max_stale, min_revision. */
+    public Model.Summary summary(Query query) {
+        return Blocking.await(() -> async.summary(query));
     }
 
     /** Delete a topic with its messages, limits and subscriptions. <code>DELETE /v1/topics/{topic}</code>. */
@@ -1057,7 +1120,10 @@ public final class Api {
 
     /** List topics, and patterns that have subscriptions. <code>GET /v1/topics</code>. */
     public Optional<Model.TopicPage> topicsList() { return topicsList(new Query()); }
-    /** Accepts prefix, limit, cursor, revision, consistency, max_stale, min_revision, wait, after. */
+    /**
+     * Accepts prefix, contains, count_only, attention, limit, cursor, revision, consistency, max_stale,
+     * min_revision, wait, after.
+     */
     public Optional<Model.TopicPage> topicsList(Query query) {
         return Blocking.await(() -> async.topicsList(query));
     }
@@ -1571,6 +1637,11 @@ public final class Api {
                     .queries(query.parameters).value(body), Model.Joined::fromJson);
         }
 
+        public CompletableFuture<Model.History> history() { return history(new Query()); }
+        public CompletableFuture<Model.History> history(Query query) {
+            return context.call(Call.get("/v1/history").queries(query.parameters), Model.History::fromJson);
+        }
+
         public CompletableFuture<Model.Put> kvAppend(String key, Value body) { return kvAppend(key, body, new Query()); }
         public CompletableFuture<Model.Put> kvAppend(String key, Value body, Query query) {
             return context.call(Call.post("/v1/kv").required("key", key).queries(query.parameters).value(body)
@@ -2057,6 +2128,12 @@ public final class Api {
                     .queries(query.parameters), Model.SessionPage::fromJson);
         }
 
+        public CompletableFuture<Optional<Model.SessionBriefPage>> sessionsListBrief() { return sessionsListBrief(new Query()); }
+        public CompletableFuture<Optional<Model.SessionBriefPage>> sessionsListBrief(Query query) {
+            return context.callOptional(Call.get("/v1/sessions").query("format", "json").query("brief", "true")
+                    .queries(query.parameters), Model.SessionBriefPage::fromJson);
+        }
+
         public CompletableFuture<Model.SessionRenewed> sessionsRenew(String id, Requests.SessionRenew body) { return sessionsRenew(id, body, new Query()); }
         public CompletableFuture<Model.SessionRenewed> sessionsRenew(String id, Requests.SessionRenew body,
                 Query query) {
@@ -2068,6 +2145,12 @@ public final class Api {
         public CompletableFuture<Model.ClusterSettings> settings(Requests.SettingsChange body, Query query) {
             return context.call(Call.post("/v1/settings").queries(query.parameters).json(body)
                     , Model.ClusterSettings::fromJson);
+        }
+
+        public CompletableFuture<Model.Summary> summary() { return summary(new Query()); }
+        public CompletableFuture<Model.Summary> summary(Query query) {
+            return context.call(Call.get("/v1/summary").query("format", "json").queries(query.parameters)
+                    , Model.Summary::fromJson);
         }
 
         public CompletableFuture<Model.TopicDeleted> topicsDelete(String topic) { return topicsDelete(topic, new Query()); }

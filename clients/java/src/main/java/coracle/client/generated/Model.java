@@ -80,6 +80,27 @@ public final class Model {
     }
 
     /**
+     * One node's activity since the previous sample, and the size of its state.
+     * @param errors Responses of this node with a 5xx status per second.
+     * @param keys The number of keys in the key-value store.
+     * @param requests Responses of this node per second.
+     * @param sessions The number of sessions.
+     * @param time When the sample was taken.
+     * @param usedBytes The bytes of live data.
+     * @param writes Log entries per second. This includes the writes through all nodes.
+     */
+    public record ActivitySample(double errors, long keys, double requests, long sessions, Instant time,
+            long usedBytes, double writes) {
+        public static ActivitySample fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ActivitySample(in.required("errors", Fields.DOUBLE), in.required("keys", Fields.LONG),
+                    in.required("requests", Fields.DOUBLE), in.required("sessions", Fields.LONG),
+                    in.required("time", Fields.INSTANT), in.required("used_bytes", Fields.LONG),
+                    in.required("writes", Fields.DOUBLE));
+        }
+    }
+
+    /**
      * An item attached to a session other than a key or claim: a service instance, group membership or
      * delivery.
      * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
@@ -93,6 +114,30 @@ public final class Model {
             var in = new Fields(json);
             return new Attached(in.required("family", Fields.STRING), in.required("name", Fields.STRING),
                     in.required("state", Fields.STRING), in.optional("item", Fields.STRING));
+        }
+    }
+
+    /**
+     * Something that needs an operator's attention.
+     * @param kind What it is about: <code>no_leader</code>, <code>member_down</code>,
+     * <code>member_lagging</code>, <code>member_unhealthy</code>, <code>quota</code>, <code>disk</code>,
+     * <code>certificate</code>, <code>exposed_port</code>, <code>token</code>, <code>waiters</code>,
+     * <code>dead_letters</code>, <code>no_healthy_instance</code>, or <code>objects</code> for any other
+     * objects that a list returns with <code>attention=true</code>. Newer servers may add kinds.
+     * @param message Full sentences that state what is wrong and what to do. Names and commands are in
+     * backticks.
+     * @param severity How urgent it is. Known values: <code>critical</code>, <code>warning</code>.
+     * @param family The resource type, if it is about objects.
+     * @param name The name of the object, member or token, if it is about exactly one. For a session, it is
+     * the ID.
+     */
+    public record AttentionItem(String kind, String message, String severity, @Nullable String family,
+            @Nullable String name) {
+        public static AttentionItem fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AttentionItem(in.required("kind", Fields.STRING), in.required("message", Fields.STRING),
+                    in.required("severity", Fields.STRING), in.optional("family", Fields.STRING),
+                    in.optional("name", Fields.STRING));
         }
     }
 
@@ -183,6 +228,29 @@ public final class Model {
     }
 
     /**
+     * A permission rule. It has exactly one of <code>name</code>, <code>prefix</code> and <code>start</code>,
+     * none of which is percent-encoded.
+     * @param family The resource type, such as <code>locks</code> or <code>cluster</code>, or
+     * <code>auth</code> for a rule such as <code>read backup</code>. <code>*</code> stands for all types
+     * except <code>auth</code>, but includes <code>sessions</code> and <code>cluster</code> only if
+     * <code>prefix</code> is empty.
+     * @param verbs Every verb that the rule grants. A rule with <code>admin</code> also lists all other verbs.
+     * @param end The end of that range, which is not included. Absent if the range has no end.
+     * @param name The only name that the rule matches.
+     * @param prefix The prefix of the names that the rule matches. It is empty if the rule matches all names.
+     * @param start The first key of the range that the rule matches.
+     */
+    public record AuthRule(String family, List<String> verbs, @Nullable String end,
+            @Nullable String name, @Nullable String prefix, @Nullable String start) {
+        public static AuthRule fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new AuthRule(in.required("family", Fields.STRING), in.list("verbs", Fields.STRING),
+                    in.optional("end", Fields.STRING), in.optional("name", Fields.STRING),
+                    in.optional("prefix", Fields.STRING), in.optional("start", Fields.STRING));
+        }
+    }
+
+    /**
      * The cluster's authentication status.
      * @param closed Whether authentication is enabled.
      */
@@ -231,16 +299,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record BarrierPage(List<Barrier> items, long revision, @Nullable String nextCursor) {
+    public record BarrierPage(List<Barrier> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static BarrierPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new BarrierPage(in.list("items", Fields.struct(Barrier::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -297,6 +372,22 @@ public final class Model {
             return new Candidate(in.required("position", Fields.LONG), in.required("priority", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("since", Fields.INSTANT),
                     in.optional("owner", Fields.STRING));
+        }
+    }
+
+    /**
+     * The objects of one resource type that have changed.
+     * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
+     * @param many True if more than 100 objects have changed, or a key that is not valid UTF-8 or is longer
+     * than 1,024 bytes.
+     * @param names Up to 100 names in byte order: keys for <code>kv</code>, and IDs for <code>sessions</code>.
+     * Absent if <code>many</code> is set.
+     */
+    public record ChangedNames(String family, boolean many, List<String> names) {
+        public static ChangedNames fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new ChangedNames(in.required("family", Fields.STRING), in.flag("many"),
+                    in.list("names", Fields.STRING));
         }
     }
 
@@ -408,16 +499,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record CounterPage(List<Counter> items, long revision, @Nullable String nextCursor) {
+    public record CounterPage(List<Counter> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static CounterPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new CounterPage(in.list("items", Fields.struct(Counter::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -481,16 +579,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record ElectionPage(List<Election> items, long revision, @Nullable String nextCursor) {
+    public record ElectionPage(List<Election> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static ElectionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ElectionPage(in.list("items", Fields.struct(Election::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -531,16 +636,18 @@ public final class Model {
      * @param key The key, if it is valid UTF-8.
      * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
      * @param session The session that the key is attached to, if any.
+     * @param size The size of the value in bytes. Only present in a list with <code>keys_only</code>.
      * @param value The stored value and its content type.
      */
     public record Entry(long createRevision, long modRevision, long version, @Nullable String key,
-            byte @Nullable [] keyBytes, @Nullable String session, @Nullable Value value) {
+            byte @Nullable [] keyBytes, @Nullable String session, @Nullable Long size,
+            @Nullable Value value) {
         public static Entry fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Entry(in.required("create_revision", Fields.LONG),
                     in.required("mod_revision", Fields.LONG), in.required("version", Fields.LONG),
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
-                    in.optional("session", Fields.STRING), in.value());
+                    in.optional("session", Fields.STRING), in.optional("size", Fields.LONG), in.value());
         }
     }
 
@@ -548,8 +655,11 @@ public final class Model {
      * One change to a key or to another object, such as a lock.
      * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
      * @param op The operation, which depends on the resource type. Newer servers may add operations.
-     * @param cause The reason for a change that no request asked for directly, such as
-     * <code>session_expired</code>.
+     * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
+     * <code>session_closed</code> or <code>broken</code>; for a removed message <code>acked</code>,
+     * <code>dead_lettered</code>, <code>expired</code>, <code>deleted</code>, <code>purged</code> or
+     * <code>redriven</code>; for a returned one <code>nacked</code> or <code>timed_out</code>. Newer servers
+     * may add causes.
      * @param create True if the key did not exist before.
      * @param item The affected part of the object, such as a message, service instance or group member.
      * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
@@ -558,11 +668,18 @@ public final class Model {
      * @param name The object's name, for all resource types except <code>kv</code>.
      * @param owner Free-form text with which the client identified itself, if any.
      * @param previousRevision The revision of the previous change. It is 0 or absent if the key did not exist.
+     * @param principal The user or token whose request caused the event, if authentication is enabled. It is
+     * absent on a grant or delivery that another client's request caused, such as a release.
      * @param priority The leader's priority, in an election.
      * @param progress The session's progress, if it reports any.
+     * @param reason Why a hold or a barrier was broken, or why a delivery failed.
      * @param session The session that the key is attached to, or the session of the holder or waiter.
+     * @param size The size in bytes of a value that was left out.
      * @param state The session's state, for an event about a live session. Known values: <code>active</code>,
      * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+     * @param status The status of a service instance after the event. Known values: <code>passing</code>,
+     * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
+     * <code>maintenance</code>.
      * @param token The fencing token, if the event is a grant.
      * @param traceparent The W3C <code>traceparent</code> of the request that caused the event, if it was
      * traced and the node still has it.
@@ -573,8 +690,9 @@ public final class Model {
     public record Event(String family, String op, @Nullable String cause, boolean create,
             @Nullable String item, @Nullable String key, byte @Nullable [] keyBytes,
             @Nullable String mode, @Nullable String name, @Nullable String owner,
-            @Nullable Long previousRevision, @Nullable Long priority, @Nullable Progress progress,
-            @Nullable String session, @Nullable String state, @Nullable Long token,
+            @Nullable Long previousRevision, @Nullable String principal, @Nullable Long priority,
+            @Nullable Progress progress, @Nullable String reason, @Nullable String session,
+            @Nullable Long size, @Nullable String state, @Nullable String status, @Nullable Long token,
             @Nullable String traceparent, @Nullable Value value, @Nullable Long version) {
         public static Event fromJson(Map<?, ?> json) {
             var in = new Fields(json);
@@ -583,11 +701,27 @@ public final class Model {
                     in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
                     in.optional("mode", Fields.STRING), in.optional("name", Fields.STRING),
                     in.optional("owner", Fields.STRING), in.optional("previous_revision", Fields.LONG),
-                    in.optional("priority", Fields.LONG),
+                    in.optional("principal", Fields.STRING), in.optional("priority", Fields.LONG),
                     in.optional("progress", Fields.struct(Progress::fromJson)),
-                    in.optional("session", Fields.STRING), in.optional("state", Fields.STRING),
-                    in.optional("token", Fields.LONG), in.optional("traceparent", Fields.STRING), in.value(),
-                    in.optional("version", Fields.LONG));
+                    in.optional("reason", Fields.STRING), in.optional("session", Fields.STRING),
+                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
+                    in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
+                    in.optional("traceparent", Fields.STRING), in.value(), in.optional("version", Fields.LONG));
+        }
+    }
+
+    /**
+     * The number of objects of one resource type, including those that the caller may not read.
+     * @param family The resource type, such as <code>locks</code>.
+     * @param total The number of objects.
+     * @param attention The number of objects that its list returns with <code>attention=true</code>. Absent if
+     * the list has no such filter.
+     */
+    public record FamilyCount(String family, long total, @Nullable Long attention) {
+        public static FamilyCount fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new FamilyCount(in.required("family", Fields.STRING), in.required("total", Fields.LONG),
+                    in.optional("attention", Fields.LONG));
         }
     }
 
@@ -608,16 +742,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record FencePage(List<Fence> items, long revision, @Nullable String nextCursor) {
+    public record FencePage(List<Fence> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static FencePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new FencePage(in.list("items", Fields.struct(Fence::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -698,16 +839,46 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record GroupPage(List<Group> items, long revision, @Nullable String nextCursor) {
+    public record GroupPage(List<Group> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static GroupPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new GroupPage(in.list("items", Fields.struct(Group::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+    }
+
+    /**
+     * One page of past events, newest first.
+     * @param compactRevision The events of this and all earlier revisions are no longer retained.
+     * @param items The matching events. A page can be short or empty and still have a
+     * <code>next_cursor</code>.
+     * @param revision The node's revision when it began to read the page.
+     * @param scanned The number of stored events that the search covered, including internal ones and those of
+     * other objects.
+     * @param nextCursor Pass this as <code>cursor</code> to continue with older events. It is absent at the
+     * beginning of the history.
+     * @param since The time of the oldest retained change, if there is one.
+     */
+    public record History(long compactRevision, List<HistoryEvent> items, long revision, long scanned,
+            @Nullable String nextCursor, @Nullable Instant since) {
+        public static History fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new History(in.required("compact_revision", Fields.LONG),
+                    in.list("items", Fields.struct(HistoryEvent::fromJson)),
+                    in.required("revision", Fields.LONG), in.required("scanned", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("since", Fields.INSTANT));
         }
     }
 
@@ -721,6 +892,69 @@ public final class Model {
             var in = new Fields(json);
             return new HistoryCompacted(in.required("compact_revision", Fields.LONG),
                     in.required("revision", Fields.LONG));
+        }
+    }
+
+    /**
+     * A past event, with the <code>size</code> of a stored value instead of the value.
+     * @param family The resource type, such as <code>kv</code>, <code>sessions</code> or <code>locks</code>.
+     * @param op The operation, which depends on the resource type. Newer servers may add operations.
+     * @param revision The revision of the change that the event is part of.
+     * @param cause Why the event happened, if <code>op</code> does not say: <code>session_expired</code>,
+     * <code>session_closed</code> or <code>broken</code>; for a removed message <code>acked</code>,
+     * <code>dead_lettered</code>, <code>expired</code>, <code>deleted</code>, <code>purged</code> or
+     * <code>redriven</code>; for a returned one <code>nacked</code> or <code>timed_out</code>. Newer servers
+     * may add causes.
+     * @param create True if the key did not exist before.
+     * @param item The affected part of the object, such as a message, service instance or group member.
+     * @param key The key, if the resource type is <code>kv</code> and the key is valid UTF-8.
+     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
+     * @param mode The lock mode, if applicable. Known values: <code>exclusive</code>, <code>shared</code>.
+     * @param name The object's name, for all resource types except <code>kv</code>.
+     * @param owner Free-form text with which the client identified itself, if any.
+     * @param previousRevision The revision of the previous change. It is 0 or absent if the key did not exist.
+     * @param principal The user or token whose request caused the event, if authentication is enabled. It is
+     * absent on a grant or delivery that another client's request caused, such as a release.
+     * @param priority The leader's priority, in an election.
+     * @param progress The session's progress, if it reports any.
+     * @param reason Why a hold or a barrier was broken, or why a delivery failed.
+     * @param session The session that the key is attached to, or the session of the holder or waiter.
+     * @param size The size in bytes of a value that was left out.
+     * @param state The session's state, for an event about a live session. Known values: <code>active</code>,
+     * <code>expired</code>, <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+     * @param status The status of a service instance after the event. Known values: <code>passing</code>,
+     * <code>critical</code>, <code>starting</code>, <code>warning</code>, <code>draining</code>,
+     * <code>maintenance</code>.
+     * @param token The fencing token, if the event is a grant.
+     * @param traceparent The W3C <code>traceparent</code> of the request that caused the event, if it was
+     * traced and the node still has it.
+     * @param value A counter's new value, as a number.
+     * @param version The number of changes to the key since it was created, including this one. It is 0 or
+     * absent for a delete.
+     */
+    public record HistoryEvent(String family, String op, long revision, Instant time,
+            @Nullable String cause, boolean create, @Nullable String item, @Nullable String key,
+            byte @Nullable [] keyBytes, @Nullable String mode, @Nullable String name,
+            @Nullable String owner, @Nullable Long previousRevision, @Nullable String principal,
+            @Nullable Long priority, @Nullable Progress progress, @Nullable String reason,
+            @Nullable String session, @Nullable Long size, @Nullable String state,
+            @Nullable String status, @Nullable Long token, @Nullable String traceparent,
+            @Nullable Object value, @Nullable Long version) {
+        public static HistoryEvent fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new HistoryEvent(in.required("family", Fields.STRING), in.required("op", Fields.STRING),
+                    in.required("revision", Fields.LONG), in.required("time", Fields.INSTANT),
+                    in.optional("cause", Fields.STRING), in.flag("create"), in.optional("item", Fields.STRING),
+                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
+                    in.optional("mode", Fields.STRING), in.optional("name", Fields.STRING),
+                    in.optional("owner", Fields.STRING), in.optional("previous_revision", Fields.LONG),
+                    in.optional("principal", Fields.STRING), in.optional("priority", Fields.LONG),
+                    in.optional("progress", Fields.struct(Progress::fromJson)),
+                    in.optional("reason", Fields.STRING), in.optional("session", Fields.STRING),
+                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING),
+                    in.optional("status", Fields.STRING), in.optional("token", Fields.LONG),
+                    in.optional("traceparent", Fields.STRING), in.optional("value", Fields.ANY),
+                    in.optional("version", Fields.LONG));
         }
     }
 
@@ -883,22 +1117,26 @@ public final class Model {
 
     /**
      * One page of keys, in the requested order.
-     * @param items The keys of this page. Empty with <code>count_only</code>.
+     * @param items The keys of this page. Empty with <code>count_only</code>. With <code>contains</code>, a
+     * page can be short or empty even if it is not the last one.
      * @param revision The revision at which the request was applied or read.
-     * @param count The number of keys in the whole range. Only present with <code>count_only</code>.
+     * @param count The number of keys. Only present with <code>count_only</code>. It covers the whole range,
+     * unless <code>contains</code> is given and there is a <code>next_cursor</code>.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
      * @param prefixes The common prefixes, if the request had a <code>delimiter</code>. They count toward
      * <code>limit</code>, and are paged together with <code>items</code> in key order.
+     * @param scanned The number of keys that were examined for this page. Only present with
+     * <code>contains</code> or <code>count_only</code>.
      */
     public record KvList(List<Entry> items, long revision, @Nullable Long count,
-            @Nullable String nextCursor, List<Prefix> prefixes) {
+            @Nullable String nextCursor, List<Prefix> prefixes, @Nullable Long scanned) {
         public static KvList fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new KvList(in.list("items", Fields.struct(Entry::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
                     in.optional("next_cursor", Fields.STRING),
-                    in.list("prefixes", Fields.struct(Prefix::fromJson)));
+                    in.list("prefixes", Fields.struct(Prefix::fromJson)), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -938,16 +1176,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record LatchPage(List<Latch> items, long revision, @Nullable String nextCursor) {
+    public record LatchPage(List<Latch> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static LatchPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LatchPage(in.list("items", Fields.struct(Latch::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -1164,16 +1409,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record LockPage(List<Lock> items, long revision, @Nullable String nextCursor) {
+    public record LockPage(List<Lock> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static LockPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new LockPage(in.list("items", Fields.struct(Lock::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -1251,16 +1503,21 @@ public final class Model {
      * @param principal The authenticated principal, such as <code>user:ann</code> or <code>token:ci</code>. It
      * can be <code>anonymous</code> if authentication is disabled.
      * @param roles The names of the principal's roles.
+     * @param admin Whether the principal is an administrator, which means that it has the rule <code>admin
+     * *</code>.
      * @param expires When the request's token or login expires. Absent if the credential does not expire.
+     * @param rules The rules of <code>allow</code> as data. A rule whose name is not valid UTF-8 appears only
+     * in <code>allow</code>.
      * @param tokenName The name of the request's token. Absent for a login, a password or a certificate.
      */
     public record Me(List<String> allow, boolean closed, String principal, List<String> roles,
-            @Nullable Instant expires, @Nullable String tokenName) {
+            boolean admin, @Nullable Instant expires, List<AuthRule> rules, @Nullable String tokenName) {
         public static Me fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Me(in.list("allow", Fields.STRING), in.required("closed", Fields.BOOLEAN),
-                    in.required("principal", Fields.STRING), in.list("roles", Fields.STRING),
-                    in.optional("expires", Fields.INSTANT), in.optional("token_name", Fields.STRING));
+                    in.required("principal", Fields.STRING), in.list("roles", Fields.STRING), in.flag("admin"),
+                    in.optional("expires", Fields.INSTANT), in.list("rules", Fields.struct(AuthRule::fromJson)),
+                    in.optional("token_name", Fields.STRING));
         }
     }
 
@@ -1328,6 +1585,41 @@ public final class Model {
         public static MemberRemoved fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new MemberRemoved(in.required("removed", Fields.STRING));
+        }
+    }
+
+    /**
+     * A member's health, as the member reported it to the responding node.
+     * @param clientUrl The base URL for clients.
+     * @param id The member's ID.
+     * @param leader Whether the member is the Raft leader.
+     * @param name The member's name.
+     * @param role The member's Raft role. Known values: <code>voter</code>, <code>learner</code>,
+     * <code>unknown</code>.
+     * @param state Whether the member responded to the query for this summary. Known values: <code>up</code>,
+     * <code>down</code>, <code>unknown</code>.
+     * @param certificateExpires The earliest expiry of the member's certificates and CAs.
+     * @param diskFreeBytes The free space on the disk of the member's data directory.
+     * @param diskTotalBytes The size of that disk.
+     * @param fsync The duration of the last fsync of the member's log, rounded up to milliseconds.
+     * @param lag The number of log entries by which the member trails the leader.
+     * @param problem Why the member does not count as healthy, as a clause that follows its name, such as
+     * <code>is shutting down</code>.
+     * @param version The member's software version.
+     */
+    public record MemberSummary(String clientUrl, String id, boolean leader, String name, String role,
+            String state, @Nullable Instant certificateExpires, @Nullable Long diskFreeBytes,
+            @Nullable Long diskTotalBytes, @Nullable Duration fsync, @Nullable Long lag,
+            @Nullable String problem, @Nullable String version) {
+        public static MemberSummary fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new MemberSummary(in.required("client_url", Fields.STRING), in.required("id", Fields.STRING),
+                    in.required("leader", Fields.BOOLEAN), in.required("name", Fields.STRING),
+                    in.required("role", Fields.STRING), in.required("state", Fields.STRING),
+                    in.optional("certificate_expires", Fields.INSTANT),
+                    in.optional("disk_free_bytes", Fields.LONG), in.optional("disk_total_bytes", Fields.LONG),
+                    in.optional("fsync", Fields.DURATION), in.optional("lag", Fields.LONG),
+                    in.optional("problem", Fields.STRING), in.optional("version", Fields.STRING));
         }
     }
 
@@ -1552,12 +1844,15 @@ public final class Model {
      * delivered.
      * @param oldest When the oldest remaining message was sent. Absent if the queue is empty.
      * @param oldestAge The age of the oldest remaining message. Absent if the queue is empty.
+     * @param totals What has happened to the queue's messages since it was created. Absent below feature level
+     * 7.
      */
     public record Queue(long blocked, long bytes, QueueConfig config, boolean configured, long dead,
             long delayed, long held, long inFlight, long length, String name, long ready, long waiting,
             @Nullable String consumer, List<QueueConsumer> consumers, @Nullable String deadLetter,
             @Nullable QueueDraining draining, @Nullable Long dropped, @Nullable QueueFilling filling,
-            @Nullable Long generationsWaiting, @Nullable Instant oldest, @Nullable Duration oldestAge) {
+            @Nullable Long generationsWaiting, @Nullable Instant oldest, @Nullable Duration oldestAge,
+            @Nullable QueueTotals totals) {
         public static Queue fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Queue(in.required("blocked", Fields.LONG), in.required("bytes", Fields.LONG),
@@ -1573,7 +1868,8 @@ public final class Model {
                     in.optional("dropped", Fields.LONG),
                     in.optional("filling", Fields.struct(QueueFilling::fromJson)),
                     in.optional("generations_waiting", Fields.LONG), in.optional("oldest", Fields.INSTANT),
-                    in.optional("oldest_age", Fields.DURATION));
+                    in.optional("oldest_age", Fields.DURATION),
+                    in.optional("totals", Fields.struct(QueueTotals::fromJson)));
         }
     }
 
@@ -1676,12 +1972,14 @@ public final class Model {
      * @param max The maximum number of messages that it requested.
      * @param session The receiver's session.
      * @param since When the receiver started waiting.
+     * @param owner The <code>owner</code> of the receive, or else the session's name. Absent if it has
+     * neither.
      */
-    public record QueueConsumer(long max, String session, Instant since) {
+    public record QueueConsumer(long max, String session, Instant since, @Nullable String owner) {
         public static QueueConsumer fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueConsumer(in.required("max", Fields.LONG), in.required("session", Fields.STRING),
-                    in.required("since", Fields.INSTANT));
+                    in.required("since", Fields.INSTANT), in.optional("owner", Fields.STRING));
         }
     }
 
@@ -1722,11 +2020,14 @@ public final class Model {
      * Response to a purge or redrive.
      * @param count The number of messages affected.
      * @param revision The revision at which the request was applied or read.
+     * @param skipped The messages that a redrive named with <code>id</code> but did not move. Absent if there
+     * are none.
      */
-    public record QueueCount(long count, long revision) {
+    public record QueueCount(long count, long revision, List<QueueSkipped> skipped) {
         public static QueueCount fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new QueueCount(in.required("count", Fields.LONG), in.required("revision", Fields.LONG));
+            return new QueueCount(in.required("count", Fields.LONG), in.required("revision", Fields.LONG),
+                    in.list("skipped", Fields.struct(QueueSkipped::fromJson)));
         }
     }
 
@@ -1830,6 +2131,8 @@ public final class Model {
      * @param items For the role <code>batch</code>: the first items of the generation, in order.
      * @param name The ID that the producer gave to a barrier queue item.
      * @param ordinal The item's index in its released generation, starting at 0.
+     * @param owner The <code>owner</code> of the receive, or else its session's name. Only present when a
+     * message in flight is read.
      * @param priority The priority in a queue of kind <code>priority</code>: 0 to 9, highest first.
      * @param reason The reason that the consumer gave for the last failed delivery.
      * @param receipt Identifies this delivery for <code>ack</code>, <code>nack</code> and <code>renew</code>.
@@ -1842,6 +2145,8 @@ public final class Model {
      * @param state The message's state. Only present when messages are read without being received. Known
      * values: <code>ready</code>, <code>delayed</code>, <code>in_flight</code>, <code>blocked</code>,
      * <code>held</code>.
+     * @param truncated True if <code>preview</code> cut the value. <code>value_base64</code> then has its
+     * first bytes, which may end within a character.
      * @param until When the visibility timeout or delay ends, by the cluster's clock. Absent if the delivery
      * ends only with its session. A receiver should use <code>valid_for</code>, which does not depend on its
      * own clock.
@@ -1849,14 +2154,16 @@ public final class Model {
      * if the delivery has none. A delivery with a session ends with the session or after
      * <code>valid_for</code>, whichever is first.
      * @param value The stored value and its content type.
+     * @param valueSize The size of the whole value in bytes. Only present with <code>preview</code>.
      */
     public record QueueMessage(long deliveries, String id, Instant sent, @Nullable QueueDeadLetter dead,
             @Nullable Instant expires, @Nullable Long generation, @Nullable String group,
             Map<String, String> headers, List<QueueMessage> items, @Nullable String name,
-            @Nullable Long ordinal, @Nullable Long priority, @Nullable String reason,
-            @Nullable String receipt, @Nullable String role, @Nullable String session,
-            @Nullable Instant since, @Nullable Long size, @Nullable String state,
-            @Nullable Instant until, @Nullable Duration validFor, @Nullable Value value) {
+            @Nullable Long ordinal, @Nullable String owner, @Nullable Long priority,
+            @Nullable String reason, @Nullable String receipt, @Nullable String role,
+            @Nullable String session, @Nullable Instant since, @Nullable Long size,
+            @Nullable String state, boolean truncated, @Nullable Instant until,
+            @Nullable Duration validFor, @Nullable Value value, @Nullable Long valueSize) {
         public static QueueMessage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueMessage(in.required("deliveries", Fields.LONG), in.required("id", Fields.STRING),
@@ -1865,42 +2172,57 @@ public final class Model {
                     in.optional("expires", Fields.INSTANT), in.optional("generation", Fields.LONG),
                     in.optional("group", Fields.STRING), in.map("headers", Fields.STRING),
                     in.list("items", Fields.struct(QueueMessage::fromJson)), in.optional("name", Fields.STRING),
-                    in.optional("ordinal", Fields.LONG), in.optional("priority", Fields.LONG),
-                    in.optional("reason", Fields.STRING), in.optional("receipt", Fields.STRING),
-                    in.optional("role", Fields.STRING), in.optional("session", Fields.STRING),
-                    in.optional("since", Fields.INSTANT), in.optional("size", Fields.LONG),
-                    in.optional("state", Fields.STRING), in.optional("until", Fields.INSTANT),
-                    in.optional("valid_for", Fields.DURATION), in.value());
+                    in.optional("ordinal", Fields.LONG), in.optional("owner", Fields.STRING),
+                    in.optional("priority", Fields.LONG), in.optional("reason", Fields.STRING),
+                    in.optional("receipt", Fields.STRING), in.optional("role", Fields.STRING),
+                    in.optional("session", Fields.STRING), in.optional("since", Fields.INSTANT),
+                    in.optional("size", Fields.LONG), in.optional("state", Fields.STRING), in.flag("truncated"),
+                    in.optional("until", Fields.INSTANT), in.optional("valid_for", Fields.DURATION), in.value(),
+                    in.optional("value_size", Fields.LONG));
         }
     }
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record QueueMessagePage(List<QueueMessage> items, long revision, @Nullable String nextCursor) {
+    public record QueueMessagePage(List<QueueMessage> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static QueueMessagePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueueMessagePage(in.list("items", Fields.struct(QueueMessage::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record QueuePage(List<Queue> items, long revision, @Nullable String nextCursor) {
+    public record QueuePage(List<Queue> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static QueuePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new QueuePage(in.list("items", Fields.struct(Queue::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -1989,6 +2311,40 @@ public final class Model {
     }
 
     /**
+     * A message that a redrive named but did not move.
+     * @param id The ID that the request named.
+     * @param reason Why the message was not moved. Known values: <code>not_found</code>,
+     * <code>not_ready</code>, <code>no_origin</code>, <code>other</code>.
+     */
+    public record QueueSkipped(String id, String reason) {
+        public static QueueSkipped fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueSkipped(in.required("id", Fields.STRING), in.required("reason", Fields.STRING));
+        }
+    }
+
+    /**
+     * Counters that start when a queue is created. They restart when it is deleted, and when an unconfigured
+     * queue disappears because it has no messages and no waiting receivers. Compare two readings only if
+     * <code>since</code> is the same.
+     * @param acked The number of messages acknowledged.
+     * @param dead The number of messages moved to the dead-letter queue.
+     * @param failed The number of failed deliveries: nacks, visibility timeouts and expired sessions. A
+     * message can fail many times.
+     * @param sent The number of messages added, including redriven messages and arriving dead letters, but not
+     * duplicates.
+     * @param since When counting began.
+     */
+    public record QueueTotals(long acked, long dead, long failed, long sent, Instant since) {
+        public static QueueTotals fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new QueueTotals(in.required("acked", Fields.LONG), in.required("dead", Fields.LONG),
+                    in.required("failed", Fields.LONG), in.required("sent", Fields.LONG),
+                    in.required("since", Fields.INSTANT));
+        }
+    }
+
+    /**
      * A list of receipts: the body of <code>ack</code>, <code>nack</code> and <code>renew</code>, and the
      * response of <code>receipts</code>.
      * @param receipts The receipts of the deliveries.
@@ -1997,6 +2353,21 @@ public final class Model {
         public static Receipts fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Receipts(in.list("receipts", Fields.STRING));
+        }
+    }
+
+    /**
+     * A lock request that was rejected with <code>would_deadlock</code> because it would have completed a
+     * cycle of waiters.
+     * @param locks The locks in the cycle that the caller may read.
+     * @param message Full sentences that describe the cycle.
+     * @param time When the request was last rejected.
+     */
+    public record RejectedDeadlock(List<String> locks, String message, Instant time) {
+        public static RejectedDeadlock fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RejectedDeadlock(in.list("locks", Fields.STRING), in.required("message", Fields.STRING),
+                    in.required("time", Fields.INSTANT));
         }
     }
 
@@ -2098,16 +2469,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record SemaphorePage(List<Semaphore> items, long revision, @Nullable String nextCursor) {
+    public record SemaphorePage(List<Semaphore> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static SemaphorePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SemaphorePage(in.list("items", Fields.struct(Semaphore::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -2196,16 +2574,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record ServicePage(List<Service> items, long revision, @Nullable String nextCursor) {
+    public record ServicePage(List<Service> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static ServicePage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ServicePage(in.list("items", Fields.struct(Service::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -2258,6 +2643,71 @@ public final class Model {
     }
 
     /**
+     * A session in a list with <code>brief=true</code>, which counts what is attached to it instead of listing
+     * it.
+     * @param counts How much is attached to the session.
+     * @param createRevision The revision at which the session was created.
+     * @param id The session's ID.
+     * @param onExpire What happens to the session's keys when it ends. The default is <code>delete</code>.
+     * Known values: <code>release</code>, <code>delete</code>.
+     * @param state The session's liveness state. Known values: <code>active</code>, <code>expired</code>,
+     * <code>unknown</code>, <code>suspect</code>, <code>stalled</code>.
+     * @param ttl The session's time to live.
+     * @param created When the session was created.
+     * @param lockDelay How long a lock is unavailable after this session expires while holding it: 0 to 60
+     * seconds.
+     * @param meta Application-defined metadata.
+     * @param name A descriptive name for the session.
+     * @param owner The principal that opened the session, such as the name in a client certificate, or
+     * <code>anonymous</code>.
+     * @param progress The progress that the session last reported, if any.
+     * @param stallAfter The session is stalled if its progress does not change for this long: 1 second to 24
+     * hours. If absent, it never stalls.
+     * @param stalledSince Since when the progress has not changed. Only present for a stalled session.
+     * @param validFor Time until the session expires, according to the Raft leader. Absent if unknown.
+     */
+    public record SessionBrief(SessionCounts counts, long createRevision, String id, String onExpire,
+            String state, Duration ttl, @Nullable Instant created, @Nullable Duration lockDelay,
+            Map<String, String> meta, @Nullable String name, @Nullable String owner,
+            @Nullable Progress progress, @Nullable Duration stallAfter, @Nullable Instant stalledSince,
+            @Nullable Duration validFor) {
+        public static SessionBrief fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new SessionBrief(in.required("counts", Fields.struct(SessionCounts::fromJson)),
+                    in.required("create_revision", Fields.LONG), in.required("id", Fields.STRING),
+                    in.required("on_expire", Fields.STRING), in.required("state", Fields.STRING),
+                    in.required("ttl", Fields.DURATION), in.optional("created", Fields.INSTANT),
+                    in.optional("lock_delay", Fields.DURATION), in.map("meta", Fields.STRING),
+                    in.optional("name", Fields.STRING), in.optional("owner", Fields.STRING),
+                    in.optional("progress", Fields.struct(Progress::fromJson)),
+                    in.optional("stall_after", Fields.DURATION), in.optional("stalled_since", Fields.INSTANT),
+                    in.optional("valid_for", Fields.DURATION));
+        }
+    }
+
+    /**
+     * One page of a list, at one revision.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
+     * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
+     * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
+     * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
+     */
+    public record SessionBriefPage(List<SessionBrief> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
+        public static SessionBriefPage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new SessionBriefPage(in.list("items", Fields.struct(SessionBrief::fromJson)),
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
+        }
+    }
+
+    /**
      * Identifies something that a session holds or held.
      * @param family The resource type, such as <code>locks</code> or <code>kv</code>.
      * @param name The object's name.
@@ -2282,6 +2732,21 @@ public final class Model {
             var in = new Fields(json);
             return new SessionClosed(in.list("released", Fields.struct(SessionClaim::fromJson)),
                     in.required("revision", Fields.LONG));
+        }
+    }
+
+    /**
+     * The lengths of the lists in a full session.
+     * @param holds The number of claims that the session holds.
+     * @param items The number of service instances, group memberships and other items.
+     * @param keys The number of keys.
+     * @param waits The number of claims with which the session is waiting.
+     */
+    public record SessionCounts(long holds, long items, long keys, long waits) {
+        public static SessionCounts fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new SessionCounts(in.required("holds", Fields.LONG), in.required("items", Fields.LONG),
+                    in.required("keys", Fields.LONG), in.required("waits", Fields.LONG));
         }
     }
 
@@ -2319,16 +2784,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record SessionPage(List<Session> items, long revision, @Nullable String nextCursor) {
+    public record SessionPage(List<Session> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static SessionPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new SessionPage(in.list("items", Fields.struct(Session::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 
@@ -2417,6 +2889,19 @@ public final class Model {
     }
 
     /**
+     * The use of the storage quota.
+     * @param quotaBytes The quota. Above it, writes that add data are rejected.
+     * @param usedBytes The bytes of live data.
+     */
+    public record StorageUsage(long quotaBytes, long usedBytes) {
+        public static StorageUsage fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new StorageUsage(in.required("quota_bytes", Fields.LONG),
+                    in.required("used_bytes", Fields.LONG));
+        }
+    }
+
+    /**
      * The current state of a durable subscription.
      * @param acked The total number of acknowledged deliveries.
      * @param after All messages up to this sequence number (for a pattern, this revision) have been delivered
@@ -2480,6 +2965,55 @@ public final class Model {
     }
 
     /**
+     * Response of <code>GET /v1/summary</code>: the cluster's health, and what needs attention.
+     * @param attention What needs attention, the most severe first. Only objects that the caller may read are
+     * named.
+     * @param clusterId The cluster's ID.
+     * @param counts The number of objects of each resource type. A resource type is missing until its first
+     * count has finished.
+     * @param deadlocks The last deadlocks that the responding node has rejected, the newest first.
+     * @param faultTolerance How many healthy voters may fail or be restarted right now without losing the
+     * quorum.
+     * @param healthyVoters The number of voters that have no <code>problem</code>: they are up, caught up and
+     * connected, and have disk space.
+     * @param members All voters and learners.
+     * @param node The name of the responding node.
+     * @param revision The revision that the responding node has applied.
+     * @param storage The use of the storage quota.
+     * @param time When the members were queried, by the clock of the responding node.
+     * @param voters The number of voters.
+     * @param countedAt When the oldest of the counts was taken. Absent while a resource type is missing from
+     * <code>counts</code>.
+     * @param leader The name of the Raft leader. If it is absent, there is none, and the figures may be out of
+     * date.
+     * @param samples The responding node's last hour, the oldest first, with one sample every 10 seconds. A
+     * frame of a stream omits them if they have not changed since the previous frame.
+     * @param tokenExpiry The next access token to expire. Absent if there is none, or if the caller may not
+     * list tokens.
+     */
+    public record Summary(List<AttentionItem> attention, String clusterId, List<FamilyCount> counts,
+            List<RejectedDeadlock> deadlocks, long faultTolerance, long healthyVoters,
+            List<MemberSummary> members, String node, long revision, StorageUsage storage, Instant time,
+            long voters, @Nullable Instant countedAt, @Nullable String leader,
+            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
+        public static Summary fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
+                    in.required("cluster_id", Fields.STRING),
+                    in.list("counts", Fields.struct(FamilyCount::fromJson)),
+                    in.list("deadlocks", Fields.struct(RejectedDeadlock::fromJson)),
+                    in.required("fault_tolerance", Fields.LONG), in.required("healthy_voters", Fields.LONG),
+                    in.list("members", Fields.struct(MemberSummary::fromJson)),
+                    in.required("node", Fields.STRING), in.required("revision", Fields.LONG),
+                    in.required("storage", Fields.struct(StorageUsage::fromJson)),
+                    in.required("time", Fields.INSTANT), in.required("voters", Fields.LONG),
+                    in.optional("counted_at", Fields.INSTANT), in.optional("leader", Fields.STRING),
+                    in.list("samples", Fields.struct(ActivitySample::fromJson)),
+                    in.optional("token_expiry", Fields.struct(TokenExpiry::fromJson)));
+        }
+    }
+
+    /**
      * An access token.
      * @param made When the token's lifetime started.
      * @param name The token's name.
@@ -2514,6 +3048,18 @@ public final class Model {
                     "roles=" + roles + ", " + "expires=" + expires + ", " + "lastUsed=" + lastUsed + ", " +
                     "previousExpires=" + previousExpires + ", " + "selfIssued=" + selfIssued + ", " +
                     "user=" + user + ", " + "secret redacted]";
+        }
+    }
+
+    /**
+     * An access token and its expiry.
+     * @param expires When the token expires.
+     * @param name The token's name.
+     */
+    public record TokenExpiry(Instant expires, String name) {
+        public static TokenExpiry fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new TokenExpiry(in.required("expires", Fields.INSTANT), in.required("name", Fields.STRING));
         }
     }
 
@@ -2709,16 +3255,23 @@ public final class Model {
 
     /**
      * One page of a list, at one revision.
-     * @param items The items of this page.
+     * @param items The items of this page. A filtered page can be short or empty even if it is not the last
+     * one.
      * @param revision The revision at which all pages of this list are read.
+     * @param count The number of matching objects among those scanned. Only present with
+     * <code>count_only</code>. If there is a <code>next_cursor</code>, add the counts of the following pages.
      * @param nextCursor An opaque cursor for the next page, or null on the last page. All pages are read at
      * the first page's revision.
+     * @param scanned The number of objects that were examined for this page. Only present with a filter or
+     * <code>count_only</code>.
      */
-    public record TopicPage(List<Topic> items, long revision, @Nullable String nextCursor) {
+    public record TopicPage(List<Topic> items, long revision, @Nullable Long count,
+            @Nullable String nextCursor, @Nullable Long scanned) {
         public static TopicPage fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new TopicPage(in.list("items", Fields.struct(Topic::fromJson)),
-                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+                    in.required("revision", Fields.LONG), in.optional("count", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING), in.optional("scanned", Fields.LONG));
         }
     }
 

@@ -20,8 +20,10 @@ public final class Query {
     public Query acks(@Nullable List<String> acks) { set("acks", acks); return this; }
     public Query after(long after) { set("after", after); return this; }
     public Query all(boolean all) { set("all", all); return this; }
+    public Query attention(boolean attention) { set("attention", attention); return this; }
     public Query claim(@Nullable String claim) { set("claim", claim); return this; }
     public Query consistency(@Nullable String consistency) { set("consistency", consistency); return this; }
+    public Query contains(@Nullable String contains) { set("contains", contains); return this; }
     public Query convert(boolean convert) { set("convert", convert); return this; }
     public Query count(boolean count) { set("count", count); return this; }
     public Query countOnly(boolean countOnly) { set("count_only", countOnly); return this; }
@@ -34,6 +36,7 @@ public final class Query {
     public Query end(@Nullable String end) { set("end", end); return this; }
     public Query exclude(@Nullable List<String> exclude) { set("exclude", exclude); return this; }
     public Query expectLastSeq(long expectLastSeq) { set("expect_last_seq", expectLastSeq); return this; }
+    public Query family(@Nullable String family) { set("family", family); return this; }
     public Query fatal(boolean fatal) { set("fatal", fatal); return this; }
     public Query from(@Nullable String from) { set("from", from); return this; }
     public Query generation(long generation) { set("generation", generation); return this; }
@@ -44,6 +47,7 @@ public final class Query {
     public Query ifMatch(@Nullable String ifMatch) { set("if_match", ifMatch); return this; }
     public Query ifNoneMatch(@Nullable String ifNoneMatch) { set("if_none_match", ifNoneMatch); return this; }
     public Query inFlight(boolean inFlight) { set("in_flight", inFlight); return this; }
+    public Query item(@Nullable String item) { set("item", item); return this; }
     public Query items(@Nullable String items) { set("items", items); return this; }
     public Query keep(boolean keep) { set("keep", keep); return this; }
     public Query keep(long keep) { set("keep", keep); return this; }
@@ -54,6 +58,7 @@ public final class Query {
     public Query load(@Nullable String load) { set("load", load); return this; }
     public Query max(long max) { set("max", max); return this; }
     public Query maxStale(@Nullable Duration maxStale) { set("max_stale", maxStale); return this; }
+    public Query maxToken(long maxToken) { set("max_token", maxToken); return this; }
     public Query merge(boolean merge) { set("merge", merge); return this; }
     public Query meta(@Nullable Map<String, String> meta) { set("meta", meta); return this; }
     public Query min(long min) { set("min", min); return this; }
@@ -63,11 +68,14 @@ public final class Query {
     public Query name(@Nullable String name) { set("name", name); return this; }
     public Query note(@Nullable String note) { set("note", note); return this; }
     public Query now(boolean now) { set("now", now); return this; }
+    public Query op(@Nullable String op) { set("op", op); return this; }
     public Query order(@Nullable String order) { set("order", order); return this; }
     public Query owner(@Nullable String owner) { set("owner", owner); return this; }
     public Query permanent(boolean permanent) { set("permanent", permanent); return this; }
     public Query permits(long permits) { set("permits", permits); return this; }
     public Query prefix(@Nullable String prefix) { set("prefix", prefix); return this; }
+    public Query preview(long preview) { set("preview", preview); return this; }
+    public Query principal(@Nullable String principal) { set("principal", principal); return this; }
     public Query priority(long priority) { set("priority", priority); return this; }
     public Query progress(long progress) { set("progress", progress); return this; }
     public Query rate(long rate) { set("rate", rate); return this; }
