@@ -67,10 +67,26 @@ func (kv *KV) DeletePrefix(ctx context.Context, prefix string, options ...Option
 }
 
 // List yields keys in order, all as of one revision. An error is the last element. It takes [Prefix], [Start], [End],
-// [KeysOnly], [Descending], [AtRevision] and [Stale].
+// [Contains], [KeysOnly], [Descending], [AtRevision] and [Stale].
 func (kv *KV) List(ctx context.Context, options ...Option) iter.Seq2[api.Entry, error] {
-	request := withOptions(wire.New("GET", "/v1/kv"), options, "Prefix Start End KeysOnly Descending AtRevision Stale")
-	return pages[api.Entry](ctx, kv.client, request)
+	const accepted = "Prefix Start End Contains KeysOnly Descending AtRevision Stale"
+	return pages[api.Entry](ctx, kv.client, withOptions(wire.New("GET", "/v1/kv"), options, accepted))
+}
+
+// Count returns the number of keys. It takes [Prefix], [Start], [End], [Contains], [AtRevision] and [Stale].
+func (kv *KV) Count(ctx context.Context, options ...Option) (int64, error) {
+	request := wire.New("GET", "/v1/kv").Param("count_only", true)
+	withOptions(request, options, "Prefix Start End Contains AtRevision Stale")
+	for total, next := int64(0), request; ; {
+		page, err := fetch[api.KVList](ctx, kv.client, next)
+		if err != nil {
+			return 0, err
+		}
+		if total += page.Count; page.NextCursor == "" {
+			return total, nil
+		}
+		next = request.Clone().Param("cursor", page.NextCursor)
+	}
 }
 
 // Watch streams a snapshot of the selected keys, then every change. It takes [Prefix], [Key], [Start], [End], [After]

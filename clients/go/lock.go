@@ -46,9 +46,9 @@ func (l *Lock) Configure(ctx context.Context, config api.LockConfigRequest) erro
 	return l.client.do(ctx, l.write("PUT", "").JSON(config))
 }
 
-// Break ends every hold of the lock, including those of other clients.
-func (l *Lock) Break(ctx context.Context, reason string) error {
-	return l.client.do(ctx, l.write("DELETE", "").Param("reason", reason))
+// Break ends every hold of the lock, including those of other clients. It takes [MaxToken].
+func (l *Lock) Break(ctx context.Context, reason string, options ...Option) error {
+	return l.client.do(ctx, withOptions(l.write("DELETE", "").Param("reason", reason), options, "MaxToken Fence"))
 }
 
 // Locks is a set of locks that are acquired atomically, so that two processes cannot deadlock with half of them each.

@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"cmp"
+	"strings"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -12,6 +13,14 @@ func param(name, param string, value any) Option {
 }
 
 func setting(name string, set func(*settings)) Option { return option{name: name, set: set} }
+
+// listParam sends values separated by commas, or nothing if there are none.
+func listParam(name, parameter string, values []string) Option {
+	if len(values) == 0 {
+		return setting(name, func(*settings) {})
+	}
+	return param(name, parameter, strings.Join(values, ","))
+}
 
 // TTL sets a time to live. For a claim, membership or registration, which the client renews, it is how long that
 // outlives a crashed process, 15 s by default. A key or message is deleted after it.
@@ -27,11 +36,14 @@ func InSession(session *Session) Option {
 // so until its context is done.
 func Wait(limit time.Duration) Option { return setting("Wait", func(s *settings) { s.wait = &limit }) }
 
-// Owner names the client to those that inspect a claim.
+// Owner names the client to those that inspect a claim, or a queue's messages in flight.
 func Owner(name string) Option { return param("Owner", "owner", name) }
 
 // Note describes a claim to clients that inspect it.
 func Note(text string) Option { return param("Note", "note", text) }
+
+// MaxToken makes [Lock.Break] fail if any hold has a greater fencing token, so that a later holder is never affected.
+func MaxToken(token int64) Option { return param("MaxToken", "max_token", token) }
 
 // Shared acquires a lock together with other readers.
 func Shared() Option { return param("Shared", "mode", "shared") }
@@ -68,8 +80,30 @@ func KeepSession() Option { return param("KeepSession", "keep_session", true) }
 // ReturnPrevious includes the replaced or deleted entry in the result.
 func ReturnPrevious() Option { return param("ReturnPrevious", "return", "previous") }
 
-// Prefix selects the keys that start with prefix.
+// Prefix selects the keys or names that start with prefix.
 func Prefix(prefix string) Option { return param("Prefix", "prefix", prefix) }
+
+// Contains selects the keys or messages that contain text, ignoring case. It searches a message's value, IDs, group,
+// headers and failure reason.
+func Contains(text string) Option { return param("Contains", "contains", text) }
+
+// Families selects resource types, such as "locks" and "kv". The default is all.
+func Families(families ...string) Option { return listParam("Families", "family", families) }
+
+// ObjectName selects the object with exactly this name: the key for "kv", or the ID for "sessions".
+func ObjectName(name string) Option { return param("ObjectName", "name", name) }
+
+// EventItem selects the events of one message, instance, member or subscription.
+func EventItem(item string) Option { return param("EventItem", "item", item) }
+
+// Ops selects the events of these operations, such as "acquired" and "broken". The default is all.
+func Ops(ops ...string) Option { return listParam("Ops", "op", ops) }
+
+// Principal selects the changes that this user or token made, such as "user:ann".
+func Principal(principal string) Option { return param("Principal", "principal", principal) }
+
+// Interval sets the shortest time between two reports of changed names, 500 ms by default.
+func Interval(interval time.Duration) Option { return param("Interval", "interval", interval) }
 
 // Key selects one key to watch.
 func Key(key string) Option { return param("Key", "key", key) }
@@ -131,7 +165,8 @@ func Header(name, value string) Option {
 // Delay postpones a message's first delivery.
 func Delay(delay time.Duration) Option { return param("Delay", "delay", api.Duration(delay)) }
 
-// MessageGroup puts a message in a group, whose messages are processed one at a time and in order.
+// MessageGroup puts a message in a group, whose messages are processed one at a time and in order. In
+// [Queue.Messages], it selects that group.
 func MessageGroup(group string) Option { return param("MessageGroup", "group", group) }
 
 // DedupID makes a queue treat later messages with the same ID as duplicates, within its dedup_window.
@@ -148,6 +183,15 @@ func ExpectLastSeq(seq int64) Option { return param("ExpectLastSeq", "expect_las
 
 // InState lists only a queue's messages in one state: ready, delayed, blocked, in_flight, held or dead.
 func InState(state string) Option { return param("InState", "state", state) }
+
+// MessageID lists only the message with this ID, or the dead letter that had it in its original queue.
+func MessageID(id string) Option { return param("MessageID", "id", id) }
+
+// Preview cuts each listed value to this many bytes, and marks such a message as Truncated.
+func Preview(bytes int) Option { return param("Preview", "preview", bytes) }
+
+// ToQueue moves dead letters to this queue instead of their original one.
+func ToQueue(name string) Option { return param("ToQueue", "to", name) }
 
 // Generation lists only the items of one generation of a barrier queue.
 func Generation(generation int64) Option { return param("Generation", "generation", generation) }

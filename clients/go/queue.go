@@ -59,7 +59,7 @@ func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Opti
 // delay, until it becomes a dead letter; see also [Permanent]. A handler that fails after the shutdown has canceled it
 // does not count as a failure.
 //
-// It takes [Concurrency], [Visibility] and [ShutdownGrace].
+// It takes [Concurrency], [Visibility], [ShutdownGrace] and [Owner].
 func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
 	source := deliverySource[Job]{
 		label:   q.label(),
@@ -73,7 +73,7 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			return err == nil && queue.Config.Retry != nil
 		},
 	}
-	err := work(ctx, q.client, source, handle, options, "")
+	err := work(ctx, q.client, source, handle, options, " Owner")
 	if errors.Is(err, ErrUnknownParameter) {
 		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}
 	}
@@ -100,13 +100,28 @@ func (q *Queue) Watch(ctx context.Context, options ...Option) iter.Seq2[Update[a
 	return watchObject[api.Queue](ctx, q.object, options)
 }
 
-// Messages yields messages without receiving them. It takes [InState] and [Generation].
+// Messages yields messages without receiving them. It takes [InState], [Generation], [MessageID], [MessageGroup],
+// [Contains] and [Preview].
 func (q *Queue) Messages(ctx context.Context, options ...Option) iter.Seq2[api.QueueMessage, error] {
-	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, "InState Generation"))
+	const accepted = "InState Generation MessageID MessageGroup Contains Preview"
+	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, accepted))
 }
 
 // Redrive moves the queue's dead letters back, and returns their number.
 func (q *Queue) Redrive(ctx context.Context) (int64, error) { return q.count(ctx, "/redrive") }
+
+// RedriveIDs moves 1 to 50 dead letters back. The result's Skipped lists those that stayed. It takes [ToQueue].
+func (q *Queue) RedriveIDs(ctx context.Context, ids []string, options ...Option) (*api.QueueCount, error) {
+	// A request without IDs would move all dead letters.
+	if len(ids) == 0 {
+		return nil, invalid("a redrive by ID needs at least one ID")
+	}
+	request := withOptions(q.write("POST", "/redrive"), options, "ToQueue Fence")
+	for _, id := range ids {
+		request.Param("id", id)
+	}
+	return fetch[api.QueueCount](ctx, q.client, request)
+}
 
 // Purge deletes the waiting messages, and returns their number.
 func (q *Queue) Purge(ctx context.Context) (int64, error) { return q.count(ctx, "/purge") }

@@ -24,6 +24,8 @@ type frame struct {
 	Reason   string          `json:"reason"`
 	Items    json.RawMessage `json:"items"`
 	Events   json.RawMessage `json:"events"`
+	Changes  json.RawMessage `json:"changes"`
+	Summary  json.RawMessage `json:"summary"`
 	Problem  json.RawMessage `json:"problem"`
 }
 
@@ -188,7 +190,7 @@ func parseFrame(line []byte) (*frame, error) {
 		return nil, err
 	}
 	switch tag.Type {
-	case "snapshot", "synced", "change", "progress", "gap", "lagged", "bye", "error":
+	case "snapshot", "synced", "change", "changed", "summary", "progress", "gap", "lagged", "bye", "error":
 		return nil, err
 	}
 	return &frame{Type: tag.Type}, nil

@@ -32,7 +32,7 @@ func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionCon
 	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
 }
 
-// Work calls handle for each message, exactly as [Queue.Work] does. It also takes [OnGap].
+// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner].
 func (s *Subscription) Work(
 	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
 ) error {

@@ -10,7 +10,8 @@ import (
 	"coracle.invalid/client/internal/wire"
 )
 
-// UpdateType is the kind of an [Update] or [TopicUpdate]. Ignore types that you do not need.
+// UpdateType is the kind of an [Update], [TopicUpdate], [ChangesUpdate] or [SummaryUpdate]. Ignore types that you do
+// not need.
 type UpdateType string
 
 const (
@@ -18,6 +19,10 @@ const (
 	UpdateSnapshot UpdateType = "snapshot"
 	// UpdateChange has all events or messages of one revision.
 	UpdateChange UpdateType = "change"
+	// UpdateChanged has the names of the objects that have changed, in [Client.Changes].
+	UpdateChanged UpdateType = "changed"
+	// UpdateSummary has the current summary, in [Client.WatchSummary].
+	UpdateSummary UpdateType = "summary"
 	// UpdateSynced means that the stream has caught up, and later updates are live.
 	UpdateSynced UpdateType = "synced"
 	// UpdateProgress means that nothing else changed up to Revision.

@@ -126,6 +126,7 @@ func (w *worker[M]) receiveAll() error {
 // receive makes one call, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
 	request := w.request("/receive").Param("max", limit).Param("visibility", w.visibility).Param("wait", receiveWait)
+	w.applyParams(request)
 	response, err := w.client.transport.send(w.receiving, request)
 	received, err := decoded[struct {
 		Items []*M     `json:"items"`

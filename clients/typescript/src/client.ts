@@ -1,16 +1,20 @@
 /** The entry point of the library. */
 
+import { changes, history, watchSummary } from './activity.js';
+import type { ChangesOptions, ChangesUpdate, HistoryEvent, HistoryOptions, SummaryUpdate } from './activity.js';
 import { checkOptions } from './arguments.js';
 import { Barrier } from './barrier.js';
 import { DEFAULT_TTL } from './claim/request.js';
 import type { ClientOptions } from './config.js';
 import { Core } from './core.js';
+import type { ReadOptions } from './core.js';
 import { Counter } from './counter.js';
 import { milliseconds } from './duration.js';
 import type { Duration } from './duration.js';
 import { Election } from './election.js';
 import { Fence } from './fence.js';
 import { Api } from './generated/api.js';
+import type * as api from './generated/types.js';
 import { Group } from './group.js';
 import { Kv } from './kv.js';
 import { Latch } from './latch.js';
@@ -21,6 +25,7 @@ import { Semaphore } from './semaphore.js';
 import { Service } from './service/service.js';
 import { openSession } from './session/session.js';
 import type { Session, SessionOptions } from './session/session.js';
+import type { StreamOptions } from './stream.js';
 import { Topic } from './topic.js';
 import { Txn } from './txn.js';
 
@@ -98,6 +103,26 @@ export class Coracle implements AsyncDisposable {
 
   group(name: string): Group {
     return new Group(this.#core, name);
+  }
+
+  /** Returns the cluster's health, its object counts, and what needs attention. */
+  summary(options: ReadOptions = {}): Promise<api.Summary> {
+    return this.#core.read('/v1/summary', options);
+  }
+
+  /** Streams a summary about every 2 s. */
+  watchSummary(options: StreamOptions = {}): AsyncGenerator<SummaryUpdate, never> {
+    return watchSummary(this.#core, options);
+  }
+
+  /** Streams the names of the objects that change. It connects on the first read, and resumes like a watch. */
+  changes(options: ChangesOptions = {}): AsyncGenerator<ChangesUpdate, never> {
+    return changes(this.#core, options);
+  }
+
+  /** Yields past events, newest first. It reads pages as needed. */
+  history(options: HistoryOptions = {}): AsyncGenerator<HistoryEvent, void> {
+    return history(this.#core, options);
   }
 
   /**

@@ -19,6 +19,7 @@ export { ERROR_CODES } from './generated/codes.js';
 export { authority } from './service/service.js';
 export { Value } from './value.js';
 
+export type { ChangesOptions, ChangesUpdate, HistoryEvent, HistoryOptions, SummaryUpdate } from './activity.js';
 export type { Arrival, Barrier } from './barrier.js';
 export type { Block } from './claim/acquire.js';
 export type { Held } from './claim/held.js';
@@ -43,7 +44,7 @@ export type { Assignment, JoinOptions, MemberData, Membership } from './membersh
 export type { Mirror } from './mirror.js';
 export type { Delivery, NackOptions } from './queue/delivery.js';
 export type { ReceiveOptions } from './queue/inbox.js';
-export type { GuardOptions, Job, MessageOptions, Queue, SendOptions } from './queue/queue.js';
+export type { GuardOptions, Job, MessageFilter, MessageOptions, Queue, SendOptions } from './queue/queue.js';
 export type { Handler, WorkOptions } from './queue/worker.js';
 export type { Semaphore, SemaphoreOptions } from './semaphore.js';
 export type { InstanceChanges, RegisterOptions, Registration, RegistrationState } from './service/registration.js';

@@ -12,7 +12,6 @@ import { Mirror } from './mirror.js';
 import { liveId } from './session/session.js';
 import type { Session } from './session/session.js';
 import type { StreamOptions } from './stream.js';
-import type { Call } from './transport/call.js';
 import { encode, keyPath, withQuery } from './transport/url.js';
 import type { Query } from './transport/url.js';
 import { Value } from './value.js';
@@ -41,6 +40,8 @@ export interface GetOptions extends ReadOptions {
 }
 
 export interface ListOptions extends KeyRange, GetOptions {
+  /** Selects the keys that contain this text, ignoring case. */
+  contains?: string | undefined;
   order?: 'asc' | 'desc' | undefined;
   /** How many keys to request at a time. */
   pageSize?: number | undefined;
@@ -69,7 +70,7 @@ export interface PutOptions extends DeleteOptions, AppendOptions {
 
 const RANGE = ['prefix', 'start', 'end'] as const;
 const GET = [...READ, 'revision'] as const;
-const LIST = [...GET, ...RANGE, 'order', 'pageSize'] as const;
+const LIST = [...GET, ...RANGE, 'contains', 'order', 'pageSize'] as const;
 const DELETE = [...WRITE, 'ifMatch', 'returnPrevious'] as const;
 const PUT = [...DELETE, 'session', 'ttl', 'ifAbsent', 'keepSession'] as const;
 
@@ -155,13 +156,22 @@ export class Kv {
     return keys;
   }
 
-  async count(options: KeyRange & GetOptions = {}): Promise<number> {
-    checkOptions(options, [...GET, ...RANGE]);
-    const call: Call = {
-      method: 'GET',
-      target: rangeTarget(options, { count_only: true, revision: options.revision }),
-    };
-    return (await this.#core.fetch<{ count: number }>(call, options)).count;
+  async count(options: Omit<ListOptions, 'order' | 'pageSize'> = {}): Promise<number> {
+    checkOptions(options, [...GET, ...RANGE, 'contains']);
+    const { contains, revision } = options;
+    let total = 0;
+    let cursor: string | undefined;
+    do {
+      const target = rangeTarget(options, { count_only: true, contains, revision, cursor });
+      const page = await this.#core.fetch<{ count?: number; next_cursor?: string | null }>(
+        { method: 'GET', target },
+        options,
+      );
+      if (page.count === undefined) throw new ProtocolError('the response to counting keys has no count');
+      total += page.count;
+      cursor = page.next_cursor ?? undefined;
+    } while (cursor !== undefined);
+    return total;
   }
 
   /** Returns the versions of a key that are still in the history, newest last. A deletion has no `entry`. */
@@ -192,8 +202,8 @@ export class Kv {
 
   #pages(options: ListOptions, keysOnly: boolean): AsyncGenerator<Entry, void> {
     checkOptions(options, LIST);
-    const { order, revision, pageSize = 1000 } = options;
-    const query = { order, revision, limit: pageSize, keys_only: keysOnly || undefined };
+    const { contains, order, revision, pageSize = 1000 } = options;
+    const query = { contains, order, revision, limit: pageSize, keys_only: keysOnly || undefined };
     return this.#core.pages(rangeTarget(options, query), options);
   }
 }

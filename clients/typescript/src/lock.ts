@@ -72,10 +72,16 @@ export class Lock {
     return this.#core.write({ method: 'PUT', target: this.#path, ...jsonBody(settings) }, options);
   }
 
-  /** Ends every hold of the lock, whichever client it belongs to. */
-  async break(options: WriteOptions & { reason?: string | undefined } = {}): Promise<api.Broken> {
-    checkOptions(options, [...WRITE, 'reason']);
-    return this.#core.fetch({ method: 'DELETE', target: withQuery(this.#path, { reason: options.reason }) }, options);
+  /**
+   * Ends every hold of the lock, whichever client it belongs to. With `maxToken`, it fails instead if any hold has a
+   * greater fencing token.
+   */
+  async break(
+    options: WriteOptions & { reason?: string | undefined; maxToken?: number | undefined } = {},
+  ): Promise<api.Broken> {
+    checkOptions(options, [...WRITE, 'reason', 'maxToken']);
+    const target = withQuery(this.#path, { reason: options.reason, max_token: options.maxToken });
+    return this.#core.fetch({ method: 'DELETE', target }, options);
   }
 
   watch(options: WatchOptions = {}): Watch<api.Lock> {

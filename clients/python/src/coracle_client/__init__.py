@@ -1,5 +1,6 @@
 """Clients for the Coracle coordination service: `Coracle`, and `AsyncCoracle` for asyncio."""
 
+from .activity import Changed
 from .async_client import AsyncCoracle
 from .barrier import AsyncBarrier, AsyncParty, Barrier, Party
 from .client import Coracle
@@ -70,6 +71,7 @@ __all__ = [
     "AsyncTxn",
     "Barrier",
     "Change",
+    "Changed",
     "ClaimLostError",
     "ClosedError",
     "Config",

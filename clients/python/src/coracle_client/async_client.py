@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Literal, Self, Unpack
 
+from .activity import AsyncActivity
 from .barrier import AsyncBarrier
 from .config import Options, load_config
 from .counter import AsyncCounter
@@ -28,7 +29,7 @@ from .topic import AsyncTopic
 from .txn import AsyncTxn
 
 
-class AsyncCoracle:
+class AsyncCoracle(AsyncActivity):
     """A client for one event loop. It has the same names as `Coracle`, and needs aiohttp.
 
     Renewals run on a thread, so a blocked event loop does not lose its locks.

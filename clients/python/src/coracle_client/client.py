@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Self, Unpack
 
+from .activity import Activity
 from .async_client import AsyncCoracle
 from .barrier import Barrier
 from .config import Options, load_config
@@ -29,7 +30,7 @@ from .transport.blocking_wire import BlockingWire
 from .txn import Txn
 
 
-class Coracle:
+class Coracle(Activity):
     """A client that threads can share, and that keeps working in a forked child."""
 
     def __init__(self, url: str | Sequence[str] | None = None, **options: Unpack[Options]) -> None:

@@ -8,7 +8,7 @@ from typing import Any, Literal, TypeVar
 from urllib.parse import quote_from_bytes
 
 from .duration import Duration, milliseconds
-from .errors import InvalidError, ProblemError
+from .errors import InvalidError, ProblemError, ProtocolError
 from .fence import Fencing, fenced
 from .generated import codes
 from .generated.models import Deleted, Entry, KvHistory, KvList, KvVersion, Put
@@ -150,17 +150,32 @@ class AsyncKv(_Kv):
         *,
         start: Key | None = None,
         end: Key | None = None,
+        contains: str | None = None,
         revision: int | None = None,
         consistency: Consistency | None = None,
     ) -> builtins.list[Entry]:
-        """Returns all keys in the range at one revision. Use `api.kv_list` for single pages."""
+        """Returns all keys in the range at one revision. Use `api.kv_list` for single pages.
+
+        `contains` selects the keys that contain this text, ignoring case.
+        """
         query = {**_range(prefix, start, end), "revision": revision, "consistency": consistency}
+        query["contains"] = contains
         return [it for page in await self._pages("/v1/kv", KvList, query) for it in page.items]
 
-    async def keys(self, prefix: Key | None = None) -> builtins.list[str]:
+    async def keys(
+        self, prefix: Key | None = None, *, contains: str | None = None
+    ) -> builtins.list[str]:
         """Returns the keys under a prefix, without transferring their values."""
-        pages = await self._pages("/v1/kv", KvList, {**_range(prefix), "keys_only": True})
-        return [entry.key for page in pages for entry in page.items]
+        query = {**_range(prefix), "contains": contains, "keys_only": True}
+        return [it.key for page in await self._pages("/v1/kv", KvList, query) for it in page.items]
+
+    async def count(self, prefix: Key | None = None, *, contains: str | None = None) -> int:
+        """Returns the number of keys under a prefix."""
+        query = {**_range(prefix), "contains": contains, "count_only": True}
+        counts = [page.count for page in await self._pages("/v1/kv", KvList, query)]
+        if None in counts:
+            raise ProtocolError("the response to counting keys has no count")
+        return sum(filter(None, counts))
 
     async def history(self, key: Key) -> builtins.list[KvVersion]:
         """Returns the versions of a key that have not been compacted, oldest first."""
@@ -196,6 +211,7 @@ class Kv(_Kv):
     delete_range = blocking(AsyncKv.delete_range)
     list = blocking(AsyncKv.list)
     keys = blocking(AsyncKv.keys)
+    count = blocking(AsyncKv.count)
     history = blocking(AsyncKv.history)
     mirror = blocking_as(AsyncKv.mirror, lambda mirror: Mirror(mirror._copy))
 

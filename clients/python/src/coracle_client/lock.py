@@ -63,9 +63,14 @@ class AsyncLock(AsyncClaimable[AsyncHeld], AsyncResource[models.Lock]):
         request = write("PUT", self._path).with_json(settings)
         return (await self._core.send(request)).decode(models.Lock)
 
-    async def force_release(self, reason: str | None = None) -> models.Broken:
-        """Breaks the lock: ends the holds of all clients."""
-        request = write("DELETE", self._path, {"reason": reason})
+    async def force_release(
+        self, reason: str | None = None, *, max_token: int | None = None
+    ) -> models.Broken:
+        """Breaks the lock: ends the holds of all clients.
+
+        With `max_token`, it fails instead if any hold has a greater fencing token.
+        """
+        request = write("DELETE", self._path, {"reason": reason, "max_token": max_token})
         return (await self._core.send(request)).decode(models.Broken)
 
 

@@ -25,6 +25,8 @@ export interface InboxOptions extends CallOptions {
    * the setting of the queue or subscription.
    */
   visibility?: Duration | undefined;
+  /** Names the receiver on its messages in flight. Only a queue accepts it. */
+  owner?: string | undefined;
   /** Called when retention has removed messages that a subscription had not received. Default: `console.warn`. */
   onGap?: ((gap: api.Gap) => void) | undefined;
 }
@@ -87,7 +89,7 @@ export class Inbox<M extends Message> {
   }
 
   async receive(options: ReceiveOptions): Promise<Delivery<M>[]> {
-    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'onGap']);
+    checkOptions(options, [...CALL, 'wait', 'max', 'visibility', 'owner', 'onGap']);
     if (options.onGap !== undefined) callable(options.onGap, 'onGap');
     const end = waitEnd(options);
     for (;;) {
@@ -99,7 +101,7 @@ export class Inbox<M extends Message> {
   async prepare(wait: number, options: ReceiveOptions): Promise<Receive> {
     const max = integer(options.max ?? 1, 'max', 1);
     const visibility = milliseconds(options.visibility ?? (await this.settings(options)).visibility, 'visibility');
-    const query = { max, visibility: formatDuration(visibility, 'visibility') };
+    const query = { max, visibility: formatDuration(visibility, 'visibility'), owner: options.owner };
     const call: Call = { method: 'POST', target: withQuery(`${this.#path}/receive`, query), wait };
     return { call: this.core.prepare(call, options), visibility };
   }

@@ -53,6 +53,18 @@ export interface GuardOptions extends WriteOptions {
   token?: number | undefined;
 }
 
+export interface MessageFilter extends ReadOptions {
+  state?: api.QueueMessageState | 'dead' | undefined;
+  generation?: number | undefined;
+  /** A message's ID, or the ID that a dead letter had in its original queue. */
+  id?: string | undefined;
+  group?: string | undefined;
+  /** Text in the value, IDs, group, headers or failure reason, ignoring case. */
+  contains?: string | undefined;
+  /** Cuts each value to this many bytes, and marks such a message as `truncated`. */
+  preview?: number | undefined;
+}
+
 export type Job = Delivery<api.QueueMessage>;
 
 export const MESSAGE = ['headers', 'group', 'priority', 'delay', 'ttl', 'dedupId', 'id'] as const;
@@ -188,12 +200,11 @@ export class Queue {
   }
 
   /** Lists messages without receiving them. The state `dead` lists the dead letters. */
-  messages(
-    options: ReadOptions & { state?: api.QueueMessageState | 'dead' | undefined; generation?: number | undefined } = {},
-  ): AsyncGenerator<api.QueueMessage, void> {
-    checkOptions(options, [...READ, 'state', 'generation']);
-    const { state, generation } = options;
-    return this.#core.pages(withQuery(`${this.#path}/messages`, { state, generation }), options);
+  messages(options: MessageFilter = {}): AsyncGenerator<api.QueueMessage, void> {
+    checkOptions(options, [...READ, 'state', 'generation', 'id', 'group', 'contains', 'preview']);
+    const { state, generation, id, group, contains, preview } = options;
+    const query = { state, generation, id, group, contains, preview };
+    return this.#core.pages(withQuery(`${this.#path}/messages`, query), options);
   }
 
   /** Replaces all settings. Those that are omitted return to their defaults. */
@@ -209,6 +220,15 @@ export class Queue {
   /** Moves dead letters back to their original queues, or to the queue `to`. */
   redrive(options: WriteOptions & { to?: string; limit?: number; rate?: number } = {}): Promise<api.QueueCount> {
     return this.#post('redrive', options, ['to', 'limit', 'rate'], ({ to, limit, rate }) => ({ to, limit, rate }));
+  }
+
+  /** Moves 1 to 50 dead letters back. The result's `skipped` lists those that stayed. */
+  redriveIds(ids: readonly string[], options: WriteOptions & { to?: string } = {}): Promise<api.QueueCount> {
+    return this.#post('redrive', options, ['to'], ({ to }) => {
+      // A request without IDs would move all dead letters.
+      if (list(ids, 'the IDs').length === 0) throw new InvalidError('a redrive by ID needs at least one ID');
+      return { id: ids, to };
+    });
   }
 
   /** Deletes the waiting messages, and with `inFlight` also those that are being processed. */

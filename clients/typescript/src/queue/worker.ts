@@ -41,7 +41,7 @@ export async function work<M extends Message>(
   handler: Handler<M>,
   options: WorkOptions<M>,
 ): Promise<void> {
-  checkOptions(options, [...CALL, 'visibility', 'onGap', 'concurrency', 'gracePeriod', 'onError']);
+  checkOptions(options, [...CALL, 'visibility', 'owner', 'onGap', 'concurrency', 'gracePeriod', 'onError']);
   callable(handler, 'the handler');
   for (const name of ['onError', 'onGap'] as const) if (options[name] !== undefined) callable(options[name], name);
   await inForeground(new Worker(inbox, handler, options).run());

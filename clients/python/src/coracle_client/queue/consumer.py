@@ -40,10 +40,12 @@ class _Consumer:
         concurrency: int,
         visibility: Duration | None,
         session: BaseSession | None,
+        owner: str | None,
         on_gap: Callable[[Gap], object] | None,
     ) -> Worker:
         timeout = None if visibility is None else seconds(visibility, "visibility")
-        return Worker(self._core.engine, self._source, concurrency, timeout, session, on_gap)
+        receiver = {"session": session_id(session), "owner": owner}
+        return Worker(self._core.engine, self._source, concurrency, timeout, receiver, on_gap)
 
     async def _receive(
         self,
@@ -75,6 +77,7 @@ class AsyncConsumer(_Consumer):
         stop: StopFlag | None = None,
         grace: Duration = 10,
         session: BaseSession | None = None,
+        owner: str | None = None,
         on_gap: Callable[[Gap], object] | None = None,
     ) -> None:
         """Runs `handler` for each message, in up to `concurrency` tasks, through any outage.
@@ -85,8 +88,9 @@ class AsyncConsumer(_Consumer):
         handlers are requeued without counting as a failure.
 
         `visibility` defaults to the server's setting. A single active consumer needs `session`.
+        `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
-        worker = self._worker(concurrency, visibility, session, on_gap)
+        worker = self._worker(concurrency, visibility, session, owner, on_gap)
         await work_in_tasks(worker, handler, stop, seconds(grace, "grace"))
 
     async def receive(
@@ -96,11 +100,15 @@ class AsyncConsumer(_Consumer):
         wait: Duration | None = 0,
         visibility: Duration | None = None,
         session: BaseSession | None = None,
+        owner: str | None = None,
     ) -> Jobs[AsyncJob]:
-        """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled."""
+        """Returns up to `max` jobs, or none after `wait`. Each is renewed until it is settled.
+
+        `owner` names the receiver on its messages in flight. Only a queue accepts it.
+        """
         engine, stop = self._core.engine, Signal()
         engine.check_open()
-        query = {"max": max, "session": session_id(session)}
+        query = {"max": max, "session": session_id(session), "owner": owner}
         limit = wait_seconds(wait)
         timeout = None if visibility is None else seconds(visibility, "visibility")
         task = engine.background.spawn(lambda: self._receive(engine, query, limit, timeout, stop))
@@ -131,6 +139,7 @@ class Consumer(_Consumer):
         stop: StopFlag | None = None,
         grace: Duration = 10,
         session: BaseSession | None = None,
+        owner: str | None = None,
         on_gap: Callable[[Gap], object] | None = None,
     ) -> None:
         """Runs `handler` for each message, in `concurrency` threads, through any outage.
@@ -141,8 +150,9 @@ class Consumer(_Consumer):
         without counting as a failure.
 
         `visibility` defaults to the server's setting. A single active consumer needs `session`.
+        `owner` names the worker on its messages in flight. Only a queue accepts it.
         """
-        worker = self._worker(concurrency, visibility, session, on_gap)
+        worker = self._worker(concurrency, visibility, session, owner, on_gap)
         work_in_threads(worker, handler, stop, seconds(grace, "grace"))
 
     receive = blocking_as(

@@ -6,6 +6,7 @@ from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
 
 from ..duration import Duration, milliseconds, wait_seconds
+from ..errors import InvalidError
 from ..fence import Fencing, fenced
 from ..generated import bodies, models
 from ..resource import AsyncResource, Resource
@@ -107,11 +108,24 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         return (await self._core.send(request)).decode(models.Queue)
 
     async def messages(
-        self, state: MessageState | None = None, *, generation: int | None = None
+        self,
+        state: MessageState | None = None,
+        *,
+        generation: int | None = None,
+        id: str | None = None,
+        group: str | None = None,
+        contains: str | None = None,
+        preview: int | None = None,
     ) -> list[models.QueueMessage]:
-        """Lists messages without receiving them. `state="dead"` lists the dead letters."""
+        """Lists messages without receiving them. `state="dead"` lists the dead letters.
+
+        `id` also matches the ID that a dead letter had in its original queue. `contains` searches
+        the value, IDs, group, headers and failure reason, ignoring case. `preview` cuts each value
+        to that many bytes, and marks such a message as `truncated`.
+        """
         found: list[models.QueueMessage] = []
         query: dict[str, object] = {"state": state, "generation": generation, "limit": 1000}
+        query |= {"id": id, "group": group, "contains": contains, "preview": preview}
         while True:
             response = await self._core.send(read(f"{self._path}/messages", query))
             page = response.decode(models.QueueMessagePage)
@@ -124,6 +138,14 @@ class AsyncQueue(AsyncConsumer, AsyncResource[models.Queue]):
         """Moves dead letters back to their queues, and returns how many."""
         request = write("POST", f"{self._path}/redrive", {"to": to, "limit": limit})
         return (await self._core.send(request)).decode(models.QueueCount).count
+
+    async def redrive_ids(self, ids: Sequence[str], *, to: str | None = None) -> models.QueueCount:
+        """Moves 1 to 50 dead letters back. The result's `skipped` lists those that stayed."""
+        # A request without IDs would move all dead letters.
+        if not isinstance(ids, list | tuple) or not ids:
+            raise InvalidError(f"ids must be a non-empty list, not {ids!r}")
+        request = write("POST", f"{self._path}/redrive", {"id": ids, "to": to})
+        return (await self._core.send(request)).decode(models.QueueCount)
 
     async def purge(self, *, in_flight: bool = False) -> int:
         """Deletes the waiting messages, and returns how many."""
@@ -171,6 +193,7 @@ class Queue(Consumer, Resource[models.Queue]):
     configure = blocking(AsyncQueue.configure)
     messages = blocking(AsyncQueue.messages)
     redrive = blocking(AsyncQueue.redrive)
+    redrive_ids = blocking(AsyncQueue.redrive_ids)
     purge = blocking(AsyncQueue.purge)
     pause = blocking(AsyncQueue.pause)
     open = blocking(AsyncQueue.open)

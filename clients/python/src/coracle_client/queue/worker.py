@@ -6,7 +6,7 @@ import asyncio
 import contextvars
 import inspect
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from queue import SimpleQueue
 from typing import Protocol
 
@@ -24,7 +24,6 @@ from ..runtime.background import log
 from ..runtime.blocking import run
 from ..runtime.engine import Engine
 from ..runtime.signal import OnAny, Signal, on_loop, wait_async
-from ..session import BaseSession, session_id
 from ..transport.retry import Backoff, is_transient
 from ..value import InexactValueError
 from ..watch import Gap
@@ -53,7 +52,7 @@ class Worker:
         source: Source,
         concurrency: int,
         visibility: float | None,
-        session: BaseSession | None,
+        receiver: Mapping[str, object],
         on_gap: Callable[[Gap], object] | None,
     ) -> None:
         if type(concurrency) is not int or concurrency < 1:
@@ -61,7 +60,7 @@ class Worker:
         engine.check_open()
         self.concurrency = concurrency
         self._engine, self._source, self._visibility = engine, source, visibility
-        self._session, self._on_gap = session_id(session), on_gap
+        self._receiver, self._on_gap = receiver, on_gap
         self._active: set[Delivery] = set()
         self._gaps: SimpleQueue[Gap] = SimpleQueue()
         self._slot_freed, self._stop = Signal(), Signal()
@@ -148,7 +147,7 @@ class Worker:
                         self._source.visibility if self._visibility is None else self._visibility
                     )
                     inbox = Inbox(engine, self._source, visibility)
-                query = {"max": min(free, MAX_MESSAGES), "session": self._session}
+                query = {"max": min(free, MAX_MESSAGES), **self._receiver}
                 deliveries, gap = await inbox.receive(query, RECEIVE_STEP, None, self._stop)
             except ClosedError:
                 return

@@ -1,6 +1,5 @@
 package coracle.client;
 
-import coracle.client.errors.InvalidException;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
 import coracle.client.internal.json.Fields;
@@ -31,11 +30,7 @@ final class ChangeFrames<I> implements ResumableStream.Frames<Update<I>> {
 
     static <I> Watch<Update<I>> watch(
             Context context, Supplier<Call> request, Function<Map<?, ?>, I> decoder, WatchOption... options) {
-        var settings = WatchOption.collect(options);
-        if (settings.from != null && !settings.from.equals("new")) {
-            throw new InvalidException(
-                    "only a topic stream can start from " + settings.from + "; use after() or fromNow()");
-        }
+        var settings = WatchOption.collectForRevisions(options);
         return new Watch<>(context, new ChangeFrames<>(request, decoder, settings), settings.heartbeat);
     }
 

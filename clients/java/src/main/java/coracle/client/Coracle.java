@@ -4,6 +4,7 @@ import static coracle.client.internal.concurrent.Blocking.await;
 
 import coracle.client.errors.CoracleException;
 import coracle.client.generated.Api;
+import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
 import coracle.client.internal.Context;
@@ -12,7 +13,9 @@ import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Text;
 import java.time.Duration;
+import java.util.List;
 import java.util.concurrent.CompletableFuture;
+import java.util.stream.Stream;
 
 /**
  * A client of a Coracle cluster. It is thread-safe, so create one and share it.
@@ -130,6 +133,26 @@ public final class Coracle implements AutoCloseable {
         return new Group(context, name);
     }
 
+    /** Returns the cluster's health, its object counts, and what needs attention. */
+    public Model.Summary summary() {
+        return api().summary();
+    }
+
+    /** Streams a summary about every 2 s. */
+    public Watch<SummaryUpdate> watchSummary() {
+        return new Watch<>(context, new SummaryFrames(), WatchOption.collect().heartbeat);
+    }
+
+    /** Streams the names of the objects that change, at most once per {@code interval}, which is 50 ms to 1 min. */
+    public Watch<ChangesUpdate> changes(EventFilter filter, Duration interval, WatchOption... options) {
+        return ChangedNameFrames.watch(context, filter, interval, options);
+    }
+
+    /** Returns past events without their values, newest first. The stream reads pages as needed. */
+    public Stream<Model.HistoryEvent> history(EventFilter filter) {
+        return new HistorySearch(context, filter).stream();
+    }
+
     /** Returns the plain calls for every endpoint, including administration. */
     public Api api() {
         return new Api(context);
@@ -231,6 +254,23 @@ public final class Coracle implements AutoCloseable {
 
         public Group.Async group(String name) {
             return Coracle.this.group(name).async();
+        }
+
+        public CompletableFuture<Model.Summary> summary() {
+            return api().summary();
+        }
+
+        public Watch<SummaryUpdate> watchSummary() {
+            return Coracle.this.watchSummary();
+        }
+
+        public Watch<ChangesUpdate> changes(EventFilter filter, Duration interval, WatchOption... options) {
+            return Coracle.this.changes(filter, interval, options);
+        }
+
+        /** Returns up to {@code max} past events, newest first. */
+        public CompletableFuture<List<Model.HistoryEvent>> history(EventFilter filter, int max) {
+            return new HistorySearch(context, filter).newest(max);
         }
 
         public Api.Async api() {

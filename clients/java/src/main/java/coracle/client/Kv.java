@@ -5,12 +5,14 @@ import static coracle.client.internal.concurrent.Blocking.await;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.atomic.AtomicLong;
 
 /** The key-value store. */
 public final class Kv {
@@ -56,6 +58,21 @@ public final class Kv {
     /** Reads all keys under a prefix, as of one revision. For ranges, single pages and history, use {@link Coracle#api}. */
     public List<Model.Entry> list(String prefix) {
         return await(() -> async().list(prefix));
+    }
+
+    /** Like {@link #list(String)}, for the keys that contain a text, ignoring case. */
+    public List<Model.Entry> list(String prefix, String contains) {
+        return await(() -> async().list(prefix, contains));
+    }
+
+    /** Returns the number of keys under a prefix. */
+    public long count(String prefix) {
+        return await(() -> async().count(prefix));
+    }
+
+    /** Like {@link #count(String)}, for the keys that contain a text, ignoring case. */
+    public long count(String prefix, String contains) {
+        return await(() -> async().count(prefix, contains));
     }
 
     /** Watches all keys under a prefix, starting with a snapshot. */
@@ -123,6 +140,31 @@ public final class Kv {
 
         public CompletableFuture<List<Model.Entry>> list(String prefix) {
             return context.list(under(prefix), Model.Entry::fromJson);
+        }
+
+        public CompletableFuture<List<Model.Entry>> list(String prefix, String contains) {
+            return context.list(under(prefix).required("contains", contains), Model.Entry::fromJson);
+        }
+
+        public CompletableFuture<Long> count(String prefix) {
+            return addCounts(under(prefix));
+        }
+
+        public CompletableFuture<Long> count(String prefix, String contains) {
+            return addCounts(under(prefix).required("contains", contains));
+        }
+
+        private CompletableFuture<Long> addCounts(Call call) {
+            call.flag("count_only", true);
+            var total = new AtomicLong();
+            return context.start(cancellation -> Futures.repeat(() -> context.send(call, cancellation)
+                    .thenApply(response -> response.decode(json -> {
+                        var page = new Fields(json);
+                        total.addAndGet(page.required("count", Fields.LONG));
+                        String cursor = page.optional("next_cursor", Fields.STRING);
+                        call.query("cursor", cursor);
+                        return cursor == null ? Optional.of(total.get()) : Optional.empty();
+                    }))));
         }
 
         public Watch<Update<Model.Entry>> watchPrefix(String prefix, WatchOption... options) {

@@ -56,6 +56,11 @@ public final class Lock extends Claimable<Lock> {
         return await(() -> async().breakHolds(reason));
     }
 
+    /** Like {@link #breakHolds(String)}, but fails instead if any hold has a fencing token above {@code maxToken}. */
+    public Model.Broken breakHolds(String reason, long maxToken) {
+        return await(() -> async().breakHolds(reason, maxToken));
+    }
+
     public Watch<Update<Model.Lock>> watch(WatchOption... options) {
         return ChangeFrames.watch(context, () -> Call.get(path), Model.Lock::fromJson, options);
     }
@@ -93,6 +98,11 @@ public final class Lock extends Claimable<Lock> {
 
         public CompletableFuture<Model.Broken> breakHolds(String reason) {
             return context.call(Call.delete(path).query("reason", reason), Model.Broken::fromJson);
+        }
+
+        public CompletableFuture<Model.Broken> breakHolds(String reason, long maxToken) {
+            return context.call(
+                    Call.delete(path).query("reason", reason).query("max_token", maxToken), Model.Broken::fromJson);
         }
     }
 }

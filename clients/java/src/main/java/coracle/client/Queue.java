@@ -36,6 +36,11 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         super(source);
     }
 
+    /** Names this receiver or worker on its messages in flight. */
+    public Queue owner(String name) {
+        return with(source.withOwner(name));
+    }
+
     /** Stores a message exactly once, however often the call is retried. The queue is created if necessary. */
     public Model.QueueSentItem send(Message message, WriteOption... options) {
         return await(() -> async().send(message, options));
@@ -88,6 +93,11 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().breakGeneration(reason));
     }
 
+    /** Lists messages without receiving them. */
+    public List<Model.QueueMessage> messages(MessageFilter filter) {
+        return await(() -> async().messages(filter));
+    }
+
     public List<Model.QueueMessage> deadLetters() {
         return await(() -> async().deadLetters());
     }
@@ -95,6 +105,16 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
     /** Moves the dead letters back to the queue, and returns their number. */
     public long redrive() {
         return await(() -> async().redrive());
+    }
+
+    /** Moves 1 to 50 dead letters back. The result's {@code skipped} lists those that stayed. */
+    public Model.QueueCount redriveIds(List<String> ids) {
+        return await(() -> async().redriveIds(ids));
+    }
+
+    /** Like {@link #redriveIds(List)}, but moves them to another queue. */
+    public Model.QueueCount redriveIds(List<String> ids, String to) {
+        return await(() -> async().redriveIds(ids, to));
     }
 
     /** Deletes the waiting messages, and returns their number. */
@@ -209,13 +229,33 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
             return context.call(Call.post(path + "/break").query("reason", reason), Model.QueueControlled::fromJson);
         }
 
+        public CompletableFuture<List<Model.QueueMessage>> messages(MessageFilter filter) {
+            Call call = Call.get(path + "/messages").queries(Arguments.required("the filter", filter).parameters);
+            return context.list(call, Model.QueueMessage::fromJson);
+        }
+
         public CompletableFuture<List<Model.QueueMessage>> deadLetters() {
-            return context.list(Call.get(path + "/messages").query("state", "dead"), Model.QueueMessage::fromJson);
+            return messages(MessageFilter.all().state("dead"));
         }
 
         public CompletableFuture<Long> redrive() {
             return context.call(Call.post(path + "/redrive"), json -> Model.QueueCount.fromJson(json)
                     .count());
+        }
+
+        public CompletableFuture<Model.QueueCount> redriveIds(List<String> ids) {
+            return context.call(redriveCall(ids), Model.QueueCount::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueCount> redriveIds(List<String> ids, String to) {
+            return context.call(redriveCall(ids).required("to", to), Model.QueueCount::fromJson);
+        }
+
+        private Call redriveCall(List<String> ids) {
+            // A request without IDs would move all dead letters.
+            Arguments.positive(
+                    "the number of IDs", Arguments.required("the IDs", ids).size());
+            return Call.post(path + "/redrive").query("id", ids);
         }
 
         public CompletableFuture<Long> purge() {

@@ -44,6 +44,7 @@ final class Receiver<M> {
                 .query("max", max)
                 .query("visibility", visibility)
                 .query("session", session == null ? null : session.id())
+                .query("owner", source.owner())
                 .waiting(wait);
         // Closing the client waits for this, so that the deliveries are either jobs or on their way back.
         return context.engine()

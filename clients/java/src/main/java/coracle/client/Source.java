@@ -35,6 +35,7 @@ record Source<M>(
         Supplier<Requests.Operation> ack,
         @Nullable Duration visibility,
         @Nullable Session session,
+        @Nullable String owner,
         Consumer<Model.Gap> onGap) {
     private static final Duration DEFAULT_VISIBILITY = Duration.ofSeconds(30);
 
@@ -50,23 +51,36 @@ record Source<M>(
                 ack,
                 null,
                 null,
+                null,
                 gap -> Engine.LOG.log(
                         Level.WARNING, "retention removed messages before " + path + " delivered them: " + gap));
     }
 
     Source<M> withVisibility(Duration timeout) {
         return new Source<>(
-                context, path, decoder, ack, Durations.positive("the visibility timeout", timeout), session, onGap);
+                context,
+                path,
+                decoder,
+                ack,
+                Durations.positive("the visibility timeout", timeout),
+                session,
+                owner,
+                onGap);
     }
 
     Source<M> withSession(Session consumer) {
         return new Source<>(
-                context, path, decoder, ack, visibility, Arguments.required("the session", consumer), onGap);
+                context, path, decoder, ack, visibility, Arguments.required("the session", consumer), owner, onGap);
+    }
+
+    Source<M> withOwner(String name) {
+        return new Source<>(
+                context, path, decoder, ack, visibility, session, Arguments.required("the owner", name), onGap);
     }
 
     Source<M> withOnGap(Consumer<Model.Gap> listener) {
         return new Source<>(
-                context, path, decoder, ack, visibility, session, Arguments.required("the listener", listener));
+                context, path, decoder, ack, visibility, session, owner, Arguments.required("the listener", listener));
     }
 
     /** Reads the settings. A queue that does not exist yet, or that we may only receive from, has the defaults. */

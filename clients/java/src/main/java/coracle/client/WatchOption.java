@@ -62,6 +62,16 @@ public final class WatchOption {
         return new WatchOption(settings -> settings.heartbeat = checked);
     }
 
+    /** Like {@link #collect}, but rejects the options that only a topic stream takes. */
+    static Settings collectForRevisions(WatchOption... options) {
+        var settings = collect(options);
+        if (settings.from != null && !settings.from.equals("new")) {
+            throw new InvalidException(
+                    "only a topic stream can start from " + settings.from + "; use after() or fromNow()");
+        }
+        return settings;
+    }
+
     static Settings collect(WatchOption... options) {
         var settings = new Settings();
         for (WatchOption option : Arguments.required("the options", options)) {
