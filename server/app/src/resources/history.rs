@@ -7,6 +7,7 @@ use std::sync::Arc;
 use coracle_recipes as recipes;
 use coracle_store::{Cause, Change, Event, Principal, Record, ResourceType, Revision, Session, Timestamp};
 
+use self::attribution::Attribution;
 use crate::App;
 use crate::auth::ReadFilter;
 use crate::stream::watch::ResourceFilter;
@@ -63,7 +64,7 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> His
     let (selections, revision) = (query.filter.selections(), app.revision());
     let before = query.before.unwrap_or(EventPosition::after_all(revision));
     let mut page = HistoryPage { revision, next: Some(before), ..HistoryPage::default() };
-    let (mut examined, mut bytes) = (0, 0);
+    let (mut examined, mut bytes, mut attribution) = (0, 0, Attribution::new(app));
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
         && page.scanned < MAX_SCANNED
@@ -83,7 +84,11 @@ pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> His
         for (count, (change, index)) in (1..).zip(events) {
             let (position, event) =
                 (EventPosition { revision: change.revision, index }, &change.events[index]);
-            if position < before && query.matches(app, change, event) && permissions.allows_event(event) {
+            if position < before
+                && query.matches(event)
+                && permissions.allows_event(event)
+                && query.matches_author(&mut attribution, change, index)
+            {
                 if page.events.len() == query.limit || bytes > PAGE_BYTES {
                     page.next = Some(EventPosition { index: index + 1, ..position });
                     return page;
@@ -109,12 +114,14 @@ impl EventPosition {
 }
 
 impl HistoryQuery {
-    fn matches(&self, app: &App, change: &Change, event: &Event) -> bool {
-        let is_author = |wanted: &str| {
-            change.author().is_some_and(|it| *it.0 == *wanted)
-                && attribution::author(app, change, event).is_some()
-        };
-        if !self.filter.matches(event) || !self.author.as_deref().is_none_or(is_author) {
+    fn matches_author(&self, attribution: &mut Attribution<'_>, change: &Change, index: usize) -> bool {
+        self.author.as_deref().is_none_or(|wanted| {
+            change.author().is_some_and(|it| *it.0 == *wanted) && attribution.author(change, index).is_some()
+        })
+    }
+
+    fn matches(&self, event: &Event) -> bool {
+        if !self.filter.matches(event) {
             return false;
         }
         if self.ops.is_empty() && self.item.is_none() {

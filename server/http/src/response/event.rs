@@ -1,8 +1,8 @@
 //! Serializes events, for streams and for the history.
 
 use coracle_api::TraceParent;
-use coracle_app::App;
-use coracle_app::resources::history::{SessionTransition, attribution};
+use coracle_app::resources::history::SessionTransition;
+use coracle_app::resources::history::attribution::Attribution;
 use coracle_recipes::{EventDescription, EventDetails, counter, election, group};
 use coracle_store::{Cause, Change, ContentType, Event, ResourceType, SessionId, session};
 
@@ -158,11 +158,11 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescriptio
 }
 
 /// Adds the author, cause and other details of the event at `index` in `change` to the JSON object at the end of `out`.
-pub fn add_details(out: &mut Vec<u8>, app: &App, change: &Change, index: usize) {
-    let EventDetails { cause, reason, owner, status } = attribution::details(app, change, index);
+pub fn add_details(out: &mut Vec<u8>, attribution: &mut Attribution<'_>, change: &Change, index: usize) {
+    let EventDetails { cause, reason, owner, status } = attribution.details(change, index);
     // The store's own cause has been written already.
     let cause = cause.filter(|_| change.events[index].cause == Cause::Command);
-    let principal = attribution::author(app, change, &change.events[index]).map(|author| &*author.0);
+    let principal = attribution.author(change, index).map(|author| &*author.0);
     out.pop();
     for (name, text) in [
         ("cause", cause),

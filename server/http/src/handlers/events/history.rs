@@ -2,6 +2,7 @@
 
 use coracle_app::App;
 use coracle_app::request::body_budget::Packer;
+use coracle_app::resources::history::attribution::Attribution;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
 use http::StatusCode;
 
@@ -56,6 +57,7 @@ fn decode_cursor(text: &str, list: u64) -> HandlerResult<EventPosition> {
 /// Serializes a page as a [`coracle_api::History`].
 fn body(app: &App, page: &HistoryPage, list: u64) -> Packer {
     let mut body = Packer::with_capacity(128 + 192 * page.events.len());
+    let mut attribution = Attribution::new(app);
     body.buffer().extend_from_slice(b"{\"items\":[");
     for (number, (change, index)) in page.events.iter().enumerate() {
         let out = body.buffer();
@@ -64,7 +66,7 @@ fn body(app: &App, page: &HistoryPage, list: u64) -> Packer {
         }
         // The page has no internal events, which would not be written.
         event::any_event_with(out, &change.events[*index], EventValues::SizeOnly);
-        event::add_details(out, app, change, *index);
+        event::add_details(out, &mut attribution, change, *index);
         out.pop();
         json::number_field(out, "revision", change.revision.0);
         json::field(out, "time");

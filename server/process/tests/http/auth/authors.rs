@@ -88,3 +88,50 @@ async fn a_grant_to_a_waiter_names_its_session_and_not_the_releaser() {
     let of_ann = admin.expect_ok("GET /v1/history?family=locks&principal=token:ann", "").await;
     assert_eq!(authors(&of_ann["items"]), json!([["released", "token:ann"], ["acquired", "token:ann"]]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_private_session_names_only_its_own_principal() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["admin locks/*"]).await;
+    let grant = ann.expect_ok("POST /v1/locks/deploy/acquire?ttl=1h", "").await;
+    let session = grant["session"].as_str().unwrap();
+    ann.expect_ok(&format!("POST /v1/locks/deploy/release?session={session}"), "").await;
+    ann.expect_ok("POST /v1/locks/deploy/acquire?ttl=1h", "").await;
+    ann.expect_ok("POST /v1/locks/other/acquire?ttl=1h", "").await;
+    admin.token_with_rules("bob", &["admin locks/*"]).await.expect_ok("DELETE /v1/locks/deploy", "").await;
+
+    let page = admin.expect_ok("GET /v1/history?op=acquired,broken,closed", "").await;
+    let expected = json!([
+        ["closed", null],
+        ["broken", "token:bob"],
+        ["acquired", "token:ann"],
+        ["acquired", "token:ann"],
+        ["closed", "token:ann"],
+        ["acquired", "token:ann"],
+    ]);
+    assert_eq!(authors(&page["items"]), expected);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_message_has_no_author() {
+    let (_running, admin) = start_with_auth().await;
+    // A message does not expire while it is in flight, so it is the nack that drops it. On a stalled machine it may
+    // expire before it is received, and is then sent again with a longer TTL.
+    let mut ttl = 200;
+    let receipt = loop {
+        admin.expect_ok(&format!("POST /v1/queues/mail/messages?ttl={ttl}ms"), "x").await;
+        let received = admin.call("POST /v1/queues/mail/receive?visibility=1h", "").await;
+        let received: Value = serde_json::from_str(&received.text()).unwrap_or_default();
+        match received["items"][0]["receipt"].as_str() {
+            Some(receipt) => break receipt.to_owned(),
+            None => ttl *= 2,
+        }
+        assert!(ttl < 60_000, "no message was received");
+    };
+    tokio::time::sleep(std::time::Duration::from_millis(ttl + 50)).await;
+    admin.expect_ok(&format!("POST /v1/queues/mail/nack?receipt={receipt}"), "").await;
+
+    let page = admin.expect_ok("GET /v1/history?family=queues&op=removed", "").await;
+    let event = &page["items"][0];
+    assert_eq!((&event["cause"], event.get("principal")), (&json!("expired"), None));
+}

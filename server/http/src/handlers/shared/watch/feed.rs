@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_api::ValueEncoding;
 use coracle_app::request::body_budget::{PendingResponse, SMALL, TooSlow};
+use coracle_app::resources::history::attribution::Attribution;
 use coracle_app::stream::watch::{
     KeySource, SavedWatchPosition, ServiceProtection, SnapshotItems, WatchFrame, WatchStream,
 };
@@ -204,7 +205,7 @@ impl WatchFeed {
                 is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
                 |feed| {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
-                    let written = written.insert(0);
+                    let (written, mut attribution) = (written.insert(0), Attribution::new(&feed.state));
                     let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
                     feed.frames.change(
                         change,
@@ -212,7 +213,7 @@ impl WatchFeed {
                         |out, event, index| {
                             let is_told = selection.matches(event) && write_event(out, event);
                             if is_told {
-                                add_details(out, &feed.state, change, index);
+                                add_details(out, &mut attribution, change, index);
                             }
                             *written += usize::from(is_told);
                             is_told
