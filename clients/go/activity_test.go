@@ -48,9 +48,9 @@ func TestChangesResumeAfterAGapAndPartialCountsAreAdded(t *testing.T) {
 		fmt.Fprintln(w, map[string]string{
 			"1":    `{"type":"gap","from":1,"to":7}`,
 			"7":    `{"type":"changed","revision":9,"changes":[]}`,
-			"":     `{"count":2,"next_cursor":"more"}`,
+			"9":    `{"count":2,"next_cursor":"more"}`,
 			"more": `{"count":3}`,
-		}[r.FormValue("after")+r.FormValue("cursor")])
+		}[r.FormValue("after")+r.FormValue("revision")+r.FormValue("cursor")])
 	})
 	ctx, client := connectTo(t, coracle.Config{URLs: []string{url}})
 	for update, err := range client.Changes(ctx, coracle.After(1)) {
@@ -58,7 +58,7 @@ func TestChangesResumeAfterAGapAndPartialCountsAreAdded(t *testing.T) {
 			break
 		}
 	}
-	equal(t, must(client.KV().Count(ctx, coracle.Contains("a"))), 5)
+	equal(t, must(client.KV().Count(ctx, coracle.Contains("a"), coracle.AtRevision(9))), 5)
 }
 
 func TestMessageSearchAndRedriveByID(t *testing.T) {

@@ -85,7 +85,7 @@ func (kv *KV) Count(ctx context.Context, options ...Option) (int64, error) {
 		if total += page.Count; page.NextCursor == "" {
 			return total, nil
 		}
-		next = request.Clone().Param("cursor", page.NextCursor)
+		next = request.WithCursor(page.NextCursor)
 	}
 }
 

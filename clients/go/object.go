@@ -57,7 +57,7 @@ func pages[T any](ctx context.Context, c *Client, request *wire.Request) iter.Se
 			if page.NextCursor == "" {
 				return
 			}
-			next = request.Clone().Param("cursor", page.NextCursor)
+			next = request.WithCursor(page.NextCursor)
 		}
 	}
 }

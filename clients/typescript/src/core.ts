@@ -138,10 +138,12 @@ export class Core {
   }
 
   /** Yields the items of all pages of a list. The caller has checked `options`. */
-  async *pages<T>(target: string, options: ReadOptions): AsyncGenerator<T, void> {
+  async *pages<T>(target: string, options: ReadOptions & { revision?: number | undefined }): AsyncGenerator<T, void> {
     let cursor: string | undefined;
     do {
-      const call: Call = { method: 'GET', target: withQuery(target, { cursor }) };
+      // A cursor includes its revision, and the server rejects both together.
+      const position = cursor === undefined ? { revision: options.revision } : { cursor };
+      const call: Call = { method: 'GET', target: withQuery(target, position) };
       const page = await this.fetch<{ items?: T[]; next_cursor?: string | null }>(call, options);
       if (!Array.isArray(page.items)) throw new ProtocolError('the response to a list has no items');
       yield* page.items;

@@ -162,7 +162,8 @@ export class Kv {
     let total = 0;
     let cursor: string | undefined;
     do {
-      const target = rangeTarget(options, { count_only: true, contains, revision, cursor });
+      const position = cursor === undefined ? { revision } : { cursor };
+      const target = rangeTarget(options, { count_only: true, contains, ...position });
       const page = await this.#core.fetch<{ count?: number; next_cursor?: string | null }>(
         { method: 'GET', target },
         options,
@@ -202,8 +203,8 @@ export class Kv {
 
   #pages(options: ListOptions, keysOnly: boolean): AsyncGenerator<Entry, void> {
     checkOptions(options, LIST);
-    const { contains, order, revision, pageSize = 1000 } = options;
-    const query = { contains, order, revision, limit: pageSize, keys_only: keysOnly || undefined };
+    const { contains, order, pageSize = 1000 } = options;
+    const query = { contains, order, limit: pageSize, keys_only: keysOnly || undefined };
     return this.#core.pages(rangeTarget(options, query), options);
   }
 }

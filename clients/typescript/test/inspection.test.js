@@ -15,13 +15,15 @@ test('summary, changes, history and key filters', async (t) => {
   await coracle.kv.put('app/beta', '1');
   assert.deepEqual(await coracle.kv.keys({ contains: 'ALP' }), ['app/Alpha']);
   assert.equal(await coracle.kv.count({ contains: 'ALP' }), 1);
+  const later = await coracle.kv.put('app/gamma', '22');
+  assert.deepEqual(await coracle.kv.keys({ revision: later.revision - 1, pageSize: 1 }), ['app/Alpha', 'app/beta']);
   const events = await collect(coracle.history({ families: ['kv'], ops: ['put'] }));
   assert.deepEqual(
     events.map(({ size }) => size),
-    [1, 5],
+    [2, 1, 5],
   );
   const changes = coracle.changes({ families: ['kv', 'locks'], after: revision, interval: 50 });
-  assert.deepEqual((await first(changes, 'changed')).changes, [{ family: 'kv', names: ['app/beta'] }]);
+  assert.deepEqual((await first(changes, 'changed')).changes, [{ family: 'kv', names: ['app/beta', 'app/gamma'] }]);
   const { summary } = await first(coracle.watchSummary(), 'summary');
   assert.equal(summary.cluster_id, (await coracle.summary()).cluster_id);
 });
@@ -41,9 +43,10 @@ test('changes resume after a gap, and partial counts are added', async (t) => {
   });
   const coracle = connect(t, { url });
   assert.equal((await first(coracle.changes({ after: 1 }), 'changed')).revision, 9);
-  assert.equal(await coracle.kv.count({ contains: 'a' }), 5);
+  assert.equal(await coracle.kv.count({ contains: 'a', revision: 9 }), 5);
   assert.match(targets[1], /after=7/);
   assert.match(targets[3], /cursor=more/);
+  assert.doesNotMatch(targets[3], /revision/);
 });
 
 test('message search and redrive by ID', async (t) => {

@@ -90,10 +90,19 @@ func (r *Request) Param(name string, value any) *Request {
 
 // WithWait returns a copy whose wait parameter is replaced.
 func (r *Request) WithWait(wait time.Duration) *Request {
+	return r.without("wait").Param("wait", wait)
+}
+
+// WithCursor returns a copy that reads the page at cursor. It has no revision, because a cursor includes one.
+func (r *Request) WithCursor(cursor string) *Request {
+	return r.without("revision").Param("cursor", cursor)
+}
+
+func (r *Request) without(name string) *Request {
 	clone := r.Clone()
-	others := slices.DeleteFunc(strings.Split(r.Query, "&"), func(p string) bool { return strings.HasPrefix(p, "wait=") })
+	others := slices.DeleteFunc(strings.Split(r.Query, "&"), func(p string) bool { return strings.HasPrefix(p, name+"=") })
 	clone.Query = strings.Join(others, "&")
-	return clone.Param("wait", wait)
+	return clone
 }
 
 // Params adds the fields of a generated parameter struct, except for optional ones that are not set.
