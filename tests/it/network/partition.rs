@@ -73,6 +73,23 @@ async fn partitioned_leader_redirects_all_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_next_summary_reports_a_cut_between_followers() {
+    let mut wired = Wired::start(false).await;
+    let leader = wired.cluster.leader().await;
+    let http = |offset: usize| wired.cluster.nodes[(leader + offset) % 3].http();
+    let tolerance = async || http(0).get("/v1/summary").expect(200).await.json()["fault_tolerance"].clone();
+    let member = http(1).get("/livez").expect(200).await.header("coracle-member").parse().unwrap();
+    let healthy = async {
+        while tolerance().await != 1 {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, healthy).await.expect("all voters are healthy");
+    wired.cables.cut(member, (leader + 2) % 3);
+    assert_eq!(tolerance().await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn behind_one_url_a_lock_and_a_watch_outlive_their_node() {
     tokio::join!(behind_one_url(false), behind_one_url(true));
 }

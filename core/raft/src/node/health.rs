@@ -19,7 +19,7 @@ use crate::state::inner::NodeInner;
 use crate::status::MemberStatus;
 use crate::types::NodeId;
 
-/// How long a member may take for the read and the disk measurement of its report.
+/// How long a member may take for the read, the disk measurement and the probes of its report.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for a peer's report.
 const REPORT_TIMEOUT: Duration = Duration::from_millis(1500);
@@ -72,7 +72,8 @@ impl NodeInner {
             self.leader().ok_or(Unavailable::NoLeader)?;
             self.read_barrier(deadline).await
         };
-        let (read, disk) = tokio::join!(read, self.measure_disk(deadline));
+        let (read, disk, unreachable) =
+            tokio::join!(read, self.measure_disk(deadline), self.unreachable_members(deadline));
         let space = disk.as_ref().and_then(|disk| disk.space);
         let is_disk_full = self.is_full() || disk.as_ref().is_some_and(|disk| disk.lacks_space);
         let is_disk_stalled = disk.is_none() || self.wal.stats().busy_for() > STALLED_AFTER;
@@ -101,7 +102,7 @@ impl NodeInner {
             problem: problem.or_else(|| Some(format!("is still starting ({})", self.why_not_rejoined()?))),
             is_disk_full,
             voter_sets: voter_sets.map(|set| set.iter().copied().collect()).collect(),
-            unreachable: self.unreachable_members(),
+            unreachable,
             lags: self.member_metrics(last_log).iter().filter_map(|it| Some((it.id, it.lag?))).collect(),
             disk_free_bytes: space.map(|space| space.free),
             disk_total_bytes: space.map(|space| space.size),
@@ -110,15 +111,26 @@ impl NodeInner {
         }
     }
 
-    fn unreachable_members(&self) -> Vec<NodeId> {
+    /// Probes the members that seem reachable, because a link that has just begun to drop packets still looks open.
+    async fn unreachable_members(&self, deadline: Instant) -> Vec<NodeId> {
         let silent_after = self.timing.with_round_trips(SILENT_AFTER, 8);
-        let is_unreachable = |member: &MemberStatus| {
+        let is_known_unreachable = |member: &MemberStatus| {
             member.reachable != Some(true)
                 || self.peers.connected_address(member.id).is_none()
                 || self.shared.baseline.silence(member.id) > silent_after
         };
+        let probe = |member: MemberStatus| async move {
+            // A member responds to this query without waiting for anything.
+            let query = PeerRequest::Query(PeerQuery::VotedTerm);
+            let responds = !is_known_unreachable(&member)
+                && matches!(
+                    self.call_peer(member.id, &query, deadline).await,
+                    Ok(PeerResponse::VotedTerm(_))
+                );
+            (!responds).then_some(member.id)
+        };
         let others = self.members().into_iter().filter(|member| member.id != self.id);
-        others.filter(is_unreachable).map(|member| member.id).collect()
+        join_all(others.map(probe)).await.into_iter().flatten().collect()
     }
 
     /// Measures the disk, because the disk monitor of an idle node does not notice when another program fills it.

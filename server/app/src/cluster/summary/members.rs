@@ -162,12 +162,13 @@ fn exclude_disconnected(members: &mut [Assessed<'_>]) {
 
 /// The number of healthy voters beyond a majority. During a membership change there are two sets of voters, and this
 /// node may not have learned of a change yet, so the smallest margin of any set that a healthy voter knows applies.
+/// The leader's sets apply even if it is not healthy, because it learns of a change first.
 fn fault_tolerance(members: &[Assessed<'_>]) -> u64 {
-    let healthy_voters = || members.iter().filter(|member| member.is_healthy_voter());
-    let healthy: BTreeSet<u64> = healthy_voters().map(|voter| voter.id).collect();
+    let healthy: BTreeSet<u64> = members.iter().filter(|it| it.is_healthy_voter()).map(|it| it.id).collect();
     let margin = |voters: &Vec<u64>| {
         voters.iter().filter(|id| healthy.contains(id)).count().saturating_sub(voters.len() / 2 + 1)
     };
-    let sets = healthy_voters().filter_map(|voter| voter.report).flat_map(|report| &report.voter_sets);
+    let informed = members.iter().filter(|member| member.is_healthy_voter() || member.summary.leader);
+    let sets = informed.filter_map(|member| member.report).flat_map(|report| &report.voter_sets);
     sets.map(margin).min().unwrap_or(0) as u64
 }

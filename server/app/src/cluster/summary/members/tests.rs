@@ -112,6 +112,12 @@ fn the_smallest_margin_of_any_known_set_of_voters_applies() {
     Cluster::of(3).with_report(1, |report| report.voter_sets.push(vec![1, 2])).assert(0, &[]);
     // The responding node has not learned of the fourth voter yet.
     Cluster::of(3).with_report(2, |report| report.voter_sets = vec![vec![1, 2, 3, 4]]).assert(0, &[]);
+    // Only the leader knows of the removal of n5 so far, and it is not healthy itself.
+    let removing = |report: &mut HealthReport| {
+        report.problem = Some("is shutting down".to_owned());
+        report.voter_sets.push(vec![1, 2, 3, 4]);
+    };
+    Cluster::of(5).with_report(1, removing).assert(0, &[("member_unhealthy", Critical, "n1")]);
 }
 
 #[test]
