@@ -72,6 +72,8 @@ pub struct ScanResult {
     pub scanned: u64,
     /// The number of those that would match without [`ObjectFilter::attention`].
     total: u64,
+    /// See [`FamilyCount::topic_batches`].
+    topic_batches: usize,
     /// The last name that was examined, if there are more.
     pub resume_after: Option<String>,
     pub revision: Revision,
@@ -101,7 +103,13 @@ impl ObjectScan<'_> {
                 found.total += u64::from(!matches!(verdict, Verdict::Excluded));
                 let is_match = match verdict {
                     Verdict::Match => true,
-                    Verdict::Topic => topic::needs_attention(app, &name, slice.revision, &mut slices).await?,
+                    Verdict::Topic => {
+                        let before = slices;
+                        let is_match =
+                            topic::needs_attention(app, &name, slice.revision, &mut slices).await?;
+                        found.topic_batches += slices - before;
+                        is_match
+                    }
                     Verdict::Excluded | Verdict::NoAttention | Verdict::Session(_) => false,
                 };
                 if is_match {
@@ -141,6 +149,8 @@ pub struct FamilyCount {
     pub attention: Option<u64>,
     /// The first few names, or session IDs, that need attention.
     pub examples: Vec<String>,
+    /// The number of batches of subscriptions and messages that were read, a cost that `total` does not reflect.
+    pub topic_batches: usize,
 }
 
 /// Counts all sessions, or all objects of a recipe, in this node's state and regardless of permissions.
@@ -156,6 +166,7 @@ pub async fn count_family(app: &App, family: &str) -> Result<FamilyCount, Histor
             ObjectScan { family, prefix, filter, read_filter: None, after: after.as_deref(), at, limit };
         let found = scan.run(app).await?;
         count.total += found.total;
+        count.topic_batches += found.topic_batches;
         attention += found.names.len() as u64;
         count.examples.extend(found.names.into_iter().take(EXAMPLES - count.examples.len()));
         (after, at) = (found.resume_after, Some(found.revision));

@@ -57,7 +57,8 @@ impl MethodRoute {
                 .iter()
                 .any(|it| self.path.ends_with(it))
             || self.path.starts_with("/console/")
-            || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
+            || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version")
+            || matches!(self.path, "/v1/cluster" | "/v1/summary")
     }
 
     /// Whether requests are written to the audit log. Applications configure and purge objects routinely, so those

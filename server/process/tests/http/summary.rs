@@ -119,6 +119,13 @@ async fn the_quota_is_reported_before_and_when_it_is_full() {
 }
 
 #[tokio::test]
+async fn an_overloaded_node_still_serves_its_summary() {
+    let running = start(|config| config.max_requests = 0).await;
+    assert_eq!(Client::connect(running.address).await.get("/v1/kv/color").await.code(), "overloaded");
+    assert_eq!(read(running.address).await["voters"], 1);
+}
+
+#[tokio::test]
 async fn a_rejected_deadlock_is_listed_once() {
     let running = start(|_| {}).await;
     let (first, second) = (running.session().await, running.session().await);

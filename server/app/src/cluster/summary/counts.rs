@@ -20,6 +20,8 @@ use crate::request::scan;
 
 /// How long a count is reused, for each object that it includes. Counting one takes about a microsecond.
 const REUSE_PER_OBJECT: Duration = Duration::from_micros(500);
+/// The same for each batch of a topic's subscriptions or messages. One topic can cost more than thousands of locks.
+const REUSE_PER_TOPIC_BATCH: Duration = Duration::from_millis(20);
 /// How long a request waits for new counts.
 const WAIT: Duration = Duration::from_secs(1);
 
@@ -35,7 +37,7 @@ pub(super) struct SharedCounts {
 pub(super) struct Counts(BTreeMap<&'static str, Arc<Count>>);
 
 struct Count {
-    began: Instant,
+    reuse_until: Instant,
     time: api::Instant,
     total: u64,
     attention: Option<u64>,
@@ -73,9 +75,7 @@ impl SharedCounts {
     }
 
     fn is_due(&self, family: &str, at: Instant) -> bool {
-        self.finished().0.get(family).is_none_or(|count| {
-            count.began + REUSE_PER_OBJECT * u32::try_from(count.total).unwrap_or(u32::MAX) < at
-        })
+        self.finished().0.get(family).is_none_or(|count| count.reuse_until < at)
     }
 
     async fn recount(&self, app: &App, families: Vec<&'static str>) {
@@ -84,7 +84,10 @@ impl SharedCounts {
             // A scan fails if the history is compacted under it. The previous count then stays, and is still due.
             let Ok(found) = scan::count_family(app, family).await else { continue };
             let problems = ObjectProblems::explain(app, family, &found);
-            let count = Count { began, time, total: found.total, attention: found.attention, problems };
+            let reuse_until = began
+                + REUSE_PER_OBJECT * u32::try_from(found.total).unwrap_or(u32::MAX)
+                + REUSE_PER_TOPIC_BATCH * u32::try_from(found.topic_batches).unwrap_or(u32::MAX);
+            let count = Count { reuse_until, time, total: found.total, attention: found.attention, problems };
             self.finished().0.insert(family, Arc::new(count));
         }
     }
