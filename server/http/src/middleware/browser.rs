@@ -26,8 +26,20 @@ const ACCEPT_JSON_MODULE: &str = "application/json,*/*;q=0.5";
 
 /// Parts of the content types that a browser may run or apply, or whose real type it takes from the body. A type is
 /// searched as a whole, because browsers differ in which entry of a list such as `text/plain, text/javascript` they use.
-const ACTIVE_TYPES: [&str; 8] =
-    ["script", "css", "wasm", "xsl", "multipart", "unknown", "webbundle", "signed-exchange"];
+/// The names of JavaScript are spelled out, because `script` is also part of `subscription+json` and `x-shellscript`.
+const ACTIVE_TYPES: [&str; 11] = [
+    "javascript",
+    "ecmascript",
+    "jscript",
+    "livescript",
+    "css",
+    "wasm",
+    "xsl",
+    "multipart",
+    "unknown",
+    "webbundle",
+    "signed-exchange",
+];
 
 /// What a browser may do with a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

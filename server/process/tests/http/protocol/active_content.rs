@@ -60,6 +60,7 @@ async fn only_a_load_by_a_browser_loses_an_active_content_type() {
         "text/javascript",
         "Application/X-ECMAScript ;charset=utf-16",
         "text/jscript",
+        "text/livescript",
         "text/plain;a=b, text/javascript",
         "text/javascript(comment)",
         "TEXT/CSS",
@@ -90,7 +91,13 @@ async fn only_a_load_by_a_browser_loses_an_active_content_type() {
 async fn a_browser_gets_passive_content_types_unless_it_imports_them() {
     let running = start(|_| {}).await;
     let mut client = Client::connect(running.address).await;
-    for stored in ["image/png", "application/yaml", "text/html; charset=utf-8", "application/json"] {
+    for stored in [
+        "image/png",
+        "application/vnd.shop.subscription+json",
+        "application/yaml",
+        "text/html; charset=utf-8",
+        "application/json",
+    ] {
         client.call("PUT", "/v1/kv/k", &[("Content-Type", stored)], b"1").await;
         for (header, expected) in [
             (LANGUAGE, stored),
