@@ -46,12 +46,12 @@ pub fn check(state: &HttpState, request: &Request, client: &ClientInfo) -> Handl
         return Err(state.hosts.reject(host).into());
     }
     // Another site cannot read a backup, but could make the node produce one with the browser's client certificate.
-    let is_plain_read = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
-        && request.uri().path() != "/v1/snapshot";
-    if !is_plain_read {
-        same_origin(headers, forwarded.or(host), client)?;
-    }
-    Ok(())
+    let action = match *request.method() {
+        Method::GET | Method::HEAD if request.uri().path() == "/v1/snapshot" => "backups",
+        Method::GET | Method::HEAD | Method::OPTIONS => return Ok(()),
+        _ => "writes",
+    };
+    same_origin(action, headers, forwarded.or(host), client)
 }
 
 fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&'a str>> {
@@ -71,12 +71,17 @@ fn authority<'a>(uri: &'a Uri, headers: &'a HeaderMap) -> HandlerResult<Option<&
 }
 
 /// Rejects a cross-origin browser request, like Go 1.25's `CrossOriginProtection`. Other clients send neither header.
-fn same_origin(headers: &HeaderMap, host: Option<&str>, client: &ClientInfo) -> HandlerResult<()> {
+fn same_origin(
+    action: &str,
+    headers: &HeaderMap,
+    host: Option<&str>,
+    client: &ClientInfo,
+) -> HandlerResult<()> {
     let denied = |name: &str, value: &HeaderValue| {
         let header_text = String::from_utf8_lossy(value.as_bytes());
         let problem = Problem::new(
             Code::CrossOriginDenied,
-            format!("cross-origin writes are not allowed {name}={header_text:?}"),
+            format!("cross-origin {action} are not allowed {name}={header_text:?}"),
         );
         HttpError::from(problem.with(name, header_text))
     };
@@ -111,7 +116,7 @@ mod tests {
                 headers.insert(header::ORIGIN, origin.parse().unwrap());
             }
             let client = ClientInfo { secure, ..ClientInfo::anonymous() };
-            same_origin(&headers, Some("localhost:7070"), &client).is_ok()
+            same_origin("writes", &headers, Some("localhost:7070"), &client).is_ok()
         };
         assert!(check(None, None, false));
         assert!(check(Some("same-origin"), Some("http://localhost:7070"), false));

@@ -63,7 +63,9 @@ async fn another_site_cannot_start_a_backup() {
     let (_running, admin) = start_with_auth().await;
     for (site, status) in [("cross-site", 403), ("same-site", 403), ("same-origin", 200), ("none", 200)] {
         let mut client = admin.send("GET /v1/snapshot", &[("Sec-Fetch-Site", site)], "").await;
-        assert_eq!(client.response(false).await.status, status, "{site}");
+        let response = client.response(false).await;
+        assert_eq!(response.status, status, "{site}");
+        assert!(status == 200 || response.text().contains("cross-origin backups"), "{}", response.text());
     }
 }
 
