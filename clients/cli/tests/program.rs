@@ -80,6 +80,17 @@ fn curl_is_shown_and_not_run() {
 }
 
 #[test]
+fn queue_open_releases_only_with_now() {
+    let printed = |flags: &[&str]| {
+        let output = coracle(&[&["queue", "open", "gather", "--curl"], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(!printed(&[]).contains("now="));
+    assert!(printed(&["--now", "--held", "locks/boss", "--fence", "7"]).contains("/open?token=7&now=true"));
+}
+
+#[test]
 fn the_settings_show_where_they_come_from() {
     let output = coracle(&["serve", "--quota", "1GiB", "--print-config"]);
     let printed = String::from_utf8(output.stdout).unwrap();

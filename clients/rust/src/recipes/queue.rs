@@ -181,34 +181,54 @@ impl Queue {
         self.client.request_json(self.write_call("/close")).await
     }
 
-    /// Resumes delivery after [`Queue::close`]. For a barrier queue, releases the generation that is collecting items.
+    /// Resumes delivery after [`Queue::close`]. To release the items of a barrier queue, use [`Queue::release`].
     #[doc(alias = "resume")]
     pub async fn open(&self) -> Result<Controlled, Error> {
         self.open_with(None).await
     }
 
-    /// Like [`Self::open`], with the fence of the claim that a barrier queue's `guard` requires.
+    /// Like [`Self::open`], but fails unless the fence's claim is still held.
     pub async fn open_with(&self, fence: Option<&Fence>) -> Result<Controlled, Error> {
         let fences = fence.cloned().into_iter().collect::<Vec<_>>();
         self.client.request_json(self.write_call("/open").fences(&fences)).await
     }
 
-    /// Sends the named signal to a barrier queue.
+    /// Releases the generation that a barrier queue is collecting, regardless of its conditions. `fence` is that of the
+    /// claim that the queue's `guard` requires.
+    pub async fn release(&self, fence: Option<&Fence>) -> Result<Controlled, Error> {
+        self.client.request_json(self.guarded_call("/open", fence).query("now", "true")).await
+    }
+
+    /// Sends the named signal to a barrier queue. `fence` is that of the claim that the queue's `guard` requires.
     pub async fn signal(&self, signal: &str, fence: Option<&Fence>) -> Result<Controlled, Error> {
-        let fences = fence.cloned().into_iter().collect::<Vec<_>>();
-        self.client.request_json(self.write_call("/open").query("signal", signal).fences(&fences)).await
+        self.client.request_json(self.guarded_call("/open", fence).query("signal", signal)).await
     }
 
     /// Breaks the generation that a barrier queue is collecting. `items` overrides the configured `on_break`.
     pub async fn break_generation(&self, reason: &str, items: Option<OnBreak>) -> Result<Controlled, Error> {
+        self.break_generation_with(reason, items, None).await
+    }
+
+    /// Like [`Self::break_generation`], with the fence of the claim that the queue's `guard` requires.
+    pub async fn break_generation_with(
+        &self,
+        reason: &str,
+        items: Option<OnBreak>,
+        fence: Option<&Fence>,
+    ) -> Result<Controlled, Error> {
         let items = items.map(|items| match items {
             OnBreak::CarryOver => "carry_over",
             OnBreak::DeadLetter => "dead_letter",
             OnBreak::Drop => "drop",
         });
-        self.client
-            .request_json(self.write_call("/break").query("reason", reason).query_some("items", items))
-            .await
+        let call = self.guarded_call("/break", fence).query("reason", reason).query_some("items", items);
+        self.client.request_json(call).await
+    }
+
+    /// The server checks a barrier queue's `guard` against `token`, and the fence's own claim against `If-Held`.
+    fn guarded_call(&self, action: &str, fence: Option<&Fence>) -> ApiCall {
+        let fences = fence.map(std::slice::from_ref).unwrap_or_default();
+        self.write_call(action).query_some("token", fence.map(Fence::token)).fences(fences)
     }
 
     /// Watches the messages. With `state`, reports those that enter or leave that state.

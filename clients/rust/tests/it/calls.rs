@@ -58,7 +58,9 @@ async fn of_queues_and_topics() {
         queue.close(),
         queue.open(),
         queue.open_with(Some(&fence)),
+        queue.release(Some(&fence)),
         queue.signal("go", Some(&fence)),
+        queue.break_generation_with("why", None, Some(&fence)),
         queue.break_generation("why", Some(OnBreak::CarryOver)),
         client.queues().list("a"),
     ];

@@ -209,3 +209,19 @@ async fn a_search_continues_after_an_empty_page() {
     let messages = client(&[&server.url]).queue("mail").search().contains("x").limit(1).await.unwrap();
     assert_eq!(messages.iter().map(|it| &*it.message.id).collect::<Vec<_>>(), ["7-0"]);
 }
+
+#[tokio::test]
+async fn barrier_controls_pass_the_token_of_the_guard() {
+    let server = Fake::start(|_| Reply::problem(Code::QueueNotFound)).await;
+    let (queue, fence) = (client(&[&server.url]).queue("q"), coracle_client::Fence::new("locks/boss", 7));
+    queue.open_with(Some(&fence)).await.unwrap_err();
+    queue.release(Some(&fence)).await.unwrap_err();
+    queue.signal("go", Some(&fence)).await.unwrap_err();
+    queue.break_generation_with("why", None, Some(&fence)).await.unwrap_err();
+    let lines = server.lines();
+    let calls: Vec<_> = lines.iter().filter_map(|line| Some(line.split_once("/v1/queues/q/")?.1)).collect();
+    assert_eq!(
+        calls,
+        ["open", "open?token=7&now=true", "open?token=7&signal=go", "break?token=7&reason=why"]
+    );
+}

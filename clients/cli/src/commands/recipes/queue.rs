@@ -61,7 +61,7 @@ pub enum QueueCommand {
     },
     /// List queues
     #[command(after_help = "Examples:\n  coracle queue ls mail.\n  \
-                            coracle queue ls --attention      paused, or with dead letters, blocked messages or a broken generation")]
+                            coracle queue ls --attention      paused, or with dead letters or a broken generation")]
     Ls(AttentionListArgs),
     /// Show a queue's status, message counts and totals
     #[command(after_help = "Example:\n  coracle queue show mail")]
@@ -118,21 +118,22 @@ pub enum QueueCommand {
         /// Name of the queue
         queue: String,
     },
-    /// Release the current generation of a barrier queue, or send it a signal
-    #[command(after_help = "Examples:\n  coracle queue open gather\n  coracle queue open gather --signal go")]
+    /// Release a barrier queue's current generation (--now), send it a signal (--signal), or else resume delivery
+    #[command(
+        after_help = "Examples:\n  coracle queue open gather --now\n  coracle queue open gather --signal go\n  \
+                      coracle queue open gather --now --held locks/boss --fence 7"
+    )]
     Open {
         /// Name of the queue
         queue: String,
-        /// Signal to send, instead of releasing the generation directly
+        /// Release the current generation, regardless of its conditions
+        #[arg(long, conflicts_with = "signal")]
+        now: bool,
+        /// Signal to send to the current generation
         #[arg(long, value_name = "NAME")]
         signal: Option<String>,
-        /// Claim that the queue's guard requires, such as locks/boss
-        #[arg(long, value_name = "CLAIM", requires = "fence")]
-        held: Option<String>,
-        /// Fencing token of the --held claim
-        // This cannot be called --token, which is the global option for a bearer token.
-        #[arg(id = "fence", long, value_name = "TOKEN", requires = "held")]
-        token: Option<u64>,
+        #[command(flatten)]
+        guard: GuardArgs,
     },
     /// Break the current generation of a barrier queue, without releasing it
     #[command(after_help = "Example:\n  coracle queue break gather --reason 'wrong batch' --items drop")]
@@ -145,10 +146,30 @@ pub enum QueueCommand {
         /// What to do with the generation's items [default: as configured for the queue]
         #[arg(long, value_enum)]
         items: Option<OnBreakArg>,
+        #[command(flatten)]
+        guard: GuardArgs,
     },
     /// Run a command for each message, with the message on its standard input
     #[command(after_help = worker::EXAMPLES)]
     Work(worker::QueueWorkArgs),
+}
+
+// The options that satisfy the `guard` of a barrier queue.
+#[derive(Debug, clap::Args)]
+pub struct GuardArgs {
+    /// Claim that the queue's guard requires, such as locks/boss
+    #[arg(long, value_name = "CLAIM", requires = "fence")]
+    held: Option<String>,
+    /// Fencing token of the --held claim
+    // This cannot be called --token, which is the global option for a bearer token.
+    #[arg(long, value_name = "TOKEN", requires = "held")]
+    fence: Option<u64>,
+}
+
+impl GuardArgs {
+    fn into_fence(self) -> Option<Fence> {
+        self.held.zip(self.fence).map(|(held, token)| Fence::new(held, token))
+    }
 }
 
 #[derive(Debug, Clone, Copy, clap::ValueEnum)]
@@ -295,22 +316,26 @@ pub async fn run(connection: &Connection, queue: QueueCommand) -> Result<(), Fai
         }
         QueueCommand::Pause { queue } => print_control_result(connection, named(&queue)?.close().await?),
         QueueCommand::Resume { queue } => print_control_result(connection, named(&queue)?.open().await?),
-        QueueCommand::Open { queue, signal, held, token } => {
-            let fence = held.zip(token).map(|(held, token)| Fence::new(held, token));
-            let queue = named(&queue)?;
+        QueueCommand::Open { queue, now, signal, guard } => {
+            let (queue, fence) = (named(&queue)?, guard.into_fence());
             let done = match signal {
                 Some(signal) => queue.signal(&signal, fence.as_ref()).await?,
+                None if now => queue.release(fence.as_ref()).await?,
                 None => queue.open_with(fence.as_ref()).await?,
             };
             print_control_result(connection, done)
         }
-        QueueCommand::Break { queue, reason, items } => {
+        QueueCommand::Break { queue, reason, items, guard } => {
             let items = items.map(|items| match items {
                 OnBreakArg::CarryOver => OnBreak::CarryOver,
                 OnBreakArg::DeadLetter => OnBreak::DeadLetter,
                 OnBreakArg::Drop => OnBreak::Drop,
             });
-            print_control_result(connection, named(&queue)?.break_generation(&reason, items).await?)
+            let (queue, fence) = (named(&queue)?, guard.into_fence());
+            print_control_result(
+                connection,
+                queue.break_generation_with(&reason, items, fence.as_ref()).await?,
+            )
         }
         QueueCommand::Work(work) => worker::run(connection, work).await,
     }
