@@ -144,7 +144,7 @@ impl QueueTxn<'_, '_> {
             history.deliveries = history.deliveries.saturating_add(1);
             let (delivery, since) = (self.txn.revision(), self.txn.now());
             self.head.in_flight += 1;
-            let owner = owner.map(Into::into);
+            let owner = self.owner_within_quota(owner);
             let in_flight =
                 InFlightMessage { history, delivery, since, until: None, session, ticket, position, owner };
             return Some(then(self, in_flight, &record, body));
@@ -247,6 +247,12 @@ impl QueueTxn<'_, '_> {
                 self.explain_failure(&self.keys.ready(in_flight.position), failure);
             }
         }
+    }
+
+    /// Returns the `owner` to store, which is none if the quota has no space for it. A receive must work when the store
+    /// is full, so owners must not use up the reserve that sessions and waiting receivers need.
+    pub fn owner_within_quota(&self, owner: Option<&str>) -> Option<Box<str>> {
+        owner.filter(|owner| self.txn.check_quota(owner.len()).is_ok()).map(Into::into)
     }
 
     /// Records a failure as the cause of the event of the message's new state key.

@@ -77,7 +77,7 @@ pub(super) fn receive(txn: &mut Txn<'_>, request: Receive) -> Result<Outcome, St
         if !attached {
             queue_txn.txn.attach(&attach, None)?;
         }
-        let ticket = enqueue_receiver(&mut queue_txn, terms, session, owner)?;
+        let ticket = enqueue_receiver(&mut queue_txn, terms, session, owner.as_deref())?;
         queue_txn.finish();
         return Ok(Outcome::Waiting(ticket, session, acked));
     }
@@ -102,12 +102,10 @@ fn enqueue_receiver(
     queue_txn: &mut QueueTxn<'_, '_>,
     terms: QueueReceiveOptions,
     session: SessionId,
-    owner: Option<Box<str>>,
+    owner: Option<&str>,
 ) -> Result<Ticket, StoreRejection> {
-    let owner_bytes = owner.as_ref().map_or(0, |owner| owner.len());
-    queue_txn.txn.check_drain_quota(
-        3 * (KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64 + owner_bytes),
-    )?;
+    queue_txn.txn.check_drain_quota(3 * (KEY_OVERHEAD + queue_txn.keys.prefix().as_bytes().len() + 64))?;
+    let owner = queue_txn.owner_within_quota(owner);
     let ticket = Ticket { revision: queue_txn.txn.revision(), number: queue_txn.txn.next_sequence() };
     let waiter = ReceiverRecord { session, terms, since: queue_txn.txn.now(), owner };
     queue_txn.txn.put(queue_txn.keys.waiter(ticket), encoded(&waiter), ContentType::Binary, Some(session));

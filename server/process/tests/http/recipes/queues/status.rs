@@ -90,6 +90,25 @@ async fn receivers_and_their_messages_show_the_owner_or_the_session_name() {
 }
 
 #[tokio::test]
+async fn a_full_store_is_drained_without_storing_owners() {
+    let server = start(|_| {}).await;
+    for _ in 0..3 {
+        send(&server, "", "x".repeat(600_000)).await;
+    }
+    server.expect(200, "POST", "/v1/settings", r#"{"quota_bytes":1048576}"#).await;
+    let rejected = Client::connect(server.address).await.post("/v1/queues/q/messages", b"x").await;
+    assert_eq!(rejected.code(), "quota_exceeded");
+    let received = post(&server, "q/receive?owner=poller&visibility=1h").await;
+    let page = get(&server, "q/messages?state=in_flight&preview=0").await;
+    assert_eq!(page["items"][0]["id"], received["items"][0]["id"]);
+    assert_eq!(page["items"][0].get("owner"), None);
+    for verb in ["nack", "ack"] {
+        settle_next(&server, verb).await;
+    }
+    assert_eq!(totals(&server, "q").await, json!([3, 1, 1, 0]));
+}
+
+#[tokio::test]
 async fn pausing_and_resuming_keep_the_configuration() {
     let server = start(|_| {}).await;
     let configs = [
