@@ -83,8 +83,10 @@ impl SurveyedObject<'_> {
 
     /// Returns whether an operator should look at the object. This is always false for a topic, whose lag cannot be
     /// counted in one short read: use [`topic::LagCounter`].
+    ///
+    /// The result for the dead-letter queue `NAME.dead` depends on the queue `NAME` only if `may_read_queue` allows it.
     #[must_use]
-    pub fn needs_attention(&self) -> bool {
+    pub fn needs_attention(&self, may_read_queue: impl Fn(&str) -> bool) -> bool {
         let (view, name) = (self.view, self.name.as_str());
         match self.resource_type {
             lock::RESOURCE_TYPE => self.lock_needs_attention(),
@@ -96,8 +98,7 @@ impl SurveyedObject<'_> {
             }
             queue::RESOURCE_TYPE => queue::read(view, name).is_some_and(|it| {
                 let is_broken = || queue::progress(view, name).is_some_and(|it| it.filling.broken.is_some());
-                dead_letters(view, name, &it) > 0
-                    || it.blocked > 0
+                dead_letters(view, name, &it, may_read_queue) > 0
                     || it.config.paused
                     || (it.config.barrier.is_some() && is_broken())
             }),
@@ -133,14 +134,24 @@ impl SurveyedObject<'_> {
     }
 }
 
-/// Returns the number of dead letters to report for a queue. An unconfigured queue ceases to exist when it is empty, and
-/// its dead letters are then reported for the dead-letter queue itself.
+/// Returns the number of dead letters to report for a queue.
+///
+/// The messages in `NAME.dead` are normally reported for the queue `NAME`. They are reported for `NAME.dead` itself if
+/// `NAME` no longer exists, has another dead-letter queue, or is hidden from the caller by `may_read_queue`.
 #[must_use]
-pub fn dead_letters(view: View<'_>, name: &str, queue: &queue::Statistics) -> u64 {
-    match name.strip_suffix(queue::DEAD_LETTER_SUFFIX) {
-        Some(origin) if queue::read(view, origin).is_none() => {
-            queue.dead + queue.ready + queue.blocked + queue.delayed + queue.in_flight
-        }
-        _ => queue.dead,
+pub fn dead_letters(
+    view: View<'_>,
+    name: &str,
+    queue: &queue::Statistics,
+    may_read_queue: impl Fn(&str) -> bool,
+) -> u64 {
+    let Some(origin) = name.strip_suffix(queue::DEAD_LETTER_SUFFIX) else { return queue.dead };
+    let is_reported_for_origin = may_read_queue(origin)
+        && queue::read(view, origin)
+            .is_some_and(|origin| origin.config.dead_letter.as_deref().is_none_or(|dead| dead == name));
+    if is_reported_for_origin {
+        queue.dead
+    } else {
+        queue.dead + queue.ready + queue.blocked + queue.delayed + queue.in_flight
     }
 }

@@ -59,6 +59,13 @@ impl ObjectProblems {
 
 fn may_read(store: &Store, filter: &ReadFilter, family: &str, name: &str) -> bool {
     match recipes::resource_type_by_name(family) {
+        // An item for `NAME.dead` also reveals whether the queue `NAME` exists.
+        Some(queue::RESOURCE_TYPE) => {
+            filter.allows_queue(name)
+                && name
+                    .strip_suffix(queue::DEAD_LETTER_SUFFIX)
+                    .is_none_or(|origin| filter.allows_queue(origin))
+        }
         Some(resource_type) => filter.allows_names(|| Some(recipes::auth::object(resource_type, name))),
         None => {
             let session = name.parse().ok().and_then(|id| store.session(id));
@@ -82,7 +89,7 @@ fn condition(family: &str) -> &'static str {
         "locks" => "has waiters or an overdue holder",
         "semaphores" => "has waiters",
         "elections" => "has no leader",
-        "queues" => "has dead letters, or is paused, blocked or broken",
+        "queues" => "has dead letters, or is paused or broken",
         "services" => "has an unhealthy or ejected instance, or no instance",
         "topics" => "has a subscription that lags or has dead letters",
         "sessions" => "is suspect or stalled",
@@ -117,7 +124,7 @@ fn explain(view: View<'_>, family: &str, name: &str) -> AttentionItem {
 }
 
 fn dead_letters(view: View<'_>, name: &str) -> Option<u64> {
-    Some(survey::dead_letters(view, name, &queue::read(view, name)?)).filter(|count| *count > 0)
+    Some(survey::dead_letters(view, name, &queue::read(view, name)?, |_| true)).filter(|count| *count > 0)
 }
 
 fn explain_service(view: View<'_>, name: &str) -> Option<AttentionItem> {

@@ -65,7 +65,8 @@ impl ObjectScan<'_> {
         } else if resource_type == recipes::topic::RESOURCE_TYPE {
             Verdict::Topic
         } else {
-            Verdict::of(object.needs_attention())
+            let may_read_queue = |name: &str| self.read_filter.is_none_or(|filter| filter.allows_queue(name));
+            Verdict::of(object.needs_attention(may_read_queue))
         }
     }
 

@@ -73,3 +73,19 @@ async fn names_are_hidden_but_counted() {
     }
     assert_eq!(last["problem"]["missing"], "read cluster");
 }
+
+#[tokio::test]
+async fn a_dead_letter_queue_does_not_reveal_whether_its_origin_exists() {
+    let (_running, admin) = start_with_auth().await;
+    admin.expect_ok("PUT /v1/queues/kept", "{}").await;
+    let team =
+        admin.token_with_rules("team", &["read queues/kept.*", "read queues/gone.*", "read cluster"]).await;
+    for origin in ["kept", "gone"] {
+        admin.expect_ok(&format!("POST /v1/queues/{origin}.dead/messages"), "x").await;
+    }
+    for origin in ["kept", "gone"] {
+        let page = team.expect_ok(&format!("GET /v1/queues?prefix={origin}.&attention=true"), "").await;
+        assert_eq!(page["items"][0]["name"], format!("{origin}.dead"));
+    }
+    assert_eq!(object_items(&counted_summary(&team).await), ["warning objects queues/"]);
+}

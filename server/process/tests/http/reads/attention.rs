@@ -73,7 +73,7 @@ async fn claims_need_attention_if_they_have_waiters_or_are_overdue() {
 }
 
 #[tokio::test]
-async fn queues_need_attention_if_messages_are_stuck_or_dead() {
+async fn queues_need_attention_if_they_are_paused_broken_or_have_dead_letters() {
     let running = start(|_| {}).await;
     let barrier = r#"{"kind":"barrier","barrier":{"size":3}}"#;
     run(
@@ -81,6 +81,7 @@ async fn queues_need_attention_if_messages_are_stuck_or_dead() {
         &["POST queues/fine/messages x", "POST queues/paused/close", "POST queues/failed/messages x"],
     )
     .await;
+    // A message that waits for another of its group is normal.
     run(&running, &["POST queues/blocked/messages?group=g x", "POST queues/blocked/messages?group=g y"])
         .await;
     for queue in ["broken", "filling"] {
@@ -93,9 +94,11 @@ async fn queues_need_attention_if_messages_are_stuck_or_dead() {
     run(&running, &["POST queues/broken/break?reason=wrong&items=carry_over"]).await;
     fail_one(&running, "queues/failed").await;
     run(&running, &["POST queues/failed/messages y"]).await;
-    expect_attention(&running, "queues", &["blocked", "broken", "failed", "paused"]).await;
-    run(&running, &["POST queues/failed/redrive", "POST queues/paused/open"]).await;
-    expect_attention(&running, "queues", &["blocked", "broken"]).await;
+    expect_attention(&running, "queues", &["broken", "failed", "paused"]).await;
+    run(&running, &[r#"PUT queues/failed {"dead_letter":"elsewhere"}"#, "POST queues/paused/open"]).await;
+    expect_attention(&running, "queues", &["broken", "failed.dead"]).await;
+    run(&running, &["POST queues/failed.dead/redrive"]).await;
+    expect_attention(&running, "queues", &["broken"]).await;
 }
 
 #[tokio::test]
