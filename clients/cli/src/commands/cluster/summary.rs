@@ -76,6 +76,9 @@ fn verdict(summary: &Summary) -> String {
     match summary.fault_tolerance {
         _ if summary.leader.is_none() => format!("No node can be lost: {} has no leader.", summary.node),
         0 if summary.voters == 1 => "No node can be lost: the cluster has only one voter.".to_owned(),
+        0 if summary.healthy_voters > summary.voters / 2 + 1 => {
+            format!("No node can be lost: {health}, but the membership is changing.")
+        }
         0 => format!("No node can be lost: {health}, and a majority is needed."),
         1 => format!("One node can be lost: {health}."),
         tolerance => format!("{tolerance} nodes can be lost: {health}."),
@@ -162,6 +165,13 @@ mod tests {
                 3,
                 0,
                 "No node can be lost: 2 of 3 voters are healthy, and a majority is needed.",
+            ),
+            (
+                Some("n2"),
+                3,
+                3,
+                0,
+                "No node can be lost: 3 of 3 voters are healthy, but the membership is changing.",
             ),
             (Some("n1"), 1, 1, 0, "No node can be lost: the cluster has only one voter."),
             (None, 0, 3, 0, "No node can be lost: n1 has no leader."),
