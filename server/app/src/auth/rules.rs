@@ -219,7 +219,7 @@ pub fn structured(rule: &Rule) -> Option<api::Rule> {
         NameSet::Prefix(_) => data.prefix = Some(first),
         // etcd clients grant a prefix as a range.
         NameSet::Range(start, end) if *end == Key::after_prefix(start.as_bytes()) => {
-            data.prefix = Some(first)
+            data.prefix = Some(first);
         }
         NameSet::Range(_, None) if matches!(&*first, "" | "\0") => data.prefix = Some(String::new()),
         NameSet::Range(_, None) => data.start = Some(first),

@@ -97,8 +97,8 @@ async fn list(mut call: HttpCall) -> HandlerResult {
     };
     let listed = app::list(&call.state, &list).await.map_err(|error| pagination.history_error(error))?;
     if count_only {
-        let last = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
-        let cursor = pagination.next_cursor(listed.revision, last);
+        let resume_after = listed.last_examined().filter(|_| listed.more).map(app::cursor_name);
+        let cursor = pagination.next_cursor(listed.revision, resume_after);
         return Ok(body::counted(
             listed.rows.len() as u64,
             listed.scanned,

@@ -193,7 +193,7 @@ async fn the_user_is_the_alternative_name_unless_common_names_are_enabled() {
     for common_counts in [false, true] {
         let directory = tempfile::tempdir().unwrap();
         let running = secure_with(&authority, directory.path(), ClientAuth::Optional, |it| {
-            it.tls_client_cn = common_counts
+            it.tls_client_cn = common_counts;
         })
         .await;
         let nobody = authority.connector(None, &[]);

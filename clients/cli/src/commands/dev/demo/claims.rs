@@ -95,7 +95,7 @@ impl Claimant {
                 sleep(Duration::from_millis(20)).await;
             }
             drop(turn);
-            std::future::pending().await
+            std::future::pending::<()>().await;
         };
         tokio::select! {
             result = self.acquire_and_work(client, &session) => result?,

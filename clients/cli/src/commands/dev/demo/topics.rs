@@ -61,10 +61,10 @@ impl Feed {
             topic.publish_all((0..INITIAL).map(|number| self.item(number)).collect()).await.map(drop)
         })
         .await;
-        let mut published = INITIAL;
+        let mut next_number = INITIAL;
         let publisher = repeat(self.topic, self.publish_every, async || {
-            topic.publish_all(vec![self.item(published)]).await?;
-            published += 1;
+            topic.publish_all(vec![self.item(next_number)]).await?;
+            next_number += 1;
             Ok(())
         });
         let topic = &topic;
