@@ -1,0 +1,89 @@
+// Knows who is signed in, and what they may see.
+//
+// The token stays in the tab's `sessionStorage`. There is no cookie, so other sites cannot send requests as the user.
+// The permissions here only decide what to offer; the server checks every request.
+
+import { ROOT, readJson, send } from './http.js';
+
+/** @typedef {import('./http.js').Schemas} Schemas */
+
+const TIMEOUT_MS = 15_000;
+/** Clusters behind one proxy share an origin, and must not receive each other's tokens. */
+const STORAGE_KEY = `coracle-token:${ROOT.pathname}`;
+
+export const account = {
+  /** @type {string | null} */
+  token: storage()?.getItem(STORAGE_KEY) ?? null,
+  /** `null` until the server has accepted the credentials. @type {Schemas['Me'] | null} */
+  me: null,
+};
+
+/** Returns `null` if the browser blocks storage. A sign-in then lasts until a reload. @type {() => Storage | null} */
+function storage() {
+  try {
+    return sessionStorage;
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * Asks the server whose token this is, and uses it from now on. Without a token, a client certificate may apply.
+ * @type {(token: string | null) => Promise<void>}
+ */
+export async function identify(token) {
+  // A stale read works without a leader, which is when the console is needed most.
+  const request = { path: 'v1/auth/me', params: { consistency: 'stale' } };
+  const me = await readJson(await send(request, token, AbortSignal.timeout(TIMEOUT_MS)));
+  account.me = /** @type {Schemas['Me']} */ (me);
+  account.token = token;
+  if (token !== null) storage()?.setItem(STORAGE_KEY, token);
+}
+
+/** @type {(user: string, password: string) => Promise<void>} */
+export async function logIn(user, password) {
+  const request = { method: 'POST', path: 'v1/auth/login', body: JSON.stringify({ user, password }) };
+  const response = await send(request, null, AbortSignal.timeout(TIMEOUT_MS));
+  await identify(/** @type {Schemas['LoggedIn']} */ (await readJson(response)).token);
+}
+
+/** @type {() => void} */
+export function forget() {
+  account.token = account.me = null;
+  storage()?.removeItem(STORAGE_KEY);
+}
+
+/** Forgets the token, and revokes it if it came from a password. @type {() => Promise<void>} */
+export async function logOut() {
+  const { token, me } = account;
+  forget();
+  if (me?.principal.startsWith('user:') && !me.token_name) {
+    await send({ method: 'POST', path: 'v1/auth/logout' }, token, AbortSignal.timeout(TIMEOUT_MS));
+  }
+}
+
+/**
+ * Returns the name prefixes and exact names of a resource type on which the user has a verb.
+ * @type {(verb: string, family: string) => { prefixes: string[], names: string[] }}
+ */
+export function scopes(verb, family) {
+  const { me } = account;
+  if (me && (!me.closed || me.admin)) return { prefixes: [''], names: [] };
+  const rules = (me?.rules ?? []).filter(
+    (rule) => rule.verbs.includes(verb) && (rule.family === family || (rule.family === '*' && family !== 'cluster')),
+  );
+  const all = [...new Set(rules.flatMap((rule) => (rule.name ? [] : [rule.prefix ?? ''])))].sort();
+  const prefixes = all.filter((prefix) => !all.some((other) => other !== prefix && prefix.startsWith(other)));
+  const names = [...new Set(rules.flatMap((rule) => rule.name ?? []))];
+  return { prefixes, names: names.filter((name) => !prefixes.some((prefix) => name.startsWith(prefix))).sort() };
+}
+
+/**
+ * Returns whether the user has a verb on an object or, without a name, on any object of the resource type.
+ * @type {(verb: string, family: string, name?: string) => boolean}
+ */
+export function may(verb, family, name) {
+  const { prefixes, names } = scopes(verb, family);
+  if (name === undefined) return prefixes.length + names.length > 0;
+  return names.includes(name) || prefixes.some((prefix) => name.startsWith(prefix));
+}

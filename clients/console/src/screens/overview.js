@@ -1,0 +1,161 @@
+// The Overview screen: whether a node can be lost right now, and what needs attention.
+
+import { defineScreen } from '../live/visit.js';
+import { href, objectHref } from '../router.js';
+import { h } from '../ui/dom.js';
+import { bytes, count, elapsed, plural } from '../ui/format.js';
+import { plot } from '../ui/plot.js';
+import { table } from '../ui/table.js';
+import { answer, badge, facts, heading, hint, meter, name, objectLink, relativeTime, section, series } from '../ui/text.js';
+
+/** @typedef {import('../api/http.js').Schemas['Summary']} Summary */
+/** @typedef {Summary['members'][number]} Member */
+/** @typedef {import('../ui/dom.js').View} View */
+
+/** The resource types that have a screen, with the label of their count and of those that need attention. */
+const COUNTED = new Map([
+  ['locks', ['Locks', 'contended']],
+  ['semaphores', ['Semaphores', 'contended']],
+  ['elections', ['Elections', 'to check']],
+  ['queues', ['Queues', 'to check']],
+  ['services', ['Services', 'to check']],
+  ['kv', ['Keys', '']],
+  ['topics', ['Topics', 'to check']],
+  ['sessions', ['Sessions', 'to check']],
+]);
+
+const overview = defineScreen({
+  /** @type {(reader: import('../api/reader.js').Reader) => Promise<Summary>} */
+  load: (reader) => reader.get('v1/summary'),
+  stream: { path: 'v1/summary?watch=true', data: (frame) => frame.summary },
+
+  view: (summary) => [
+    heading('Overview'),
+    answer(tolerance(summary)),
+    section('Members', memberTable(summary), storageFacts(summary)),
+    section('Needs attention', attentionList(summary)),
+    section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
+    section('Contents', counts(summary)),
+    summary.deadlocks.length > 0 && section('Rejected deadlocks', deadlockTable(summary)),
+  ],
+});
+
+/** @type {() => import('../live/visit.js').AnyScreen} */
+export function overviewScreen() {
+  return overview;
+}
+
+/** @type {(summary: Summary) => View} */
+function tolerance({ leader, voters, healthy_voters: healthy, fault_tolerance: spare }) {
+  /** @type {(tone: import('../ui/text.js').Tone, text: string) => View} */
+  const verdict = (tone, text) => h('strong.verdict', { class: tone }, text);
+  if (!leader) return [verdict('bad', 'This node has no leader.'), ' It cannot accept writes until a majority of the voters can reach each other.'];
+  if (voters === 1) return [verdict('warn', 'You cannot lose a node.'), ' The cluster has a single voter; with three, it would survive the loss of one.'];
+  const state = [healthy === voters ? ` All ${voters} voters are healthy` : ` ${healthy} of ${voters} voters ${healthy === 1 ? 'is' : 'are'} healthy`, ', and ', name(leader), ' is the leader.'];
+  return [spare > 0 ? verdict('ok', `You can lose ${plural(spare, 'node')}.`) : verdict('bad', 'You cannot lose a node.'), state];
+}
+
+/** @type {(summary: Summary) => View} */
+function memberTable({ members, node }) {
+  return table('Members', members, (it) => it.id, [
+    { label: 'Name', cell: (it) => [consoleLink(it, node), it.name === node && h('span.muted', null, ' this node')] },
+    { label: 'Role', kind: 'tight', cell: (it) => (it.leader ? h('strong', null, 'leader') : it.role) },
+    { label: 'State', cell: memberState },
+    { label: 'Lag', kind: 'number', cell: ({ lag }) => typeof lag === 'number' && plural(lag, 'entry', 'entries') },
+    { label: 'Fsync', kind: 'number', cell: (it) => it.fsync },
+    { label: 'Disk', kind: 'tight', cell: disk },
+    members.some((it) => it.certificate_expires) && { label: 'Certificate', kind: 'tight', cell: (it) => it.certificate_expires && expiry(it.certificate_expires) },
+    { label: 'Version', kind: 'tight', cell: (it) => it.version && name(it.version) },
+  ]);
+}
+
+/** Links to another member's console, which still works if this node fails. @type {(member: Member, node: string) => View} */
+function consoleLink(member, node) {
+  const isLink = member.name !== node && /^https?:\/\//.test(member.client_url);
+  return isLink ? h('a', { href: member.client_url, title: member.client_url }, name(member.name)) : name(member.name);
+}
+
+/** @type {(member: Member) => View} */
+function memberState({ state, problem }) {
+  const label = state === 'up' ? badge(problem ? 'warn' : 'ok', 'up') : badge(state === 'down' ? 'bad' : 'warn', state);
+  return [label, problem && [' ', name(problem, 200)]];
+}
+
+/** @type {(member: Member) => View} */
+function disk({ disk_free_bytes: free, disk_total_bytes: total }) {
+  return typeof free === 'number' && total ? [usage(1 - free / total), `${bytes(free)} free`] : null;
+}
+
+/** @type {(fraction: number) => View} */
+function usage(fraction) {
+  return meter(fraction, fraction >= 0.95 ? 'bad' : fraction >= 0.85 ? 'warn' : undefined);
+}
+
+/** @type {(time: string) => View} */
+function expiry(time) {
+  return [elapsed(time) > 0 ? 'expired ' : 'expires ', relativeTime(time)];
+}
+
+/** @type {(summary: Summary) => View} */
+function storageFacts({ storage: { used_bytes: used, quota_bytes: quota }, revision, token_expiry: token, cluster_id: id }) {
+  return facts([
+    ['Storage quota', [usage(used / quota), `${bytes(used)} of ${bytes(quota)}`]],
+    ['Next token to expire', token && [name(token.name), ' ', expiry(token.expires)]],
+    ['Revision', revision],
+    ['Cluster ID', h('code', null, id)],
+  ]);
+}
+
+/** @type {(summary: Summary) => View} */
+function attentionList({ attention }) {
+  if (attention.length === 0) return hint('Nothing needs attention.');
+  const items = attention.map(({ kind, severity, message, family, name: object }) => {
+    const target = family && COUNTED.has(family) && (object ? objectHref(family, object) : href([family], { show: 'attention' }));
+    return h(
+      'li',
+      { key: JSON.stringify([kind, family, object]) },
+      badge(severity === 'critical' ? 'bad' : 'warn', severity),
+      h('span', null, name(message, 600), ' ', target && h('a', { href: target, 'aria-label': `Open ${object ?? family}` }, 'Open')),
+    );
+  });
+  return h('ul.attention', null, items);
+}
+
+/** @type {(samples: NonNullable<Summary['samples']>) => View} */
+function plots(samples) {
+  if (samples.length < 2) return hint('The node takes a sample every 10 seconds. The plots appear after the second one.');
+  /** @type {(number: number) => string} */
+  const rate = (number) => (number > 0 && number < 10 ? number.toFixed(1) : count(number));
+  /** @type {(label: string, field: Exclude<keyof (typeof samples)[number], 'time'>, format: (value: number) => string) => View} */
+  const of = (label, field, format) => plot(label, samples.map((it) => ({ time: it.time, value: it[field] })), format);
+  return h(
+    'div.plots',
+    null,
+    of('Requests per second', 'requests', rate),
+    of('Writes per second', 'writes', rate),
+    of('Errors per second', 'errors', rate),
+    of('Sessions', 'sessions', count),
+    of('Live data', 'used_bytes', bytes),
+  );
+}
+
+/** @type {(summary: Summary) => View} */
+function counts(summary) {
+  if (summary.counts.length === 0) return hint('The node is still counting.');
+  return facts(
+    [...COUNTED].map(([family, [label = family, trouble]]) => {
+      const counted = summary.counts.find((it) => it.family === family);
+      const all = counted && h('a', { href: href([family === 'kv' ? 'keys' : family]) }, count(counted.total));
+      return [label, all && [all, counted.attention ? h('span.muted', null, ` · ${count(counted.attention)} ${trouble}`) : null]];
+    }),
+  );
+}
+
+/** @type {(summary: Summary) => View} */
+function deadlockTable({ deadlocks }) {
+  return table('Rejected deadlocks', deadlocks, (it) => it.time + it.message, [
+    { label: 'Time', kind: 'tight', cell: (it) => relativeTime(it.time) },
+    { label: 'Locks', cell: (it) => series(it.locks.map((lock) => objectLink('locks', lock))) },
+    { label: 'Cycle', kind: 'wide', cell: (it) => name(it.message, 600) },
+  ]);
+}

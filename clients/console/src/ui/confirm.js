@@ -1,0 +1,131 @@
+// Asks for confirmation of an action, shows it as a curl command, and sends it. Every write goes through this dialog.
+
+import { account } from '../api/account.js';
+import { ApiError, readJson, send } from '../api/http.js';
+import { command } from './command.js';
+import { h, render } from './dom.js';
+import { notice } from './text.js';
+
+/** @typedef {import('./dom.js').View} View */
+/** @typedef {import('../api/http.js').Request} Request */
+/**
+ * @typedef {object} Action
+ * @property {View} title A question, such as "Break the lock deploy?".
+ * @property {View} detail What will happen.
+ * @property {string} label The text of the button that confirms.
+ * @property {boolean} [isDestructive]
+ * @property {{ label: string, maxLength: number }} [input] A required text field, such as a reason.
+ * @property {(input: string) => Request[]} requests These are sent in order, up to the first failure.
+ * @property {string[]} [handles] Error codes that close the dialog, because the caller deals with them.
+ */
+/** @typedef {{ responses: unknown[], error?: ApiError }} Outcome */
+
+const TIMEOUT_MS = 30_000;
+
+/** Closes the open dialog, if there is one. @type {() => void} */
+export function closeDialog() {
+  document.querySelector('dialog')?.close();
+}
+
+/**
+ * Resolves when the dialog closes: to the response bodies, with `error` if it is one that the caller handles, or to
+ * `null` if the action was cancelled or failed. Some requests may have been applied even then, so always reload.
+ * @type {(action: Action) => Promise<Outcome | null>}
+ */
+export function confirmAction(action) {
+  const dialog = document.createElement('dialog');
+  /** @type {unknown[]} */
+  const responses = [];
+  /** @type {Outcome | null} */
+  let outcome = null;
+  /** @type {ApiError | null} */
+  let failure = null;
+  let [input, idempotencyKey, isBusy] = ['', randomKey(), false];
+
+  /** @type {(event: SubmitEvent) => Promise<void>} */
+  async function submit(event) {
+    event.preventDefault();
+    if (isBusy) return;
+    [isBusy, failure] = [true, null];
+    draw();
+    try {
+      for (const request of action.requests(input.trim()).slice(responses.length)) {
+        const headers = { ...request.headers, 'Idempotency-Key': idempotencyKey };
+        responses.push(await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))));
+        idempotencyKey = randomKey();
+      }
+      outcome = { responses };
+    } catch (error) {
+      if (!(error instanceof ApiError)) throw error;
+      if (action.handles?.includes(error.code)) outcome = { responses, error };
+      // A retry with the same key is applied at most once. After a rejection, it would only repeat the rejection.
+      if (!isUncertain(error)) idempotencyKey = randomKey();
+      failure = error;
+    }
+    isBusy = false;
+    if (outcome) dialog.close();
+    else draw();
+  }
+
+  /** @type {(event: { currentTarget: HTMLInputElement }) => void} */
+  function oninput({ currentTarget }) {
+    input = currentTarget.value;
+    draw();
+  }
+
+  /** @type {() => void} */
+  function draw() {
+    const requests = action.requests(input.trim());
+    const field = { required: true, pattern: '.*\\S.*', maxlength: action.input?.maxLength, autofocus: true, oninput };
+    const form = h(
+      'form',
+      { onsubmit: submit },
+      h('h2', { id: 'dialog-title' }, action.title),
+      h('div.detail', null, action.detail),
+      action.input && h('label', null, action.input.label, h('input', { ...field, readonly: isBusy || (failure !== null && isUncertain(failure)) })),
+      h('p.hint', null, 'The same with curl:'),
+      command(...requests),
+      h('div', { role: 'alert' }, failure && failureNotice(failure, responses.length, requests.length)),
+      h(
+        'div.actions',
+        null,
+        h('button', { key: 'cancel', type: 'button', autofocus: !action.input, disabled: isBusy, onclick: () => dialog.close() }, 'Cancel'),
+        h('button', { key: 'confirm', type: 'submit', class: action.isDestructive ? 'primary danger' : 'primary', 'aria-disabled': String(isBusy) }, action.label),
+      ),
+    );
+    render(dialog, form);
+  }
+
+  draw();
+  dialog.setAttribute('aria-labelledby', 'dialog-title');
+  // A request that was sent cannot be called back.
+  dialog.oncancel = (event) => {
+    if (isBusy) event.preventDefault();
+  };
+  document.body.append(dialog);
+  dialog.showModal();
+  return new Promise((resolve) => {
+    dialog.onclose = () => {
+      dialog.remove();
+      resolve(outcome);
+    };
+  });
+}
+
+/** Whether the request may have been applied although it failed. @type {(error: ApiError) => boolean} */
+function isUncertain(error) {
+  return error.problem.effect === undefined ? error.isTemporary : error.problem.effect !== 'none';
+}
+
+/** @type {(error: ApiError, done: number, total: number) => View} */
+function failureNotice(error, done, total) {
+  const progress = done > 0 && `${done} of ${total} requests succeeded. `;
+  return isUncertain(error)
+    ? notice('warn', progress, `The result is unknown: ${error.message}. It is safe to try again in this dialog.`)
+    : notice('bad', progress, `The request was rejected: ${error.message}`);
+}
+
+/** `crypto.randomUUID` does not exist over plain HTTP. @type {() => string} */
+function randomKey() {
+  return `console-${crypto.getRandomValues(new Uint32Array(4)).join('-')}`;
+}

@@ -1,0 +1,86 @@
+// Formats numbers, sizes and times for people.
+
+import { serverNow } from '../api/clock.js';
+
+const UNIT_MS = new Map([
+  ['ms', 1],
+  ['s', 1000],
+  ['m', 60_000],
+  ['h', 3_600_000],
+  ['d', 86_400_000],
+]);
+const GROUPED = new Intl.NumberFormat('en-US');
+
+/**
+ * Groups the digits of an integer. An integer too large for a JavaScript number arrives as a string, and stays exact.
+ * @type {(number: number | string) => string}
+ */
+export function count(number) {
+  return GROUPED.format(typeof number === 'string' ? BigInt(number) : Math.round(number));
+}
+
+/**
+ * Returns a count with its noun, such as `1 lock` or `1,200 locks`.
+ * @type {(number: number, one: string, many?: string) => string}
+ */
+export function plural(number, one, many = `${one}s`) {
+  return `${count(number)} ${number === 1 ? one : many}`;
+}
+
+/** @type {(size: number) => string} */
+export function bytes(size) {
+  const units = ['B', 'KiB', 'MiB', 'GiB', 'TiB', 'PiB'];
+  const power = Math.min(units.length - 1, Math.floor(Math.log2(Math.max(size, 1)) / 10));
+  const scaled = size / 1024 ** power;
+  return `${power > 0 && scaled < 10 ? scaled.toFixed(1) : count(scaled)} ${units[power]}`;
+}
+
+/**
+ * Formats milliseconds with a precision that suits their size, such as `40 s`, `12 min` or `3 h 5 min`.
+ * @type {(ms: number) => string}
+ */
+export function duration(ms) {
+  const seconds = Math.floor(Math.max(ms, 0) / 1000);
+  const [minutes, hours] = [Math.floor(seconds / 60), Math.floor(seconds / 3600)];
+  if (seconds < 120) return `${seconds} s`;
+  if (minutes < 120) return `${minutes} min`;
+  if (hours < 48) return minutes % 60 === 0 ? `${hours} h` : `${hours} h ${minutes % 60} min`;
+  return plural(Math.floor(hours / 24), 'day');
+}
+
+/**
+ * Converts one of the API's durations, such as `1m30.5s`, to milliseconds.
+ * @type {(text: string) => number}
+ */
+export function durationMs(text) {
+  const parts = [...text.matchAll(/([\d.]+)(ms|s|m|h|d)/g)];
+  return parts.reduce((sum, [, number, unit = '']) => sum + Number(number) * (UNIT_MS.get(unit) ?? 0), 0);
+}
+
+/**
+ * Returns the milliseconds since one of the API's timestamps, by the server's clock. They are negative for the future.
+ * @type {(time: string) => number}
+ */
+export function elapsed(time) {
+  return serverNow() - Date.parse(time);
+}
+
+/**
+ * Returns the local time of day, preceded by the date unless that is today.
+ * @type {(time: string) => string}
+ */
+export function clockTime(time) {
+  const date = new Date(time);
+  const ofDay = date.toTimeString().slice(0, 8);
+  if (date.toDateString() === new Date(serverNow()).toDateString()) return ofDay;
+  const [month, day] = [date.getMonth() + 1, date.getDate()].map((part) => String(part).padStart(2, '0'));
+  return `${date.getFullYear()}-${month}-${day} ${ofDay}`;
+}
+
+/**
+ * Shortens text to `limit` UTF-16 units, without splitting a surrogate pair.
+ * @type {(text: string, limit: number) => string}
+ */
+export function shorten(text, limit) {
+  return text.length <= limit ? text : `${text.slice(0, limit - 1).replace(/[\ud800-\udbff]$/, '')}…`;
+}

@@ -1,0 +1,87 @@
+// Loads and draws past events, newest first.
+
+import { href, objectHref } from '../router.js';
+import { h } from './dom.js';
+import { bytes, clockTime } from './format.js';
+import { scan } from './listing.js';
+import { table } from './table.js';
+import { badge, hint, name, objectLink, ownerLink, section } from './text.js';
+
+/** @typedef {import('./dom.js').View} View */
+/** @typedef {import('../api/http.js').Schemas['HistoryEvent']} PastEvent */
+/** @typedef {import('./listing.js').Page<PastEvent> & { since?: string | null }} History */
+
+const RECENT_EVENTS = 10;
+/** Operations, causes and statuses that usually mean that something went wrong. */
+const TROUBLE = new Set(['broken', 'expired', 'session_expired', 'suspect', 'stalled', 'overdue', 'ejected', 'critical', 'dead_lettered', 'nacked', 'timed_out']);
+
+/**
+ * @param {import('../api/reader.js').Reader} reader
+ * @param {import('../api/http.js').Params} filter The parameters of `/v1/history`, such as `family` and `name`.
+ * @param {number} [limit]
+ * @returns {Promise<History>}
+ */
+export function loadHistory(reader, filter, limit = RECENT_EVENTS) {
+  return scan(reader, 'v1/history', { ...filter, limit });
+}
+
+/**
+ * The section of an object's screen that shows its last events.
+ * @type {(history: History, filter: { family: string, name: string, item?: string }) => View}
+ */
+export function recentEvents(history, filter) {
+  return section(
+    'Recent events',
+    history.items.length > 0 && eventTable(history.items, false),
+    hint(history.items.length === 0 && 'There are no recent events. ', historyStart(history), ' ', h('a', { href: href(['events'], filter) }, 'Open the timeline')),
+  );
+}
+
+/** Says how far back events are known. @type {(history: History) => string} */
+export function historyStart({ since }) {
+  return since ? `The cluster's history begins at ${clockTime(since)}.` : "The cluster's history is empty.";
+}
+
+/** @type {(events: PastEvent[], showsObjects: boolean) => View} */
+export function eventTable(events, showsObjects) {
+  const objectName = (/** @type {PastEvent} */ event) => event.name ?? event.key ?? '';
+  /** @type {(event: PastEvent) => string} */
+  const key = (event) => JSON.stringify([event.revision, event.family, objectName(event), event.op, event.item, event.session]);
+  return table('Events', events, key, [
+    { label: 'Time', kind: 'tight', cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)) },
+    showsObjects && { label: 'Type', kind: 'tight', cell: (event) => event.family },
+    showsObjects && { label: 'Object', cell: objectCell },
+    { label: 'Event', kind: 'tight', cell: (event) => word(event.op) },
+    { label: 'Details', kind: 'wide', cell: details },
+    events.some((event) => event.principal) && { label: 'Author', cell: (event) => event.principal && name(event.principal) },
+    { label: 'Revision', kind: 'number', cell: (event) => event.revision },
+  ]);
+}
+
+/** @type {(event: PastEvent) => View} */
+function objectCell({ family, name: objectName, key, key_base64: binaryKey, owner }) {
+  const text = objectName ?? key;
+  if (!text) return binaryKey && name(`base64:${binaryKey}`);
+  if (objectHref(family, text) === null) return h('a', { href: href(['events'], { family, name: text }) }, name(text));
+  return objectLink(family, text, (family === 'sessions' && owner) || text);
+}
+
+/** @type {(text: string) => View} */
+function word(text) {
+  const label = text.replaceAll('_', ' ');
+  return TROUBLE.has(text) ? badge('warn', label) : label;
+}
+
+/** @type {(event: PastEvent) => View} */
+function details(event) {
+  const parts = [
+    event.item && name(event.item),
+    event.family !== 'sessions' && ownerLink(event),
+    event.status && word(event.status),
+    event.cause !== event.op && event.cause && word(event.cause),
+    event.reason && ['“', name(event.reason, 200), '”'],
+    event.token && `token ${event.token}`,
+    typeof event.size === 'number' && bytes(event.size),
+  ];
+  return parts.filter(Boolean).map((part, index) => [index > 0 && h('span.muted', null, ' · '), part]);
+}
