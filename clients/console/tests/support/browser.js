@@ -6,9 +6,6 @@ import { chromium } from 'playwright-core';
 import { PLAIN_HOST } from './cluster.js';
 import { DEADLINE } from './wait.js';
 
-/** The `sessionStorage` item in which the console keeps its access token. */
-export const TOKEN_ITEM = 'coracle.token';
-
 const FLAGS = [
   '--disable-gpu',
   '--disable-quic',
@@ -62,12 +59,12 @@ export async function newProfile(browser, { token, width = 1280, height = 800, .
     }
   });
   context.on('page', (page) => page.on('crash', () => problems.push(`the tab crashed: ${page.url()}`)));
-  await context.addInitScript(preparePage, { item: TOKEN_ITEM, token });
+  await context.addInitScript(preparePage, token);
   return { context, problems };
 }
 
 /** Runs in each page before the console does. */
-function preparePage({ item, token }) {
+function preparePage(token) {
   if (!location.protocol.startsWith('http')) return;
   addEventListener('securitypolicyviolation', (event) => {
     console.error(`policy violation: ${event.violatedDirective} blocked ${event.blockedURI} ${event.sample}`);
@@ -75,6 +72,6 @@ function preparePage({ item, token }) {
   // The marker keeps a tab that has signed out from being signed in again by a reload.
   if (token && !sessionStorage.getItem('test.prepared')) {
     sessionStorage.setItem('test.prepared', 'true');
-    sessionStorage.setItem(item, token);
+    sessionStorage.setItem(`coracle-token:${location.pathname}`, token);
   }
 }
