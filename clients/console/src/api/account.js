@@ -63,19 +63,20 @@ export async function logOut() {
 }
 
 /**
- * Returns the name prefixes and exact names of a resource type on which the user has a verb.
- * @type {(verb: string, family: string) => { prefixes: string[], names: string[] }}
+ * Returns the name prefixes, exact names and key ranges of a resource type on which the user has a verb.
+ * @type {(verb: string, family: string) => { prefixes: string[], names: string[], ranges: { start: string, end?: string }[] }}
  */
 export function scopes(verb, family) {
   const { me } = account;
-  if (me && (!me.closed || me.admin)) return { prefixes: [''], names: [] };
+  if (me && (!me.closed || me.admin)) return { prefixes: [''], names: [], ranges: [] };
   const rules = (me?.rules ?? []).filter(
     (rule) => rule.verbs.includes(verb) && (rule.family === family || (rule.family === '*' && family !== 'cluster')),
   );
-  const all = [...new Set(rules.flatMap((rule) => (rule.name ? [] : [rule.prefix ?? ''])))].sort();
+  const all = [...new Set(rules.flatMap((rule) => rule.prefix ?? []))].sort();
   const prefixes = all.filter((prefix) => !all.some((other) => other !== prefix && prefix.startsWith(other)));
   const names = [...new Set(rules.flatMap((rule) => rule.name ?? []))];
-  return { prefixes, names: names.filter((name) => !prefixes.some((prefix) => name.startsWith(prefix))).sort() };
+  const ranges = rules.flatMap(({ start, end }) => (start === undefined ? [] : [{ start, end }]));
+  return { prefixes, ranges, names: names.filter((name) => !prefixes.some((prefix) => name.startsWith(prefix))).sort() };
 }
 
 /**
@@ -83,7 +84,8 @@ export function scopes(verb, family) {
  * @type {(verb: string, family: string, name?: string) => boolean}
  */
 export function may(verb, family, name) {
-  const { prefixes, names } = scopes(verb, family);
-  if (name === undefined) return prefixes.length + names.length > 0;
+  const { prefixes, names, ranges } = scopes(verb, family);
+  if (name === undefined) return prefixes.length + names.length + ranges.length > 0;
+  if (ranges.some(({ start, end }) => start <= name && (end === undefined || name < end))) return true;
   return names.includes(name) || prefixes.some((prefix) => name.startsWith(prefix));
 }

@@ -4,8 +4,8 @@ import { observeClock } from './clock.js';
 
 /** @typedef {import('#api').components['schemas']} Schemas */
 /**
- * Query parameters. `undefined`, `null` and `false` are left out, and an array repeats its parameter.
- * @typedef {Record<string, string | number | boolean | string[] | null | undefined>} Params
+ * Query parameters. `undefined`, `null` and `false` are left out, an array repeats its parameter, and bytes are sent exactly.
+ * @typedef {Record<string, string | number | boolean | string[] | Uint8Array | null | undefined>} Params
  */
 /**
  * @typedef {object} Request
@@ -59,9 +59,17 @@ export function query(params = {}) {
   const pairs = Object.entries(params).flatMap(([name, value]) =>
     value === undefined || value === null || value === false
       ? []
-      : [value].flat().map((one) => `${name}=${encodeURIComponent(one).replaceAll('%2F', '/')}`),
+      : [value].flat().map((one) => `${name}=${percentEncode(one).replaceAll('%2F', '/')}`),
   );
   return pairs.length > 0 ? `?${pairs.join('&')}` : '';
+}
+
+/** @type {(value: string | number | boolean | Uint8Array) => string} */
+function percentEncode(value) {
+  if (!(value instanceof Uint8Array)) return encodeURIComponent(value);
+  const encode = (/** @type {number} */ byte) =>
+    byte < 0x80 ? encodeURIComponent(String.fromCharCode(byte)) : `%${byte.toString(16).toUpperCase()}`;
+  return Array.from(value, encode).join('');
 }
 
 /** @type {(request: Request) => string} */
