@@ -63,7 +63,8 @@ function askToSignIn(notice = account.token === null ? '' : 'Your sign-in has ex
 function signOut() {
   if (!mayLeave()) return;
   logOut().catch(() => {
-    if (!account.me) askToSignIn('This tab is signed out, but the login could not be revoked. It lasts until it expires.');
+    if (!account.me)
+      askToSignIn('This tab is signed out, but the login could not be revoked. It lasts until it expires.');
   });
   askToSignIn('');
 }

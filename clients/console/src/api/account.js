@@ -76,7 +76,11 @@ export function scopes(verb, family) {
   const prefixes = all.filter((prefix) => !all.some((other) => other !== prefix && prefix.startsWith(other)));
   const names = [...new Set(rules.flatMap((rule) => rule.name ?? []))];
   const ranges = rules.flatMap(({ start, end }) => (start === undefined ? [] : [{ start, end }]));
-  return { prefixes, ranges, names: names.filter((name) => !prefixes.some((prefix) => name.startsWith(prefix))).sort() };
+  return {
+    prefixes,
+    ranges,
+    names: names.filter((name) => !prefixes.some((prefix) => name.startsWith(prefix))).sort(),
+  };
 }
 
 /**

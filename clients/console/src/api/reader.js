@@ -33,7 +33,11 @@ export class Reader {
   async get(path, params) {
     this.requests += 1;
     const request = { path, params: { ...params, consistency: this.stale && 'stale' } };
-    const response = await send(request, account.token, AbortSignal.any([this.signal, AbortSignal.timeout(TIMEOUT_MS)]));
+    const response = await send(
+      request,
+      account.token,
+      AbortSignal.any([this.signal, AbortSignal.timeout(TIMEOUT_MS)]),
+    );
     const body = /** @type {T & { scanned?: number, items?: unknown[] }} */ (await readJson(response));
     this.revision = Math.min(this.revision, Number(response.headers.get('Coracle-Revision') ?? Infinity));
     this.objects += body.scanned ?? body.items?.length ?? 1;

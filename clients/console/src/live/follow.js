@@ -21,7 +21,11 @@ export function follow(subscriber) {
   current = subscriber;
   currentId += 1;
   if (port) {
-    const subscription = subscriber && { path: subscriber.path, principal: subscriber.principal, token: subscriber.token };
+    const subscription = subscriber && {
+      path: subscriber.path,
+      principal: subscriber.principal,
+      token: subscriber.token,
+    };
     port.postMessage({ id: currentId, subscription });
   } else {
     const previous = stopDirect;
@@ -33,9 +37,10 @@ export function follow(subscriber) {
 /** @type {() => MessagePort | null} */
 function startWorker() {
   const url = new URL('worker.js', import.meta.url).href;
-  const { trustedTypes } = /** @type {{ trustedTypes?: { createPolicy: (name: string, rules: ScriptPolicy) => ScriptPolicy } }} */ (
-    /** @type {unknown} */ (globalThis)
-  );
+  const { trustedTypes } =
+    /** @type {{ trustedTypes?: { createPolicy: (name: string, rules: ScriptPolicy) => ScriptPolicy } }} */ (
+      /** @type {unknown} */ (globalThis)
+    );
   try {
     const policy = trustedTypes?.createPolicy('console-worker', { createScriptURL: () => url });
     const worker = new SharedWorker(policy?.createScriptURL(url) ?? url, { type: 'module' });

@@ -68,7 +68,8 @@ class Stream {
       const error = await this.read(first, this.connection).catch((/** @type {unknown} */ thrown) => thrown);
       this.connection.abort();
       if (error instanceof ApiError && error.status === 401) this.reject(first.token);
-      else this.publish({ type: 'offline', reason: error instanceof ApiError ? error.message : 'the connection ended' });
+      else
+        this.publish({ type: 'offline', reason: error instanceof ApiError ? error.message : 'the connection ended' });
       await new Promise((resolve) => setTimeout(resolve, this.retryMs));
       this.retryMs = Math.min(this.retryMs * 2, RETRY_MS.longest);
     }
@@ -87,7 +88,9 @@ class Stream {
         const frame = /** @type {Frame} */ (parseJson(line));
         if (frame.problem) throw new ApiError(frame.problem.status, frame.problem);
         if (frame.type === 'bye') {
-          throw new ApiError(503, { detail: frame.reason === 'no_leader' ? 'there is no leader' : 'the node is stopping' });
+          throw new ApiError(503, {
+            detail: frame.reason === 'no_leader' ? 'there is no leader' : 'the node is stopping',
+          });
         }
         this.retryMs = RETRY_MS.first;
         this.publish(frame);
@@ -101,7 +104,8 @@ class Stream {
   publish(frame) {
     // A summary has samples only if they changed.
     if (frame.summary) frame.summary.samples ??= this.greeting?.summary?.samples ?? [];
-    this.greeting = frame.summary || frame.type === 'offline' ? frame : { type: 'synced', revision: frame.revision ?? 0 };
+    this.greeting =
+      frame.summary || frame.type === 'offline' ? frame : { type: 'synced', revision: frame.revision ?? 0 };
     for (const subscriber of this.subscribers) subscriber.notify(frame);
   }
 

@@ -13,31 +13,59 @@ import { eventTable, historyStart, loadHistory } from '../ui/timeline.js';
 /** @typedef {import('../router.js').Route} Route */
 /** @typedef {import('../ui/dom.js').View} View */
 
-const FAMILIES = ['kv', 'locks', 'semaphores', 'elections', 'queues', 'services', 'topics', 'sessions', 'barriers', 'latches', 'counters', 'groups', 'fences'];
+const FAMILIES = [
+  'kv',
+  'locks',
+  'semaphores',
+  'elections',
+  'queues',
+  'services',
+  'topics',
+  'sessions',
+  'barriers',
+  'latches',
+  'counters',
+  'groups',
+  'fences',
+];
 const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'cursor'];
 
 const feed = defineScreen({
-  load: (reader, { params }) => loadHistory(reader, Object.fromEntries(FILTERS.map((it) => [it, params.get(it)])), PAGE_SIZE),
+  load: (reader, { params }) =>
+    loadHistory(reader, Object.fromEntries(FILTERS.map((it) => [it, params.get(it)])), PAGE_SIZE),
 
   dependsOn(family, changed, { params }) {
     if (params.has('cursor') || !(params.get('family')?.split(',').includes(family) ?? true)) return false;
-    return changed === null || (changed === (params.get('name') ?? changed) && changed.startsWith(params.get('prefix') ?? ''));
+    return (
+      changed === null ||
+      (changed === (params.get('name') ?? changed) && changed.startsWith(params.get('prefix') ?? ''))
+    );
   },
 
   view(history, { route }) {
     const isFiltered = FILTERS.some((it) => route.params.has(it));
     const object = route.params.get('name');
     return [
-      object === null ? heading('Events') : heading(`Timeline of ${object}`, { parents: [['Events', href(['events'])]] }),
+      object === null
+        ? heading('Events')
+        : heading(`Timeline of ${object}`, { parents: [['Events', href(['events'])]] }),
       summary(history, route),
       toolbar(
         familyMenu(route),
-        object === null ? searchBox(route, 'prefix', 'Name starts with') : searchBox(route, 'item', 'Message or instance ID'),
+        object === null
+          ? searchBox(route, 'prefix', 'Name starts with')
+          : searchBox(route, 'item', 'Message or instance ID'),
         searchBox(route, 'op', 'Event, such as broken'),
         searchBox(route, 'principal', 'Author, such as user:ann'),
       ),
       history.items.length > 0 && eventTable(history.items, object === null || !route.params.has('family')),
-      history.items.length === 0 && !isFiltered && empty('Every change appears here. For example, write a key:', { method: 'PUT', path: 'v1/kv/app/color', body: 'blue' }),
+      history.items.length === 0 &&
+        !isFiltered &&
+        empty('Every change appears here. For example, write a key:', {
+          method: 'PUT',
+          path: 'v1/kv/app/color',
+          body: 'blue',
+        }),
       pager(route, history.next_cursor, 'Older events'),
       hint(historyStart(history), ' Earlier events are no longer stored.'),
     ];
@@ -54,13 +82,24 @@ function summary({ items: [latest], next_cursor: next }, { params }) {
   if (!latest) return answer(next ? 'No event matches among those searched so far.' : 'No recent event matches.');
   const object = latest.name ?? latest.key ?? '';
   const link = objectLink(latest.family, object, (latest.family === 'sessions' && latest.owner) || object);
-  return answer(params.has('cursor') ? 'This page starts with ' : 'The latest event is ', h('strong', null, latest.op.replaceAll('_', ' ')), ' on ', link, ', ', relativeTime(latest.time), '.');
+  return answer(
+    params.has('cursor') ? 'This page starts with ' : 'The latest event is ',
+    h('strong', null, latest.op.replaceAll('_', ' ')),
+    ' on ',
+    link,
+    ', ',
+    relativeTime(latest.time),
+    '.',
+  );
 }
 
 /** @type {(route: Route) => View} */
 function familyMenu({ params }) {
   const value = params.get('family') ?? '';
-  const families = new Set([...FAMILIES.filter((it) => it === 'sessions' || may('read', it)), ...(value ? [value] : [])]);
+  const families = new Set([
+    ...FAMILIES.filter((it) => it === 'sessions' || may('read', it)),
+    ...(value ? [value] : []),
+  ]);
   /** @type {(event: { currentTarget: HTMLSelectElement }) => void} */
   const onchange = ({ currentTarget }) => setParams({ family: currentTarget.value });
   return h(

@@ -6,7 +6,19 @@ import { h } from '../ui/dom.js';
 import { bytes, count, elapsed, plural } from '../ui/format.js';
 import { plot } from '../ui/plot.js';
 import { table } from '../ui/table.js';
-import { answer, badge, facts, heading, hint, meter, name, objectLink, relativeTime, section, series } from '../ui/text.js';
+import {
+  answer,
+  badge,
+  facts,
+  heading,
+  hint,
+  meter,
+  name,
+  objectLink,
+  relativeTime,
+  section,
+  series,
+} from '../ui/text.js';
 
 /** @typedef {import('../api/http.js').Schemas['Summary']} Summary */
 /** @typedef {Summary['members'][number]} Member */
@@ -33,8 +45,8 @@ const overview = defineScreen({
     heading('Overview'),
     answer(tolerance(summary)),
     section('Members', memberTable(summary), storageFacts(summary)),
-    section('Needs attention', attentionList(summary)),
     section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
+    section('Needs attention', attentionList(summary)),
     section('Contents', counts(summary)),
     summary.deadlocks.length > 0 && section('Rejected deadlocks', deadlockTable(summary)),
   ],
@@ -49,10 +61,28 @@ export function overviewScreen() {
 function tolerance({ leader, voters, healthy_voters: healthy, fault_tolerance: spare }) {
   /** @type {(tone: import('../ui/text.js').Tone, text: string) => View} */
   const verdict = (tone, text) => h('strong.verdict', { class: tone }, text);
-  if (!leader) return [verdict('bad', 'This node has no leader.'), ' It cannot accept writes until a majority of the voters can reach each other.'];
-  if (voters === 1) return [verdict('warn', 'You cannot lose a node.'), ' The cluster has a single voter; with three, it would survive the loss of one.'];
-  const state = [healthy === voters ? ` All ${voters} voters are healthy` : ` ${healthy} of ${voters} voters ${healthy === 1 ? 'is' : 'are'} healthy`, ', and ', name(leader), ' is the leader.'];
-  return [spare > 0 ? verdict('ok', `You can lose ${plural(spare, 'node')}.`) : verdict('bad', 'You cannot lose a node.'), state];
+  if (!leader)
+    return [
+      verdict('bad', 'This node has no leader.'),
+      ' It cannot accept writes until a majority of the voters can reach each other.',
+    ];
+  if (voters === 1)
+    return [
+      verdict('warn', 'You cannot lose a node.'),
+      ' The cluster has a single voter; with three, it would survive the loss of one.',
+    ];
+  const state = [
+    healthy === voters
+      ? ` All ${voters} voters are healthy`
+      : ` ${healthy} of ${voters} voters ${healthy === 1 ? 'is' : 'are'} healthy`,
+    ', and ',
+    name(leader),
+    ' is the leader.',
+  ];
+  return [
+    spare > 0 ? verdict('ok', `You can lose ${plural(spare, 'node')}.`) : verdict('bad', 'You cannot lose a node.'),
+    state,
+  ];
 }
 
 /** @type {(summary: Summary) => View} */
@@ -64,7 +94,11 @@ function memberTable({ members, node }) {
     { label: 'Lag', kind: 'number', cell: ({ lag }) => typeof lag === 'number' && plural(lag, 'entry', 'entries') },
     { label: 'Fsync', kind: 'number', cell: (it) => it.fsync },
     { label: 'Disk', kind: 'tight', cell: disk },
-    members.some((it) => it.certificate_expires) && { label: 'Certificate', kind: 'tight', cell: (it) => it.certificate_expires && expiry(it.certificate_expires) },
+    members.some((it) => it.certificate_expires) && {
+      label: 'Certificate',
+      kind: 'tight',
+      cell: (it) => it.certificate_expires && expiry(it.certificate_expires),
+    },
     { label: 'Version', kind: 'tight', cell: (it) => it.version && name(it.version) },
   ]);
 }
@@ -97,7 +131,12 @@ function expiry(time) {
 }
 
 /** @type {(summary: Summary) => View} */
-function storageFacts({ storage: { used_bytes: used, quota_bytes: quota }, revision, token_expiry: token, cluster_id: id }) {
+function storageFacts({
+  storage: { used_bytes: used, quota_bytes: quota },
+  revision,
+  token_expiry: token,
+  cluster_id: id,
+}) {
   return facts([
     ['Storage quota', [usage(used / quota), `${bytes(used)} of ${bytes(quota)}`]],
     ['Next token to expire', token && [name(token.name), ' ', expiry(token.expires)]],
@@ -109,31 +148,49 @@ function storageFacts({ storage: { used_bytes: used, quota_bytes: quota }, revis
 /** @type {(summary: Summary) => View} */
 function attentionList({ attention }) {
   if (attention.length === 0) return hint('Nothing needs attention.');
-  const items = attention.map(({ kind, severity, message, family, name: object }) => {
-    const target = family && COUNTED.has(family) && (object ? objectHref(family, object) : href([family], { show: 'attention' }));
-    return h(
+  const items = attention.map((item) =>
+    h(
       'li',
-      { key: JSON.stringify([kind, family, object]) },
-      badge(severity === 'critical' ? 'bad' : 'warn', severity),
-      h('span', null, name(message, 600), ' ', target && h('a', { href: target, 'aria-label': `Open ${object ?? family}` }, 'Open')),
-    );
-  });
+      { key: JSON.stringify([item.kind, item.family, item.name]) },
+      badge(item.severity === 'critical' ? 'bad' : 'warn', item.severity),
+      h('span', null, linkedMessage(item)),
+    ),
+  );
   return h('ul.attention', null, items);
+}
+
+/**
+ * The server puts the object's name between backticks, which become a link here.
+ * @type {(item: Summary['attention'][number]) => View}
+ */
+function linkedMessage({ message, family = '', name: object }) {
+  const at = object ? message.indexOf(`\`${object}\``) : -1;
+  if (object && at >= 0) {
+    return [message.slice(0, at), objectLink(family, object), message.slice(at + object.length + 2)];
+  }
+  const target = object ? objectHref(family, object) : COUNTED.has(family) && href([family], { show: 'attention' });
+  return [name(message, 600), target && [' ', h('a', { href: target }, object ? 'Open' : `List the ${family}`)]];
 }
 
 /** @type {(samples: NonNullable<Summary['samples']>) => View} */
 function plots(samples) {
-  if (samples.length < 2) return hint('The node takes a sample every 10 seconds. The plots appear after the second one.');
+  if (samples.length < 2)
+    return hint('The node takes a sample every 10 seconds. The plots appear after the second one.');
   /** @type {(number: number) => string} */
   const rate = (number) => (number > 0 && number < 10 ? number.toFixed(1) : count(number));
   /** @type {(label: string, field: Exclude<keyof (typeof samples)[number], 'time'>, format: (value: number) => string) => View} */
-  const of = (label, field, format) => plot(label, samples.map((it) => ({ time: it.time, value: it[field] })), format);
+  const of = (label, field, format) =>
+    plot(
+      label,
+      samples.map((it) => ({ time: it.time, value: it[field] })),
+      format,
+    );
   return h(
     'div.plots',
     null,
-    of('Requests per second', 'requests', rate),
-    of('Writes per second', 'writes', rate),
-    of('Errors per second', 'errors', rate),
+    of('Requests/s', 'requests', rate),
+    of('Writes/s', 'writes', rate),
+    of('Errors/s', 'errors', rate),
     of('Sessions', 'sessions', count),
     of('Live data', 'used_bytes', bytes),
   );
@@ -146,7 +203,10 @@ function counts(summary) {
     [...COUNTED].map(([family, [label = family, trouble]]) => {
       const counted = summary.counts.find((it) => it.family === family);
       const all = counted && h('a', { href: href([family === 'kv' ? 'keys' : family]) }, count(counted.total));
-      return [label, all && [all, counted.attention ? h('span.muted', null, ` · ${count(counted.attention)} ${trouble}`) : null]];
+      return [
+        label,
+        all && [all, counted.attention ? h('span.muted', null, ` · ${count(counted.attention)} ${trouble}`) : null],
+      ];
     }),
   );
 }

@@ -26,7 +26,9 @@ const list = defineScreen({
   async load(reader, route) {
     /** @type {import('../ui/listing.js').Listing<Schemas['Topic']>} */
     const listing = await loadListing(reader, route, 'topics');
-    const pages = await Promise.all(listing.troubled.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it.name, null)));
+    const pages = await Promise.all(
+      listing.troubled.slice(0, EXPLAINED_TOPICS).map((it) => subscriptionsOf(reader, it.name, null)),
+    );
     return { listing, behind: byLag(pages.flatMap((page) => page?.items ?? [])).filter((it) => it.lag > 0) };
   },
 
@@ -46,8 +48,17 @@ const list = defineScreen({
     return [
       heading('Topics'),
       worst
-        ? answer(lagSentence(worst, true), listing.attention.count > 1 && ` ${totalText(listing.attention)} topics have lag or dead letters.`)
-        : answer(listing.total.count === 0 ? 'There are no topics.' : listing.attention.count > 0 ? `${plural(listing.attention.count, 'topic has', 'topics have')} lag or dead letters.` : 'No subscription is behind.'),
+        ? answer(
+            lagSentence(worst, true),
+            listing.attention.count > 1 && ` ${totalText(listing.attention)} topics have lag or dead letters.`,
+          )
+        : answer(
+            listing.total.count === 0
+              ? 'There are no topics.'
+              : listing.attention.count > 0
+                ? `${plural(listing.attention.count, 'topic has', 'topics have')} lag or dead letters.`
+                : 'No subscription is behind.',
+          ),
       listingView(listing, route, {
         attention: 'Lag or dead letters',
         empty: (prefix) => empty('Publish a message to create a topic:', publishRequest(`${prefix}orders`)),
@@ -68,21 +79,36 @@ const list = defineScreen({
 const detail = defineScreen({
   async load(reader, { path: [topicName = ''], params }) {
     /** @type {[Schemas['Topic'] | null, Schemas['SubscriptionPage'] | null]} */
-    const [topic, subscriptions] = await Promise.all([reader.find(path`v1/topics/${topicName}`), subscriptionsOf(reader, topicName, params.get('cursor'))]);
+    const [topic, subscriptions] = await Promise.all([
+      reader.find(path`v1/topics/${topicName}`),
+      subscriptionsOf(reader, topicName, params.get('cursor')),
+    ]);
     return { topicName, topic, subscriptions, messages: topic ? await newestMessages(reader, topic) : [] };
   },
 
-  dependsOn: (family, changed, _, { topicName }) => family === 'topics' && (changed === null || changed === topicName || isPattern(topicName)),
+  dependsOn: (family, changed, _, { topicName }) =>
+    family === 'topics' && (changed === null || changed === topicName || isPattern(topicName)),
 
   view({ topicName, topic, subscriptions, messages }, { route }) {
     const title = heading(topicName, { parents: [['Topics', href(['topics'])]] });
-    if (!topic) return [title, answer('This topic does not exist.'), empty('Publish a message to create it:', publishRequest(topicName))];
+    if (!topic)
+      return [
+        title,
+        answer('This topic does not exist.'),
+        empty('Publish a message to create it:', publishRequest(topicName)),
+      ];
     const sorted = byLag(subscriptions?.items ?? []);
     const [worst] = sorted;
     const isComplete = !subscriptions?.next_cursor && !route.params.has('cursor');
     return [
       title,
-      answer(!worst ? 'This topic has no subscriptions.' : worst.lag > 0 ? lagSentence(worst, false) : `No subscription ${isComplete ? '' : 'on this page '}is behind.`),
+      answer(
+        !worst
+          ? 'This topic has no subscriptions.'
+          : worst.lag > 0
+            ? lagSentence(worst, false)
+            : `No subscription ${isComplete ? '' : 'on this page '}is behind.`,
+      ),
       facts([
         ['Retained messages', count(topic.messages)],
         ['Size', bytes(topic.bytes)],
@@ -92,21 +118,36 @@ const detail = defineScreen({
       ]),
       section(
         'Subscriptions',
-        worst ? subscriptionTable(sorted) : empty('A subscription remembers what its consumers have processed:', { method: 'PUT', path: path`v1/topics/${topicName}/subscriptions/billing` }),
+        worst
+          ? subscriptionTable(sorted)
+          : empty('A subscription remembers what its consumers have processed:', {
+              method: 'PUT',
+              path: path`v1/topics/${topicName}/subscriptions/billing`,
+            }),
         pager(route, subscriptions?.next_cursor),
       ),
-      !isPattern(topicName) && section('Newest messages', messages.length > 0 ? messageTable(topicName, messages) : hint('No recent messages are retained.')),
+      !isPattern(topicName) &&
+        section(
+          'Newest messages',
+          messages.length > 0 ? messageTable(topicName, messages) : hint('No recent messages are retained.'),
+        ),
     ];
   },
 });
 
 const message = defineScreen({
   /** @type {(reader: Reader, route: import('../router.js').Route) => Promise<Schemas['TopicMessage'] | null>} */
-  load: (reader, { path: [topic = '', seq = ''] }) => reader.find(path`v1/topics/${topic}/messages/${seq}`, { format: 'json' }),
+  load: (reader, { path: [topic = '', seq = ''] }) =>
+    reader.find(path`v1/topics/${topic}/messages/${seq}`, { format: 'json' }),
 
   view(found, { route }) {
     const [topic = '', seq = ''] = route.path;
-    const title = heading(`Message ${seq}`, { parents: [['Topics', href(['topics'])], [topic, href(['topics', topic])]] });
+    const title = heading(`Message ${seq}`, {
+      parents: [
+        ['Topics', href(['topics'])],
+        [topic, href(['topics', topic])],
+      ],
+    });
     if (!found) return [title, answer('This message does not exist, or is no longer retained.')];
     const headers = Object.entries(found.headers ?? {});
     return [
@@ -117,7 +158,10 @@ const message = defineScreen({
         ['Content type', found.content_type && name(found.content_type)],
         ['Failed in', found.dead && name(found.dead.subscription)],
         ['Reason', found.dead?.reason && name(found.dead.reason, 500)],
-        ['Headers', headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200)))],
+        [
+          'Headers',
+          headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200))),
+        ],
       ]),
       section('Value', valueBlock(found)),
     ];
@@ -149,7 +193,10 @@ async function newestMessages(reader, topic) {
   if (topic.messages === 0 || isPattern(topic.name)) return [];
   const limit = Math.max(1, Math.min(NEWEST.messages, Math.floor(NEWEST.bytes / (topic.bytes / topic.messages))));
   /** @type {Schemas['TopicMessages'] | null} */
-  const page = await reader.find(path`v1/topics/${topic.name}/messages`, { after: Math.max(topic.last_seq - limit, (topic.first_seq ?? 1) - 1), limit });
+  const page = await reader.find(path`v1/topics/${topic.name}/messages`, {
+    after: Math.max(topic.last_seq - limit, (topic.first_seq ?? 1) - 1),
+    limit,
+  });
   return page?.items.reverse() ?? [];
 }
 
@@ -178,14 +225,27 @@ function lagSentence(subscription, namesTopic) {
 /** @type {(subscriptions: Subscription[]) => View} */
 function subscriptionTable(subscriptions) {
   return table('Subscriptions', subscriptions, (it) => it.name, [
-    { label: 'Subscription', cell: (it) => [name(it.name), it.filter && h('span.muted', null, ' only ', name(it.filter))] },
-    { label: 'State', cell: (it) => [it.lag > 0 ? badge('warn', 'behind') : badge('ok', 'caught up'), it.gaps > 0 && badge('bad', 'lost messages')] },
+    {
+      label: 'Subscription',
+      cell: (it) => [name(it.name), it.filter && h('span.muted', null, ' only ', name(it.filter))],
+    },
+    {
+      label: 'State',
+      cell: (it) => [
+        it.lag > 0 ? badge('warn', 'behind') : badge('ok', 'caught up'),
+        it.gaps > 0 && badge('bad', 'lost messages'),
+      ],
+    },
     { label: 'Lag', kind: 'number', cell: lagText },
     { label: 'Oldest', kind: 'number', cell: (it) => it.oldest && age(it.oldest) },
     { label: 'In flight', kind: 'number', cell: (it) => count(it.in_flight) },
     { label: 'To retry', kind: 'number', cell: (it) => count(it.returned) },
     { label: 'Acknowledged', kind: 'number', cell: (it) => count(it.acked) },
-    { label: 'Dead letters', kind: 'number', cell: (it) => (it.dead > 0 ? objectLink('topics', it.dead_letter, count(it.dead)) : 0) },
+    {
+      label: 'Dead letters',
+      kind: 'number',
+      cell: (it) => (it.dead > 0 ? objectLink('topics', it.dead_letter, count(it.dead)) : 0),
+    },
     { label: 'Last read', kind: 'number', cell: (it) => (it.last_read ? relativeTime(it.last_read) : 'never') },
   ]);
 }

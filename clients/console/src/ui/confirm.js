@@ -51,7 +51,9 @@ export function confirmAction(action) {
     try {
       for (const request of action.requests(input.trim()).slice(responses.length)) {
         const headers = { ...request.headers, 'Idempotency-Key': idempotencyKey };
-        responses.push(await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))));
+        responses.push(
+          await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))),
+        );
         idempotencyKey = randomKey();
       }
       outcome = { responses };
@@ -82,15 +84,34 @@ export function confirmAction(action) {
       { onsubmit: submit },
       h('h2', { id: 'dialog-title' }, action.title),
       h('div.detail', null, action.detail),
-      action.input && h('label', null, action.input.label, h('input', { ...field, readonly: isBusy || (failure !== null && isUncertain(failure)) })),
+      action.input &&
+        h(
+          'label',
+          null,
+          action.input.label,
+          h('input', { ...field, readonly: isBusy || (failure !== null && isUncertain(failure)) }),
+        ),
       h('p.hint', null, 'The same with curl:'),
       command(...requests),
       h('div', { role: 'alert' }, failure && failureNotice(failure, responses.length, requests.length)),
       h(
         'div.actions',
         null,
-        h('button', { key: 'cancel', type: 'button', autofocus: !action.input, disabled: isBusy, onclick: () => dialog.close() }, 'Cancel'),
-        h('button', { key: 'confirm', type: 'submit', class: action.isDestructive ? 'primary danger' : 'primary', 'aria-disabled': String(isBusy) }, action.label),
+        h(
+          'button',
+          { key: 'cancel', type: 'button', autofocus: !action.input, disabled: isBusy, onclick: () => dialog.close() },
+          'Cancel',
+        ),
+        h(
+          'button',
+          {
+            key: 'confirm',
+            type: 'submit',
+            class: action.isDestructive ? 'primary danger' : 'primary',
+            'aria-disabled': String(isBusy),
+          },
+          action.label,
+        ),
       ),
     );
     render(dialog, form);

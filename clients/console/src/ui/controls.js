@@ -23,13 +23,26 @@ export function searchBox(route, param, label) {
   const oninput = ({ currentTarget: input }) => {
     clearTimeout(typing);
     typing = setTimeout(() => {
-      const fields = [...document.querySelectorAll('input[type=search]')].filter((it) => it instanceof HTMLInputElement);
+      const fields = [...document.querySelectorAll('input[type=search]')].filter(
+        (it) => it instanceof HTMLInputElement,
+      );
       // All fields are read, because the user may have moved to another one within the pause.
       if (input.isConnected) setParams(Object.fromEntries(fields.map((field) => [field.name, field.value.trim()])));
     }, TYPING_PAUSE_MS);
   };
   const value = route.params.get(param) ?? '';
-  return h('input', { key: param, name: param, type: 'search', value, placeholder: label, 'aria-label': label, autocapitalize: 'none', autocomplete: 'off', spellcheck: 'false', oninput });
+  return h('input', {
+    key: param,
+    name: param,
+    type: 'search',
+    value,
+    placeholder: label,
+    'aria-label': label,
+    autocapitalize: 'none',
+    autocomplete: 'off',
+    spellcheck: 'false',
+    oninput,
+  });
 }
 
 /**
@@ -38,7 +51,11 @@ export function searchBox(route, param, label) {
  */
 export function tabs(route, param, label, choices, current = route.params.get(param) ?? '') {
   const links = choices.map(([value, text]) =>
-    h('a', { key: value, href: hrefWith(route, { [param]: value }), 'aria-current': value === current && 'true' }, name(text, 40)),
+    h(
+      'a',
+      { key: value, href: hrefWith(route, { [param]: value }), 'aria-current': value === current && 'true' },
+      name(text, 40),
+    ),
   );
   return h('nav.tabs', { key: param, 'aria-label': label }, links);
 }

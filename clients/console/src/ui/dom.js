@@ -112,7 +112,9 @@ function update(node, child, parent) {
 
 /** @type {(tag: string, parent: Element) => Element} */
 function create(tag, parent) {
-  return tag === 'svg' || parent.namespaceURI === SVG ? document.createElementNS(SVG, tag) : document.createElement(tag);
+  return tag === 'svg' || parent.namespaceURI === SVG
+    ? document.createElementNS(SVG, tag)
+    : document.createElement(tag);
 }
 
 /** @type {(element: Element, name: string, value: unknown, isNew: boolean) => void} */

@@ -43,7 +43,11 @@ export async function scan(reader, path, params) {
   let page = await reader.get(path, params);
   for (let sent = 1; page.next_cursor && page.items.length < params.limit && sent < SCAN_REQUESTS; sent += 1) {
     /** @type {Page<Item>} */
-    const more = await reader.get(path, { ...params, limit: params.limit - page.items.length, cursor: page.next_cursor });
+    const more = await reader.get(path, {
+      ...params,
+      limit: params.limit - page.items.length,
+      cursor: page.next_cursor,
+    });
     const scanned = (page.scanned ?? 0) + (more.scanned ?? 0);
     page = { ...page, items: [...page.items, ...more.items], next_cursor: more.next_cursor ?? null, scanned };
   }
@@ -78,7 +82,8 @@ export async function loadListing(reader, route, family, extra) {
   /** @type {Promise<Page<Item>>} */
   const troubledPage = scan(reader, path, { ...paged, attention: true });
   /** @type {Promise<Page<Item>>} */
-  const shownPage = onlyTroubled && !cursor ? troubledPage : scan(reader, path, { ...paged, attention: onlyTroubled, cursor });
+  const shownPage =
+    onlyTroubled && !cursor ? troubledPage : scan(reader, path, { ...paged, attention: onlyTroubled, cursor });
   const [troubled, shown, total] = await Promise.all([troubledPage, shownPage, countAll(reader, path, filter)]);
   const attention = troubled.next_cursor
     ? await countAll(reader, path, { ...filter, attention: true })
@@ -115,7 +120,16 @@ export function listingView(listing, route, parts) {
   const { family, prefix, items, next } = listing;
   const { prefixes, names } = listable(family);
   const contains = route.params.get('contains');
-  const byName = names.length > 0 && hint('You can also open ', series(names.map((it) => objectLink(family, it)), Infinity), '.');
+  const byName =
+    names.length > 0 &&
+    hint(
+      'You can also open ',
+      series(
+        names.map((it) => objectLink(family, it)),
+        Infinity,
+      ),
+      '.',
+    );
   if (prefix === null) return byName || hint(`You may not read any ${family}.`);
 
   const isFiltered = contains !== null || route.params.has('show') || route.params.has('cursor');
@@ -127,7 +141,14 @@ export function listingView(listing, route, parts) {
         ['', `All (${totalText(listing.total)})`],
         ['attention', `${parts.attention} (${totalText(listing.attention)})`],
       ]),
-      prefixes.length > 1 && tabs(route, 'prefix', 'Name prefix', prefixes.map((it) => [it, `${it}*`]), prefix),
+      prefixes.length > 1 &&
+        tabs(
+          route,
+          'prefix',
+          'Name prefix',
+          prefixes.map((it) => [it, `${it}*`]),
+          prefix,
+        ),
     ),
     items.length > 0 ? parts.table(items) : isFiltered ? hint(nothing) : parts.empty(prefix),
     pager(route, next, items.length < PAGE_SIZE ? 'Search further' : 'Next page'),

@@ -17,7 +17,10 @@ export function plot(label, points, format) {
   const span = Math.max(...times) - start || 1;
   const peak = Math.max(...points.map(({ value }) => value));
   const line = points
-    .map(({ time, value }) => [((Date.parse(time) - start) / span) * WIDTH, HEIGHT - 1 - (value / (peak || 1)) * (HEIGHT - 4)])
+    .map(({ time, value }) => [
+      ((Date.parse(time) - start) / span) * WIDTH,
+      HEIGHT - 1 - (value / (peak || 1)) * (HEIGHT - 4),
+    ])
     .map((point) => point.map((coordinate) => coordinate.toFixed(1)).join(','))
     .join(' ');
   return h(

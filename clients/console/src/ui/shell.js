@@ -21,7 +21,11 @@ import { badge, name, notice } from './text.js';
 /** @type {(visit: Visit, connection: Connection, actions: { togglePause: () => void, signOut: () => void }) => View} */
 export function shell(visit, connection, { togglePause, signOut }) {
   const links = visibleSections().map((section) =>
-    h('a', { href: href([section.name]), 'aria-current': section.name === visit.route.section && 'page' }, section.label),
+    h(
+      'a',
+      { href: href([section.name]), 'aria-current': section.name === visit.route.section && 'page' },
+      section.label,
+    ),
   );
   const isOffline = connection.state === 'offline' && !connection.isPaused;
   const failure = visit.error instanceof ApiError && visit.error.isTemporary ? null : visit.error;
@@ -36,7 +40,11 @@ export function shell(visit, connection, { togglePause, signOut }) {
         'div.connection',
         null,
         h('span', { role: 'status' }, connectionBadge(connection)),
-        h('button.quiet', { type: 'button', onclick: togglePause }, connection.isPaused ? 'Resume updates' : 'Pause updates'),
+        h(
+          'button.quiet',
+          { type: 'button', onclick: togglePause },
+          connection.isPaused ? 'Resume updates' : 'Pause updates',
+        ),
       ),
       h(
         'div.account',
@@ -49,7 +57,12 @@ export function shell(visit, connection, { togglePause, signOut }) {
     h(
       'main',
       { tabindex: -1, 'aria-busy': String(!visit.loaded && !visit.error) },
-      h('div.notices', { role: 'alert' }, isOffline ? offlineNotice(visit, connection) : loadNotice(visit), failure && failureNotice(failure, visit)),
+      h(
+        'div.notices',
+        { role: 'alert' },
+        isOffline ? offlineNotice(visit, connection) : loadNotice(visit),
+        failure && failureNotice(failure, visit),
+      ),
       // A page that cannot be loaded again is still useful, unless the user has lost access to it.
       !(failure instanceof ApiError && failure.status === 403) &&
         h('div.screen', { key: href([visit.route.section, ...visit.route.path]) }, visit.view()),
@@ -73,23 +86,40 @@ function offlineNotice(visit, { reason, since }) {
     // The ticking duration is hidden from screen readers, which would announce every change.
     h('span', { 'aria-hidden': 'true' }, ` for ${duration(Date.now() - since)}`),
     `: ${reason}. `,
-    visit.loaded?.isStale ? "This is the node's local copy, which may be out of date. " : 'This page may be out of date. ',
+    visit.loaded?.isStale
+      ? "This is the node's local copy, which may be out of date. "
+      : 'This page may be out of date. ',
     'Reconnecting automatically. If this node stays down, open the console of another node.',
   );
 }
 
 /** @type {(visit: Visit) => View} */
 function loadNotice({ error, loaded }) {
-  if (error instanceof ApiError && error.isTemporary) return notice('warn', `Cannot update this page: ${error.message}. Retrying.`);
-  return loaded?.isStale && notice('warn', "The node cannot reach a leader. This is its local copy, which may be out of date.");
+  if (error instanceof ApiError && error.isTemporary)
+    return notice('warn', `Cannot update this page: ${error.message}. Retrying.`);
+  return (
+    loaded?.isStale &&
+    notice('warn', 'The node cannot reach a leader. This is its local copy, which may be out of date.')
+  );
 }
 
 /** @type {(error: Error, visit: Visit) => View} */
 function failureNotice(error, { route }) {
   if (!(error instanceof ApiError)) return notice('bad', `The console failed to load this page: ${error.message}`);
   if (route.params.has('cursor') && error.status !== 403) {
-    return notice('warn', 'This page of the list has expired. ', h('a', { href: hrefWith(route, {}) }, 'Go to the first page'), '.');
+    return notice(
+      'warn',
+      'This page of the list has expired. ',
+      h('a', { href: hrefWith(route, {}) }, 'Go to the first page'),
+      '.',
+    );
   }
   const explanation = error.problem.code && h('a', { href: `problems/${encodeURIComponent(error.code)}` }, error.code);
-  return notice('bad', error.status === 403 ? 'You may not see this page: ' : 'Cannot load this page: ', error.message, ' ', explanation);
+  return notice(
+    'bad',
+    error.status === 403 ? 'You may not see this page: ' : 'Cannot load this page: ',
+    error.message,
+    ' ',
+    explanation,
+  );
 }

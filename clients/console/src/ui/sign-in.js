@@ -52,26 +52,50 @@ export function signInForm(message, redraw, done) {
       h(
         'form',
         { onsubmit: submit },
-        h('h1.brand', null, h('img', { src: 'console/icon.svg', alt: '', width: 26, height: 26 }), 'Sign in to Coracle'),
+        h(
+          'h1.brand',
+          null,
+          h('img', { src: 'console/icon.svg', alt: '', width: 26, height: 26 }),
+          'Sign in to Coracle',
+        ),
         h('div', { role: 'alert' }, message && notice('bad', message)),
         usesToken
           ? input('Token', 'token', 'password', 'off')
-          : [input('User name', 'user', 'text', 'username'), input('Password', 'password', 'password', 'current-password')],
+          : [
+              input('User name', 'user', 'text', 'username'),
+              input('Password', 'password', 'password', 'current-password'),
+            ],
         h('button.primary', { type: 'submit' }, 'Sign in'),
-        h('button.quiet', { type: 'button', onclick: toggle }, usesToken ? 'Use a password instead' : 'Use a token instead'),
-        !isSecureContext && notice('warn', `The connection to ${ROOT.host} is not encrypted, so others on the network can read your credentials.`),
+        h(
+          'button.quiet',
+          { type: 'button', onclick: toggle },
+          usesToken ? 'Use a password instead' : 'Use a token instead',
+        ),
+        !isSecureContext &&
+          notice(
+            'warn',
+            `The connection to ${ROOT.host} is not encrypted, so others on the network can read your credentials.`,
+          ),
       ),
     );
 }
 
 /** @type {(label: string, name: string, type: string, autocomplete: string) => View} */
 function input(label, name, type, autocomplete) {
-  return h('label', { key: name }, label, h('input', { name, type, autocomplete, required: true, autocapitalize: 'none', spellcheck: 'false' }));
+  return h(
+    'label',
+    { key: name },
+    label,
+    h('input', { name, type, autocomplete, required: true, autocapitalize: 'none', spellcheck: 'false' }),
+  );
 }
 
 /** Removes what is often pasted together with a token. @type {(text: string) => string} */
 function cleanToken(text) {
-  const token = text.trim().replace(/^(Bearer\s+|(export\s+)?CORACLE_TOKEN=)/i, '').replace(/^(["'])(.*)\1$/, '$2');
+  const token = text
+    .trim()
+    .replace(/^(Bearer\s+|(export\s+)?CORACLE_TOKEN=)/i, '')
+    .replace(/^(["'])(.*)\1$/, '$2');
   if (!/^[!-~]+$/.test(token)) throw new ApiError(400, { detail: 'a token has no spaces or non-ASCII characters' });
   return token;
 }

@@ -22,7 +22,9 @@ import { h } from './dom.js';
  */
 export function table(label, rows, key, columns) {
   const shown = columns.filter((column) => column !== false);
-  const head = shown.map(({ label, kind }) => h('th', { key: label, scope: 'col', class: kind }, h('span', null, label)));
+  const head = shown.map(({ label, kind }) =>
+    h('th', { key: label, scope: 'col', class: kind }, h('span', null, label)),
+  );
   const body = rows.map((row, index) =>
     h(
       'tr',
@@ -30,5 +32,9 @@ export function table(label, rows, key, columns) {
       shown.map(({ label, kind, cell }) => h('td', { key: label, class: kind, 'data-label': label }, cell(row))),
     ),
   );
-  return h('div.table', { key: label }, h('table', { 'aria-label': label }, h('thead', null, h('tr', null, head)), h('tbody', null, body)));
+  return h(
+    'div.table',
+    { key: label },
+    h('table', { 'aria-label': label }, h('thead', null, h('tr', null, head)), h('tbody', null, body)),
+  );
 }

@@ -40,11 +40,19 @@ export function ownerLink({ session, owner }) {
  * @type {(title: string, options?: { parents?: [label: string, href: string][], actions?: View }) => View}
  */
 export function heading(title, { parents = [], actions } = {}) {
-  const crumbs = parents.map(([label, href]) => [h('a', { href }, name(label, 40)), h('span', { 'aria-hidden': 'true' }, '›')]);
+  const crumbs = parents.map(([label, href]) => [
+    h('a', { href }, name(label, 40)),
+    h('span', { 'aria-hidden': 'true' }, '›'),
+  ]);
   return h(
     'div.heading',
     null,
-    h('div.title', null, crumbs.length > 0 && h('nav.crumbs', { 'aria-label': 'Breadcrumbs' }, crumbs), h('h1', null, name(title, 200))),
+    h(
+      'div.title',
+      null,
+      crumbs.length > 0 && h('nav.crumbs', { 'aria-label': 'Breadcrumbs' }, crumbs),
+      h('h1', null, name(title, 200)),
+    ),
     actions && h('div.actions', null, actions),
   );
 }
@@ -82,7 +90,11 @@ export function button(label, onclick, style) {
 /** Labeled values. Those without a value are left out. @type {(entries: [label: string, value: View][]) => View} */
 export function facts(entries) {
   const shown = entries.filter(([, value]) => value || value === 0);
-  return h('dl.facts', null, shown.map(([label, value]) => h('div', { key: label }, h('dt', null, label), h('dd', null, value))));
+  return h(
+    'dl.facts',
+    null,
+    shown.map(([label, value]) => h('div', { key: label }, h('dt', null, label), h('dd', null, value))),
+  );
 }
 
 /** The time since a timestamp, such as `12 min`. @type {(time: string) => View} */
@@ -93,7 +105,11 @@ export function age(time) {
 /** A timestamp relative to now, such as `12 min ago` or `in 40 s`. @type {(time: string) => View} */
 export function relativeTime(time) {
   const ms = elapsed(time);
-  return h('time', { datetime: time, title: clockTime(time) }, ms < -1000 ? `in ${duration(-ms)}` : `${duration(ms)} ago`);
+  return h(
+    'time',
+    { datetime: time, title: clockTime(time) },
+    ms < -1000 ? `in ${duration(-ms)}` : `${duration(ms)} ago`,
+  );
 }
 
 /** Joins items as in `a, b and 3 more`. @type {(items: View[], limit?: number) => View} */

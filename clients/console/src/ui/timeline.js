@@ -13,7 +13,19 @@ import { badge, hint, name, objectLink, ownerLink, section } from './text.js';
 
 const RECENT_EVENTS = 10;
 /** Operations, causes and statuses that usually mean that something went wrong. */
-const TROUBLE = new Set(['broken', 'expired', 'session_expired', 'suspect', 'stalled', 'overdue', 'ejected', 'critical', 'dead_lettered', 'nacked', 'timed_out']);
+const TROUBLE = new Set([
+  'broken',
+  'expired',
+  'session_expired',
+  'suspect',
+  'stalled',
+  'overdue',
+  'ejected',
+  'critical',
+  'dead_lettered',
+  'nacked',
+  'timed_out',
+]);
 
 /**
  * @param {import('../api/reader.js').Reader} reader
@@ -33,7 +45,12 @@ export function recentEvents(history, filter) {
   return section(
     'Recent events',
     history.items.length > 0 && eventTable(history.items, false),
-    hint(history.items.length === 0 && 'There are no recent events. ', historyStart(history), ' ', h('a', { href: href(['events'], filter) }, 'Open the timeline')),
+    hint(
+      history.items.length === 0 && 'There are no recent events. ',
+      historyStart(history),
+      ' ',
+      h('a', { href: href(['events'], filter) }, 'Open the timeline'),
+    ),
   );
 }
 
@@ -46,14 +63,18 @@ export function historyStart({ since }) {
 export function eventTable(events, showsObjects) {
   const objectName = (/** @type {PastEvent} */ event) => event.name ?? event.key ?? '';
   /** @type {(event: PastEvent) => string} */
-  const key = (event) => JSON.stringify([event.revision, event.family, objectName(event), event.op, event.item, event.session]);
+  const key = (event) =>
+    JSON.stringify([event.revision, event.family, objectName(event), event.op, event.item, event.session]);
   return table('Events', events, key, [
     { label: 'Time', kind: 'tight', cell: ({ time }) => h('time', { datetime: time, title: time }, clockTime(time)) },
     showsObjects && { label: 'Type', kind: 'tight', cell: (event) => event.family },
     showsObjects && { label: 'Object', cell: objectCell },
     { label: 'Event', kind: 'tight', cell: (event) => word(event.op) },
     { label: 'Details', kind: 'wide', cell: details },
-    events.some((event) => event.principal) && { label: 'Author', cell: (event) => event.principal && name(event.principal) },
+    events.some((event) => event.principal) && {
+      label: 'Author',
+      cell: (event) => event.principal && name(event.principal),
+    },
     { label: 'Revision', kind: 'number', cell: (event) => event.revision },
   ]);
 }

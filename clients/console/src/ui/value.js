@@ -23,7 +23,9 @@ export function decodeBase64(base64) {
  */
 export function decodeText(data, isCut = false) {
   try {
-    return data.includes(0) ? null : new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data, { stream: isCut });
+    return data.includes(0)
+      ? null
+      : new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(data, { stream: isCut });
   } catch {
     return null;
   }
@@ -59,7 +61,10 @@ export function valueBlock(stored) {
 
 /** @type {(data: Uint8Array) => string} */
 function hex(data) {
-  const cells = Array.from(data, (byte, index) => byte.toString(16).padStart(2, '0') + (index % 16 === 15 ? '\n' : ' '));
+  const cells = Array.from(
+    data,
+    (byte, index) => byte.toString(16).padStart(2, '0') + (index % 16 === 15 ? '\n' : ' '),
+  );
   return cells.join('').trimEnd();
 }
 
