@@ -8,7 +8,7 @@ inBothModes('shows which subscription is behind, and by how much', async ({ api,
   for (const id of ['1', '2', '9007199254740993']) {
     await api.post(`${topic}/messages`, `{"id":${id}}`, { 'content-type': 'application/json' });
   }
-  const consume = (name) => api.post(`${topic}/subscriptions/${name}/receive?max=10&ack=auto`);
+  const consume = (name) => api.post(`${topic}/subscriptions/${name}/receive?max=10&ack=true`);
   await consume('billing');
 
   const page = await open('#/topics?contains=shipm');
