@@ -1,3 +1,212 @@
+// The Sessions screens: what is released if this process dies, when, and who gets it next.
+
+import { serverNow } from '../api/clock.js';
+import { path } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
-const screen = defineScreen({ load: () => Promise.resolve(null), view: () => null });
-export const sessionsScreen = () => screen;
+import { href } from '../router.js';
+import { empty } from '../ui/command.js';
+import { h } from '../ui/dom.js';
+import { count, durationMs } from '../ui/format.js';
+import { listingView, loadListing, totalText } from '../ui/listing.js';
+import { table } from '../ui/table.js';
+import {
+  age,
+  answer,
+  badge,
+  facts,
+  heading,
+  hint,
+  name,
+  notice,
+  objectLink,
+  relativeTime,
+  section,
+  series,
+} from '../ui/text.js';
+import { loadHistory, recentEvents } from '../ui/timeline.js';
+import { chainSection } from './claims/chain.js';
+import { keyOf } from './claims/state.js';
+import { affectsGraph, emptyGraph, followWaits } from './claims/wait-graph.js';
+import { attachmentTables, lossSentence, readHeldObjects } from './sessions/attachments.js';
+
+/** @typedef {import('../api/http.js').Schemas} Schemas */
+/** @typedef {Schemas['SessionBrief']} Brief */
+/** @typedef {import('../ui/dom.js').View} View */
+
+const list = defineScreen({
+  /** @type {(reader: import('../api/reader.js').Reader, route: import('../router.js').Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
+  load: (reader, route) => loadListing(reader, route, 'sessions', { brief: true }),
+
+  dependsOn: (family) => family === 'sessions',
+
+  view: (listing, { route }) => [
+    heading('Sessions'),
+    answer(listSentence(listing, route.params.has('contains'))),
+    listingView(listing, route, {
+      attention: 'Suspect or stalled',
+      empty: () =>
+        empty('A session stands for a live process. This command opens one for five minutes:', {
+          method: 'POST',
+          path: 'v1/sessions',
+          params: { ttl: '5m', name: 'worker-1' },
+        }),
+      table: sessionTable,
+    }),
+  ],
+});
+
+const detail = defineScreen({
+  /** @type {() => import('./claims/rows.js').RowLimits} */
+  local: () => ({ rowLimits: {} }),
+
+  async load(reader, { path: [id = ''] }) {
+    /** @type {[Schemas['Session'] | null, import('../ui/timeline.js').History]} */
+    const [session, history] = await Promise.all([
+      reader.findVisible(path`v1/sessions/${id}`),
+      loadHistory(reader, { family: 'sessions', name: id }),
+    ]);
+    const expires = session?.valid_for && new Date(serverNow() + durationMs(session.valid_for)).toISOString();
+    const graph = emptyGraph();
+    graph.sessions.set(id, session);
+    const held = await readHeldObjects(reader, session?.holds ?? []);
+    for (const [key, claims] of held) graph.objects.set(key, claims);
+    await followWaits(reader, graph, [id]);
+    return { id, session, expires, history, graph };
+  },
+
+  dependsOn: (family, changed, _, { session, graph }) =>
+    affectsGraph(graph, family, changed) ||
+    (session?.waits ?? []).some((wait) => keyOf(wait) === keyOf({ family, name: changed ?? wait.name })),
+
+  view({ id, session, expires, history, graph }, context) {
+    const title = heading(session?.name || id, { parents: [['Sessions', href(['sessions'])]] });
+    const events = recentEvents(history, { family: 'sessions', name: id });
+    if (!session) return [title, answer('This session has ended or never existed, or you may not read it.'), events];
+    return [
+      title,
+      answer(lossSentence(session)),
+      stateNotice(session, expires),
+      hint(
+        `The session expires ${session.ttl} after its last renewal. That can take up to 3 s longer, and one more TTL if the cluster's leader changes.`,
+      ),
+      sessionFacts(session),
+      attachmentTables(session, graph.objects, context),
+      session.waits.length > 0 && chainSection(graph, [{ session: id }]),
+      metadataSection(session),
+      events,
+    ];
+  },
+});
+
+/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+export function sessionsScreen(route) {
+  return route.path.length === 0 ? list : detail;
+}
+
+/** @type {(session: Brief) => View} */
+function sessionLink({ id, name: label }) {
+  return objectLink('sessions', id, label || id);
+}
+
+/** @type {(session: Pick<Brief, 'state'>) => View} */
+function stateBadge({ state }) {
+  return badge(state === 'active' ? 'ok' : 'warn', state);
+}
+
+/** @type {(session: Pick<Brief, 'progress'>) => View} */
+function progressText({ progress }) {
+  return progress && [`${progress.percent} %`, progress.note && [' ', name(progress.note)]];
+}
+
+/** @type {(listing: import('../ui/listing.js').Listing<Brief>, isSearch: boolean) => View} */
+function listSentence({ total, attention, troubled }, isSearch) {
+  const noun = isSearch ? 'matching session' : 'session';
+  if (total.count === 0 && !total.isPartial) return `There are no ${noun}s.`;
+  const all = `${totalText(total)} ${noun}${total.count === 1 ? '' : 's'}`;
+  if (troubled.length === 0)
+    return `${all} ${total.count === 1 ? 'is' : 'are'} open. ${attention.isPartial ? 'Not all of them were checked.' : 'None is suspect or stalled.'}`;
+  const examples = troubled.slice(0, 3).map(sessionLink);
+  return [
+    `${totalText(attention)} of ${all} ${attention.count === 1 ? 'is' : 'are'} suspect or stalled`,
+    attention.count > examples.length ? ', including ' : ': ',
+    series(examples),
+    '.',
+  ];
+}
+
+/** @type {(sessions: Brief[]) => View} */
+function sessionTable(sessions) {
+  /** @type {(label: string, field: keyof Brief['counts']) => import('../ui/table.js').Column<Brief>} */
+  const counted = (label, field) => ({
+    label,
+    kind: 'number',
+    cell: ({ counts }) => counts[field] > 0 && count(counts[field]),
+  });
+  return table('Sessions', sessions, (it) => it.id, [
+    { label: 'Session', cell: sessionLink },
+    { label: 'State', kind: 'tight', cell: stateBadge },
+    sessions.some((it) => it.owner && it.owner !== 'anonymous') && {
+      label: 'Owner',
+      cell: (it) => it.owner && name(it.owner),
+    },
+    sessions.some((it) => it.progress) && { label: 'Progress', cell: progressText },
+    counted('Holds', 'holds'),
+    counted('Waits', 'waits'),
+    counted('Items', 'items'),
+    counted('Keys', 'keys'),
+    { label: 'TTL', kind: 'number', cell: (it) => it.ttl },
+    { label: 'Age', kind: 'number', cell: (it) => it.created && age(it.created) },
+  ]);
+}
+
+/**
+ * Renewals are not in the change stream, so the time left is only known while they are missing.
+ * @type {(session: Schemas['Session'], expires: string | undefined) => View}
+ */
+function stateNotice({ state, stalled_since: stalledSince }, expires) {
+  const isDue = expires && Date.parse(expires) > serverNow() + 1000;
+  return [
+    state === 'suspect' &&
+      notice(
+        'warn',
+        'This session has not been renewed for two thirds of its TTL. Unless it is renewed, it expires ',
+        isDue ? relativeTime(expires) : 'at any moment',
+        '.',
+      ),
+    stalledSince &&
+      notice(
+        'warn',
+        'This session has reported no new progress for ',
+        age(stalledSince),
+        '. It keeps what it holds for as long as it is renewed.',
+      ),
+  ];
+}
+
+/** @type {(session: Schemas['Session']) => View} */
+function sessionFacts(session) {
+  return facts([
+    ['State', stateBadge(session)],
+    ['ID', h('code', null, session.id)],
+    ['Owner', session.owner && session.owner !== 'anonymous' && name(session.owner)],
+    ['Opened', session.created && relativeTime(session.created)],
+    ['TTL', session.ttl],
+    ['Lock delay', session.lock_delay],
+    ['Stalls after', session.stall_after],
+    ['Progress', progressText(session)],
+  ]);
+}
+
+/** @type {(session: Schemas['Session']) => View} */
+function metadataSection({ meta = {} }) {
+  const entries = Object.entries(meta);
+  return (
+    entries.length > 0 &&
+    section(
+      'Metadata',
+      entries.map(([key, value]) =>
+        h('div', { key }, h('span.muted', null, name(key), ': '), name(String(value), 500)),
+      ),
+    )
+  );
+}

@@ -1,0 +1,81 @@
+// Breaks a lock, on the condition that the holder shown in the dialog still holds it.
+
+import { path } from '../../api/http.js';
+import { confirmAction } from '../../ui/confirm.js';
+import { h } from '../../ui/dom.js';
+import { age, name, notice, series } from '../../ui/text.js';
+import { isShared } from './state.js';
+
+/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {import('./state.js').Claim} Claim */
+
+/** The server's limit is in bytes, and the dialog shows its rejection of a longer reason. */
+const REASON_LENGTH = 512;
+
+/** @type {(claims: Claim[]) => View} */
+function names(claims) {
+  return series(claims.map((it) => name(it.owner || it.session)));
+}
+
+/**
+ * Resolves to a notice of what happened, or to `null` if the user cancelled.
+ * @type {(claims: import('./state.js').Claims) => Promise<View>}
+ */
+export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }) {
+  const [oldest] = holders;
+  if (!oldest) return null;
+  // The lock cannot change hands while any of these holds lasts, and the oldest is the one that is stuck.
+  const guard = `${path`locks/${lock}`}; token=${oldest.token}`;
+  const next = waiters.find((it) => it.session !== oldest.session);
+  const outcome = await confirmAction({
+    title: ['Break the lock ', name(lock), '?'],
+    detail: [
+      h(
+        'p',
+        null,
+        'This takes the lock from ',
+        names(holders),
+        hasMoreHolders && ', and from the holders that are not listed',
+        '. ',
+        next ? ['Next is ', names([next]), '.'] : 'Nothing is waiting for it.',
+      ),
+      h(
+        'p',
+        null,
+        'Breaking a lock does not stop its holder, which may keep working until it notices. Only writes that check the fencing token are rejected.',
+      ),
+      h(
+        'p',
+        null,
+        'Nothing is broken unless ',
+        names([oldest]),
+        ` still has the hold with token ${oldest.token}, granted `,
+        age(oldest.since),
+        ' ago.',
+      ),
+      isShared(oldest) &&
+        notice('warn', 'The lock is shared. A reader that joins before you confirm also loses its hold.'),
+    ],
+    label: 'Break lock',
+    isDestructive: true,
+    input: { label: 'Reason, which the holder and the history show', maxLength: REASON_LENGTH },
+    requests: (reason) => [
+      { method: 'DELETE', path: path`v1/locks/${lock}`, params: { reason }, headers: { 'If-Held': guard } },
+    ],
+    handles: ['fence_stale'],
+  });
+  if (!outcome) return null;
+  if (outcome.error)
+    return notice('warn', 'Nothing was broken, because the hold of ', names([oldest]), ' had already ended.');
+  const { broken, more } = /** @type {import('../../api/http.js').Schemas['Broken']} */ (outcome.responses[0]);
+  const joined = hasMoreHolders
+    ? []
+    : broken.filter((it) => !holders.some((shown) => shown.token === it.token && shown.session === it.session));
+  return notice(
+    joined.length > 0 ? 'warn' : 'ok',
+    'You took the lock from ',
+    more ? 'all its holders' : names(broken),
+    '.',
+    joined.length > 0 && [' That includes ', names(joined), ', which joined while the dialog was open.'],
+  );
+}

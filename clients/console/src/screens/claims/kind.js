@@ -1,0 +1,28 @@
+// Builds the screens of a resource type whose objects have holders and a wait queue.
+
+import { listScreen } from './list.js';
+import { objectScreen } from './object.js';
+
+/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {import('./state.js').Claims} Claims */
+/**
+ * What differs between locks, semaphores and elections.
+ * @typedef {object} Kind
+ * @property {import('./state.js').Family} family
+ * @property {string} title
+ * @property {{ object: string, holder: string, heldFor: string, waiters: string }} labels Column headings.
+ * @property {{ label: string, none: string, several: string }} attention Words for the list's `attention` filter.
+ * @property {{ name: string, sentence: string, request: (name: string) => import('../../api/http.js').Request }} example
+ *   The command of an empty screen.
+ * @property {string} absent Completes the sentence about an object that does not exist.
+ * @property {import('../../ui/table.js').Column<Claims>[]} columns Further columns of the list.
+ * @property {(claims: Claims) => View} details What the object's screen shows below its sentence.
+ * @property {(claims: Claims) => { label: string, run: () => Promise<View> } | null} [action] A button, if the user may
+ *   use it. `run` resolves to a notice of the result.
+ */
+
+/** @type {(kind: Kind) => (route: import('../../router.js').Route) => import('../../live/visit.js').AnyScreen} */
+export function claimScreens(kind) {
+  const [list, object] = [listScreen(kind), objectScreen(kind)];
+  return (route) => (route.path.length === 0 ? list : object);
+}

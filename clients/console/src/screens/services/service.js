@@ -1,0 +1,259 @@
+// The screens of one service and of one of its instances. Both read all instances, because whether one is picked
+// depends on the others.
+
+import { path } from '../../api/http.js';
+import { defineScreen } from '../../live/visit.js';
+import { href } from '../../router.js';
+import { empty } from '../../ui/command.js';
+import { searchBox, tabs, toolbar } from '../../ui/controls.js';
+import { h } from '../../ui/dom.js';
+import { count, durationMs, plural } from '../../ui/format.js';
+import { table } from '../../ui/table.js';
+import {
+  answer,
+  facts,
+  heading,
+  hint,
+  meter,
+  name,
+  notice,
+  objectLink,
+  relativeTime,
+  section,
+  series,
+} from '../../ui/text.js';
+import { loadHistory, recentEvents } from '../../ui/timeline.js';
+import { firstRows } from '../claims/rows.js';
+import { drainButton } from './drain.js';
+import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges } from './picking.js';
+
+/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {import('./picking.js').Instance} Instance */
+/** @typedef {import('./picking.js').Pool} Pool */
+/** @typedef {import('./drain.js').Local} Local */
+/** @typedef {import('../../live/visit.js').Context<Local>} Context */
+/** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History }} Data */
+
+const SHARE_HINT =
+  'Shares by weight apply to the weighted and sticky strategies. The default, round_robin, takes the picked instances in turn, and least prefers a lower load. Coracle does not count picks.';
+
+/** @type {Omit<import('../../live/visit.js').Screen<Data, Local>, 'view'>} */
+const loading = {
+  local: () => ({ rowLimits: {}, result: null }),
+
+  async load(reader, { path: [serviceName = '', item] }) {
+    const filter = { family: 'services', name: serviceName, ...(item && { item }) };
+    /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history']]} */
+    const [service, history] = await Promise.all([
+      reader.find(path`v1/services/${serviceName}`),
+      loadHistory(reader, filter),
+    ]);
+    return { filter, pool: service && poolOf(service), history };
+  },
+
+  dependsOn: (family, changed, _, { filter }) => family === 'services' && (changed === null || changed === filter.name),
+};
+
+export const serviceScreen = defineScreen({
+  ...loading,
+  view: ({ filter, pool, history }, context) => [
+    heading(filter.name, { parents: [['Services', href(['services'])]] }),
+    answer(pool?.service.items.length ? serviceSentence(pool) : [name(filter.name), ' has no instances.']),
+    h('div', { role: 'status' }, context.local.result),
+    pool && [scopeNotice(pool), settings(pool)],
+    pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),
+    recentEvents(history, filter),
+  ],
+});
+
+export const instanceScreen = defineScreen({
+  ...loading,
+  view({ filter, pool, history }, context) {
+    const instance = pool?.service.items.find((it) => it.id === filter.item);
+    /** @type {[string, string][]} */
+    const parents = [
+      ['Services', href(['services'])],
+      [filter.name, href(['services', filter.name])],
+    ];
+    return [
+      heading(filter.item ?? '', { parents, actions: pool && instance && drainButton(pool, instance, context) }),
+      answer(
+        pool && instance ? instanceSentence(pool, instance, name(instance.id)) : 'This instance is not registered.',
+      ),
+      h('div', { role: 'status' }, context.local.result),
+      pool && instance && [scopeNotice(pool), instanceFacts(pool, instance), hint(SHARE_HINT)],
+      recentEvents(history, filter),
+    ];
+  },
+});
+
+/** @type {(service: string) => View} */
+export function registration(service) {
+  const request = {
+    method: 'PUT',
+    path: path`v1/services/${service}/instances/web-1`,
+    params: { ttl: '5m' },
+    body: '{"address":"10.0.0.7","port":8080}',
+  };
+  return empty('This command registers an instance for five minutes:', request);
+}
+
+/** @type {(pool: Pool, instance: Instance) => View} */
+function instanceLink({ service }, { id }) {
+  return h('a', { href: href(['services', service.name, id]) }, name(id));
+}
+
+/** @type {(pool: Pool, instance: Instance, subject: View) => View} */
+function instanceSentence(pool, instance, subject) {
+  const { verdict, reasons } = explain(pool, instance);
+  return [subject, ` is ${verdict}`, reasons.length > 0 && [': ', joinReasons(reasons)], '.'];
+}
+
+/** @type {(pool: Pool) => View} */
+function serviceSentence(pool) {
+  const { name: serviceName, items, healthy } = pool.service;
+  const skipped = items.filter((it) => !pool.picked.has(it));
+  const [first] = skipped;
+  const health = [name(serviceName), ` has ${count(healthy)} of ${plural(items.length, 'instance')} healthy. `];
+  if (!first) return [health, items.length === 1 ? 'It is picked.' : 'All are picked.'];
+  if (skipped.length === 1) return [health, instanceSentence(pool, first, instanceLink(pool, first))];
+  const examples = skipped.slice(0, 3).map((it) => instanceLink(pool, it));
+  return [
+    health,
+    series(skipped.length > 3 ? [...examples, `${count(skipped.length - 3)} more`] : examples),
+    ' are not picked.',
+  ];
+}
+
+/** @type {(pool: Pool) => View} */
+function scopeNotice({ service, scope, picked }) {
+  if (service.items.length > 0 && picked.size === 0)
+    return notice('bad', 'No instance can be picked, so every pick fails.');
+  if (scope === 'up')
+    return notice('bad', 'The service is degraded: no instance is healthy, so ejected instances are picked too.');
+  const threshold = percent(service.config?.protect ?? 0);
+  return (
+    scope === 'expected' &&
+    notice(
+      'bad',
+      `The service is degraded: fewer than ${threshold} of the instances are healthy (protect), so unhealthy ones are picked too. Instances that are draining or in maintenance do not count, and are not picked.`,
+    )
+  );
+}
+
+/** @type {(pool: Pool) => View} */
+function settings({ service: { config } }) {
+  if (!config) return null;
+  return facts([
+    ['Protection threshold', Boolean(config.protect) && percent(config.protect ?? 0)],
+    ['Slow start', durationMs(config.slow_start ?? '') > 0 && config.slow_start],
+    ['Errors that eject', config.eject_errors === 0 ? 'never ejected' : config.eject_errors],
+    ['Ejected for', config.eject_errors !== 0 && config.eject_for],
+    ['Removed after expiry', config.deregister_after],
+  ]);
+}
+
+/** @type {(instance: Instance) => string} */
+function addressOf({ address, port }) {
+  return port ? `${address.includes(':') ? `[${address}]` : address}:${port}` : address;
+}
+
+/** Lists the instances that are not picked or not healthy first. @type {(pool: Pool, context: Context) => View} */
+function instancesSection(pool, context) {
+  const { route } = context;
+  const text = route.params.get('contains')?.toLowerCase();
+  /** @type {(instance: Instance) => boolean} */
+  const matches = (it) =>
+    !text ||
+    [it.id, addressOf(it), it.zone, it.version, it.status, ...(it.tags ?? [])].some((field) =>
+      field?.toLowerCase().includes(text),
+    );
+  /** @type {(instance: Instance) => boolean} */
+  const isFine = (it) => pool.picked.has(it) && isHealthy(it);
+  const found = pool.service.items.filter(matches);
+  const troubled = found.filter((it) => !isFine(it));
+  const rows = route.params.get('show') === 'attention' ? troubled : [...troubled, ...found.filter(isFine)];
+  const permanent = pool.service.items.filter((it) => it.liveness === 'permanent').length;
+  return section(
+    'Instances',
+    toolbar(
+      searchBox(route, 'contains', 'Search instances'),
+      tabs(route, 'show', 'Filter', [
+        ['', `All (${count(found.length)})`],
+        ['attention', `Unhealthy or not picked (${count(troubled.length)})`],
+      ]),
+    ),
+    rows.length > 0
+      ? firstRows('instances', rows, context, (shown) => instanceTable(pool, shown, context))
+      : hint('Nothing matches.'),
+    hint(SHARE_HINT),
+    permanent > 0 &&
+      hint(
+        `${plural(permanent, 'instance is', 'instances are')} permanent. A permanent instance keeps its status even if its process has died.`,
+      ),
+  );
+}
+
+/** @type {(pool: Pool, instances: Instance[], context: Context) => View} */
+function instanceTable(pool, instances, context) {
+  /** @type {(instance: Instance) => View} */
+  const picking = (instance) => {
+    const { verdict, reasons } = explain(pool, instance);
+    return reasons.length > 0
+      ? [h('strong', null, verdict), ': ', joinReasons(reasons)]
+      : h('span.muted', null, verdict);
+  };
+  return table('Instances', instances, (it) => it.id, [
+    { label: 'Instance', cell: (it) => instanceLink(pool, it) },
+    { label: 'Status', cell: statusBadges },
+    { label: 'Picks', kind: 'wide', cell: picking },
+    { label: 'Address', cell: (it) => name(addressOf(it)) },
+    instances.some((it) => it.zone) && { label: 'Zone', cell: (it) => it.zone && name(it.zone, 30) },
+    instances.some((it) => it.load !== undefined) && {
+      label: 'Load',
+      kind: 'number',
+      cell: (it) => it.load?.toFixed(2),
+    },
+    { label: 'Weight', kind: 'number', cell: (it) => count(it.weight) },
+    { label: 'Share by weight', kind: 'number', cell: (it) => pool.picked.has(it) && percent(shareOf(pool, it)) },
+    { label: 'Actions', kind: 'actions', cell: (it) => drainButton(pool, it, context) },
+  ]);
+}
+
+/** @type {(pool: Pool, instance: Instance) => View} */
+function instanceFacts(pool, instance) {
+  const { session, ttl, zone, version, scheme, tags = [], up_since: upSince } = instance;
+  /** @type {(map: Record<string, string | number> | undefined) => View} */
+  const pairs = (map = {}) =>
+    Object.keys(map).length > 0 &&
+    Object.entries(map).map(([key, value]) => h('div', { key }, name(key), ': ', name(String(value), 200)));
+  const share = shareOf(pool, instance);
+  return facts([
+    ['Status', statusBadges(instance)],
+    ['Address', name((scheme ? `${scheme}://` : '') + addressOf(instance), 300)],
+    ['Weight', count(instance.weight)],
+    ['Share by weight', [meter(share), percent(share)]],
+    ['Load', instance.load],
+    ['Zone', zone && name(zone)],
+    ['Version', version && name(version)],
+    [
+      'Kept alive by',
+      session
+        ? objectLink('sessions', session, ttl ? `a TTL of ${ttl}` : `session ${session}`)
+        : 'nothing: it is permanent',
+    ],
+    ['Registered', relativeTime(instance.registered)],
+    ['Came up', upSince && relativeTime(upSince)],
+    ['Generation', instance.generation],
+    [
+      'Tags',
+      tags.length > 0 &&
+        series(
+          tags.map((it) => name(it)),
+          Infinity,
+        ),
+    ],
+    ['Ports', pairs(instance.ports)],
+    ['Metadata', pairs(instance.meta)],
+  ]);
+}

@@ -1,0 +1,25 @@
+// The Elections screens: who leads, and who takes over.
+
+import { claim, runShownCommand, sessionsNamed } from './support/claims.js';
+import { inBothModes, sees } from './support/index.js';
+
+inBothModes('shows the leader and its successors', async ({ api, open, cluster }) => {
+  const page = await open('#/elections/reporter');
+  const answer = page.locator('.answer');
+  await sees(answer, 'reporter has no leader.');
+  const { session } = await runShownCommand(page, cluster);
+  await sees(page, /reporter has been led by ann for .*; there is no other candidate\./, "Leader's value 10.0.0.7:80");
+
+  const s = await sessionsNamed(api, 'early', 'preferred');
+  await claim(api, 'elections/reporter', s.early, {}, '10.0.0.8:80');
+  await claim(api, 'elections/reporter', s.preferred, { priority: 9 }, '10.0.0.9:80');
+  await sees(answer, '2 candidates, next is preferred.');
+  await sees(page.getByRole('table', { name: 'Candidates' }), /1\. preferred 9 .* 2\. early 0/);
+
+  await page.goto(`${cluster.url}/#/elections?contains=reporter`);
+  await api.delete(`/v1/sessions/${session}`);
+  await sees(
+    page.getByRole('table', { name: 'Elections' }),
+    /reporter has a leader 10\.0\.0\.9:80 preferred .* 1 early/,
+  );
+});
