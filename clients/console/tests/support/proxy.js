@@ -6,7 +6,7 @@ import http from 'node:http';
 /**
  * Serves `upstream` under `prefix`, such as '/tools/coracle', until the test ends. Other paths get 404.
  *
- * `requests` lists `{method, url, headers, status, responseHeaders, open}`. `disconnect` drops all connections and
+ * `requests` lists `{method, url, headers, status, responseHeaders, responseBody}`. `disconnect` drops all connections and
  * returns 502 until `reconnect`.
  */
 export async function startProxy(t, upstream, { prefix = '' } = {}) {
@@ -14,9 +14,8 @@ export async function startProxy(t, upstream, { prefix = '' } = {}) {
   let connected = true;
   const server = http.createServer((request, response) => {
     const { method, url, headers } = request;
-    const record = { method, url, headers, open: true };
+    const record = { method, url, headers, responseBody: '' };
     requests.push(record);
-    response.on('close', () => (record.open = false));
     const reject = (status) => response.writeHead((record.status = status)).end(http.STATUS_CODES[status]);
     if (!url.startsWith(`${prefix}/`)) return reject(404);
     if (!connected) return reject(502);
@@ -28,6 +27,7 @@ export async function startProxy(t, upstream, { prefix = '' } = {}) {
       Object.assign(record, { status: message.statusCode, responseHeaders: message.headers });
       message.on('error', () => response.destroy());
       response.writeHead(message.statusCode, message.headers).flushHeaders();
+      message.on('data', (chunk) => (record.responseBody += chunk));
       message.pipe(response);
     });
     request.pipe(forwarded);
