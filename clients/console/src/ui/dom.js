@@ -5,8 +5,8 @@
 
 /** @typedef {{ tag: string, props: Props, children: Child[] }} Tag */
 /** @typedef {Tag | string} Child */
-/** @typedef {Child | number | false | null | undefined | readonly Views[number][]} View */
-/** @typedef {{ [index: number]: View }} Views */
+/** @typedef {Child | number | false | null | undefined | Views} View */
+/** @typedef {{ readonly [index: number]: View, [Symbol.iterator](): Iterator<View> }} Views */
 /**
  * Attributes, and these special entries: `key` identifies an element among its siblings, `onNAME` is an event handler,
  * and `value` and `checked` set the state of a form control.
