@@ -1,3 +1,13 @@
-import { defineScreen } from '../live/visit.js';
-const screen = defineScreen({ load: () => Promise.resolve(null), view: () => null });
-export const keysScreen = () => screen;
+// The Keys screens: what is stored under a name, what it was before, and who changed it.
+
+import { browseScreen } from './keys/browse.js';
+import { createScreen } from './keys/create.js';
+import { binaryKeyScreen, keyScreen } from './keys/key.js';
+import { versionScreen } from './keys/version.js';
+
+/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+export function keysScreen({ path, params }) {
+  if (path.length === 0) return params.has('new') ? createScreen : browseScreen;
+  if (params.has('revision')) return versionScreen;
+  return params.has('base64') ? binaryKeyScreen : keyScreen;
+}
