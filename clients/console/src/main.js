@@ -19,6 +19,8 @@ const root = document.getElementById('app') ?? document.body;
 let visit = null;
 /** What is shown while nobody is signed in. @type {(() => import('./ui/dom.js').View) | null} */
 let entrance = null;
+/** Unsaved work that an expired sign-in interrupted. @type {{ visit: Visit, principal: string } | null} */
+let interrupted = null;
 /** @type {import('./ui/shell.js').Connection} */
 const connection = { state: 'connecting', reason: '', since: 0, isPaused: false };
 
@@ -48,6 +50,7 @@ async function start() {
 
 /** @type {(notice?: string) => void} */
 function askToSignIn(notice = account.token === null ? '' : 'Your sign-in has expired or was revoked.') {
+  if (visit && account.me && hasUnsavedWork()) interrupted = { visit, principal: account.me.principal };
   forget();
   closeDialog();
   visit?.stop();
@@ -89,10 +92,16 @@ function navigate() {
     return;
   }
   const screen = screenFor(route);
-  const previous = visit;
+  const previous = visit ?? (interrupted?.principal === account.me.principal ? interrupted.visit : null);
+  interrupted = null;
   if (previous?.screen === screen && href(previous.route.path) === href(route.path)) {
     previous.route = route;
     void previous.load();
+    if (!visit) {
+      visit = previous;
+      visit.error = null;
+      connect();
+    }
   } else if (previous && !mayLeave()) {
     const { section, path, params } = previous.route;
     history.pushState(null, '', href([section, ...path], Object.fromEntries(params)));
@@ -156,7 +165,7 @@ document.addEventListener('visibilitychange', reconnect);
 addEventListener('pagehide', () => follow(null));
 addEventListener('pageshow', reconnect);
 addEventListener('beforeunload', (event) => {
-  if (hasUnsavedWork()) event.preventDefault();
+  if (interrupted || hasUnsavedWork()) event.preventDefault();
 });
 addEventListener('keydown', (event) => {
   const search = root.querySelector('input[type=search]');

@@ -167,3 +167,22 @@ withAuth('starts a team at its own keys, where it can create one', async ({ api,
   await sees(reader.getByRole('region', { name: 'Value' }), 'blue');
   assert.deepEqual(await reader.locator('main').getByRole('button').allInnerTexts(), ['Download']);
 });
+
+withAuth('keeps a draft through an expired sign-in', async ({ api, cluster, open }) => {
+  const login = { user: 'k-editor', password: 'correct horse' };
+  await api.put('/v1/auth/roles/k-editor', { allow: ['read,write kv/k-expiry'] });
+  await api.put('/v1/auth/users/k-editor', { roles: ['k-editor'], password: login.password });
+  const { token } = await api.post('/v1/auth/login', login);
+  const page = await open('#/keys/k-expiry', { token });
+  await click(page, 'Create');
+  await field(page).fill('my draft');
+  await cluster.api(token).post('/v1/auth/logout');
+
+  await page.getByLabel('User name').fill(login.user);
+  await page.getByLabel('Password', { exact: true }).fill(login.password);
+  await click(page, 'Sign in');
+  await click(page, 'Review and create');
+  await confirm(page, 'Create');
+  await sees(answer(page), /k-expiry was created .* by user:k-editor/);
+  assert.equal((await stored(api, 'k-expiry')).text, 'my draft');
+});

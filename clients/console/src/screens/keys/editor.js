@@ -66,7 +66,15 @@ export function valueField(draft, key, redraw) {
     draft.original.startsWith('\ufeff') && 'byte-order mark',
   ].filter(Boolean);
   return [
-    h('textarea', { key: 'value', 'aria-label': 'Value', value: draft.text, rows, oninput, ...typing }),
+    h('textarea', {
+      key: 'value',
+      'aria-label': 'Value',
+      placeholder: 'Value',
+      value: draft.text,
+      rows,
+      oninput,
+      ...typing,
+    }),
     kept.length > 0 && hint(`Saving keeps the value's ${kept.join(' and ')}.`),
     draft.text !== '' && jsonWarning(draft, key),
   ];
