@@ -103,6 +103,8 @@ export async function startCluster({ auth = false, size = 3, flags = [] } = {}) 
     await cluster.start();
   } catch (error) {
     await cluster.stop();
+    // Another process took a port between the check and the node's start.
+    if (error.message.includes('Address already in use')) return startCluster({ auth, size, flags });
     throw error;
   }
   return cluster;

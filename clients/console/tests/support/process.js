@@ -64,11 +64,11 @@ const assigned = new Set();
 
 /**
  * Returns a port such that it is free at each of the `offsets`. The ports are below the range that the kernel assigns
- * to outgoing connections, so they stay free while a node restarts.
+ * to outgoing connections, so they stay free while a node restarts, and above the range that the Rust tests reserve.
  */
 export async function freePort(offsets = [0]) {
   for (;;) {
-    const base = 20_000 + Math.floor(Math.random() * 12_000);
+    const base = 30_000 + Math.floor(Math.random() * 2500);
     const ports = offsets.map((offset) => base + offset);
     if (ports.some((port) => assigned.has(port))) continue;
     for (const port of ports) assigned.add(port);
