@@ -3,16 +3,16 @@
 import assert from 'node:assert/strict';
 import { claim, runShownCommand, sessionsNamed, tokenWith } from './support/claims.js';
 import { inBothModes, path, sees, seesNo, textOf, withAuth, withoutAuth } from './support/index.js';
+import { answer, click, confirm, go } from './support/page.js';
 
-const answer = (page) => page.locator('.answer');
 const chain = (page) => page.getByRole('region', { name: 'Who waits for whom' });
 const holdersOf = async (api, lock) => (await api.get(path`/v1/locks/${lock}`)).holders.map((it) => it.session);
 
 async function startBreak(page, reason) {
-  await page.getByRole('button', { name: 'Break lock' }).click();
+  await click(page, 'Break lock');
   const dialog = page.getByRole('dialog');
   await dialog.getByLabel('Reason').fill(reason);
-  return { dialog, confirm: () => dialog.getByRole('button', { name: 'Break lock' }).click() };
+  return { dialog, submit: () => confirm(page, 'Break lock') };
 }
 
 inBothModes('shows who blocks a lock and who is next, and breaks it', async ({ api, open, auth }) => {
@@ -31,16 +31,16 @@ inBothModes('shows who blocks a lock and who is next, and breaks it', async ({ a
   await sees(answer(page), sentence);
   await sees(chain(page), /ci-9 .* held by ci-7 .* waits for lock schema-change held by migrator .* waits for nothing/);
 
-  const { dialog, confirm } = await startBreak(page, 'host is gone');
+  const { dialog, submit } = await startBreak(page, 'host is gone');
   await sees(dialog, 'takes the lock from ci-7. Next is ci-9.', 'reason=host%20is%20gone', 'If-Held');
-  await confirm();
+  await submit();
   await sees(page, 'You took the lock from ci-7.', /held by ci-9 for .*; 2 waiting, next is ci-2/);
   assert.deepEqual(await holdersOf(api, lock), [s['ci-9']]);
   const broken = page.getByRole('table', { name: 'Events' }).getByRole('row').filter({ hasText: 'broken' });
   await sees(broken, 'ci-7', 'host is gone', ...(auth ? ['token:'] : []));
 });
 
-withoutAuth('breaks only the hold that the dialog shows', async ({ api, open, cluster }) => {
+withoutAuth('breaks only the hold that the dialog shows', async ({ api, open }) => {
   const s = await sessionsNamed(api, 'first', 'second', 'late');
   await claim(api, 'locks/handover', s.first);
   await claim(api, 'locks/handover', s.second);
@@ -48,18 +48,21 @@ withoutAuth('breaks only the hold that the dialog shows', async ({ api, open, cl
   const stale = await startBreak(page, 'stuck');
   await api.post(`/v1/locks/handover/release?session=${s.first}`);
   await sees(answer(page), 'held by second');
-  await stale.confirm();
+  await stale.submit();
   await sees(page, 'Nothing was broken, because the hold of first had already ended.');
   assert.deepEqual(await holdersOf(api, 'handover'), [s.second]);
 
   await claim(api, 'locks/readers', s.first, { mode: 'shared' });
-  await page.goto(`${cluster.url}/#/locks/readers`);
+  await go(page, '#/locks/readers');
   await sees(answer(page), 'readers has been held in shared mode by first');
   const shared = await startBreak(page, 'stuck');
-  await sees(shared.dialog, 'A reader that joins before you confirm also loses its hold.');
+  await sees(shared.dialog, 'and no other reader has joined');
   await claim(api, 'locks/readers', s.late, { mode: 'shared' });
-  await shared.confirm();
-  await sees(page, 'That includes late, which joined while the dialog was open.');
+  await shared.submit();
+  await sees(page, 'Nothing was broken, because the holders had changed.', 'shared by first and late');
+  assert.deepEqual(await holdersOf(api, 'readers'), [s.first, s.late]);
+  await (await startBreak(page, 'stuck')).submit();
+  await sees(page, 'You took the lock from first and late.', 'readers is free.');
 });
 
 withoutAuth('explains free, shared, overdue and delayed locks', async ({ api, open, cluster }) => {
@@ -75,7 +78,7 @@ withoutAuth('explains free, shared, overdue and delayed locks', async ({ api, op
   await claim(api, 'locks/catalog', s.r2, { mode: 'shared' });
   await claim(api, 'locks/catalog', s.writer);
   await claim(api, 'locks/catalog', s.r2, { convert: true });
-  await page.goto(`${cluster.url}/#/locks/catalog`);
+  await go(page, '#/locks/catalog');
   await sees(answer(page), /catalog is shared by r1 and r2, .* overdue; 2 waiting, next is r2/);
   await sees(page.getByRole('table', { name: 'Wait queue' }), /1\. r2 upgrading its shared hold .* 2\. writer/);
   // An upgrade does not wait for its own hold.
@@ -85,12 +88,12 @@ withoutAuth('explains free, shared, overdue and delayed locks', async ({ api, op
   await claim(api, 'locks/hourly', s.r1);
   await api.post(`/v1/locks/hourly/release?session=${s.r1}`);
   await claim(api, 'locks/hourly', s.writer);
-  await page.goto(`${cluster.url}/#/locks/hourly`);
+  await go(page, '#/locks/hourly');
   await sees(answer(page), /hourly has no holder, but is delayed and becomes available in \d+ min; 1 waiting/);
   assert.equal(await page.getByRole('button', { name: 'Break lock' }).count(), 0);
 });
 
-withoutAuth('draws cycles, claims on several locks and long chains on a phone', async ({ api, open, cluster }) => {
+withoutAuth('draws cycles, claims on several locks and long chains on a phone', async ({ api, open }) => {
   const s = await sessionsNamed(api, 'p0', 'p1', 'p2', 'p3', 'p4', 'p5', 'left', 'right', 'both');
   // The server rejects a cycle of locks, but not one that includes a semaphore.
   await claim(api, 'locks/ring', s.left);
@@ -101,13 +104,13 @@ withoutAuth('draws cycles, claims on several locks and long chains on a phone', 
   await sees(chain(page), 'right and left wait for each other in a cycle', /semaphore ring held by right .* cycle/);
 
   await api.post(`/v1/locks?session=${s.both}&wait=1ms&keep=true`, { items: [{ name: 'idle' }, { name: 'ring' }] });
-  await page.goto(`${cluster.url}/#/locks/idle`);
+  await go(page, '#/locks/idle');
   await sees(answer(page), 'idle is free; 1 waiting, next is both.');
   await sees(chain(page), /lock idle available, but acquired together .* lock ring position 2 of 2, held by left/);
 
   for (let i = 1; i <= 5; i++) await claim(api, `locks/link-${i}`, s[`p${i}`]);
   for (let i = 1; i <= 5; i++) await claim(api, `locks/link-${i}`, s[`p${i - 1}`]);
-  await page.goto(`${cluster.url}/#/locks/link-1`);
+  await go(page, '#/locks/link-1');
   await sees(chain(page), /p0 .* p1 .* p2 .* p3 .* p4 .* not followed further/, 'at most 4 waits in a row');
   assert.ok(await page.locator('.chain').evaluate((it) => it.scrollWidth <= it.clientWidth));
   // A change at the far end of the chain shows without a reload.

@@ -4,8 +4,8 @@
 import assert from 'node:assert/strict';
 import { runShownCommand, tokenWith } from './support/claims.js';
 import { inBothModes, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
+import { answer, click, confirm } from './support/page.js';
 
-const answer = (page) => page.locator('.answer');
 const rows = (page) => page.getByRole('table', { name: 'Instances' }).locator('tbody tr');
 const row = (page, id) => rows(page).filter({ has: page.getByRole('link', { name: id, exact: true }) });
 
@@ -51,13 +51,13 @@ inBothModes('gives the reason why each instance is not picked, and drains one', 
   await sees(row(page, 'sick'), 'not picked: it reports the status critical');
   await sees(row(page, 'parked'), 'not picked: it is in maintenance');
   await sees(row(page, 'flaky'), 'ejected not picked: callers reported errors');
-  await sees(row(page, 'small'), 'picked less: its weight of 100', '25 %');
+  await sees(row(page, 'small'), 'picked less: its weight is below the median of 300', '25 %');
   await sees(row(page, 'large'), '75 %');
   await assertAgreesWithPicks(page, api, 'shop');
 
-  await page.getByRole('button', { name: 'Drain large' }).click();
+  await click(page, 'Drain large');
   await sees(page.getByRole('dialog'), '/v1/services/shop/instances/large/drain?generation=');
-  await page.getByRole('button', { name: 'Drain instance' }).click();
+  await confirm(page, 'Drain instance');
   await sees(page, 'You drained large.');
   await sees(row(page, 'small'), '100 %');
   await assertAgreesWithPicks(page, api, 'shop');
@@ -70,7 +70,8 @@ withoutAuth('explains draining, slow start and both kinds of degraded service', 
   await api.post('/v1/services/frail/instances/d/drain?deadline=1h');
   const page = await open('#/services/frail');
   await sees(answer(page), /3 of 4 instances healthy\. d is not picked: it is draining, and it will be removed in/);
-  await sees(row(page, 'a'), 'picked less: it is in slow start', '10 % of its turns');
+  // Slow start changes nothing between instances that came up together.
+  await seesNo(rows(page), 'picked less');
 
   await eject(api, 'frail', 'a');
   await Promise.all([report('b', 'critical'), report('c', 'critical')]);
@@ -78,10 +79,13 @@ withoutAuth('explains draining, slow start and both kinds of degraded service', 
   await sees(row(page, 'a'), 'picked although unhealthy');
   await assertAgreesWithPicks(page, api, 'frail');
 
-  await api.put('/v1/services/frail', { protect: 0.5, eject_for: '1h' });
+  await api.put('/v1/services/frail', { protect: 0.5, slow_start: '24h', eject_for: '1h' });
   await sees(page, 'fewer than 50 % of the instances are healthy');
   await sees(row(page, 'b'), 'picked although unhealthy: it reports the status critical');
   await assertAgreesWithPicks(page, api, 'frail');
+
+  await report('c', 'passing');
+  await sees(row(page, 'c'), 'picked less: it is in slow start, at about 10 % of its share');
 });
 
 withoutAuth('does not drain an instance that registered again', async ({ api, open, cluster }) => {
@@ -90,10 +94,10 @@ withoutAuth('does not drain an instance that registered again', async ({ api, op
   const { session } = await runShownCommand(page, cluster);
   await page.getByRole('table', { name: 'Instances' }).getByRole('link', { name: 'web-1' }).click();
   await sees(page, 'web-1 is picked.', '10.0.0.7:8080');
-  await page.getByRole('button', { name: 'Drain web-1' }).click();
+  await click(page, 'Drain web-1');
   await sees(page.getByRole('dialog'), 'This is the only instance that is picked.');
   await register(api, 'fresh', 'web-1');
-  await page.getByRole('button', { name: 'Drain instance' }).click();
+  await confirm(page, 'Drain instance');
   await sees(page, 'Nothing was drained, because web-1 registered again');
   assert.equal((await api.get('/v1/services/fresh/instances/web-1')).status, 'passing');
   await api.request('DELETE', `/v1/sessions/${session}`);

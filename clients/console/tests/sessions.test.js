@@ -3,6 +3,7 @@
 import assert from 'node:assert/strict';
 import { claim, runShownCommand, sessionsNamed, tokenWith } from './support/claims.js';
 import { inBothModes, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
+import { answer, go } from './support/page.js';
 
 const row = (page, table, text) => page.getByRole('table', { name: table }).getByRole('row').filter({ hasText: text });
 
@@ -28,7 +29,7 @@ inBothModes('shows what a session would lose, and who gets it', async ({ api, op
   await sees(row(page, 'Sessions', 'mortal'), /active .*4 2 1 1h/);
   await page.getByRole('table').getByRole('link', { name: 'mortal' }).click();
   const lost = ['2 locks', '1 leadership', '1 semaphore hold', '1 service instance', '1 message', '1 key'];
-  await sees(page.locator('.answer'), 'If mortal dies, it loses', ...lost, 'when its TTL of 1h runs out.');
+  await sees(answer(page), 'If mortal dies, it loses', ...lost, 'when its TTL of 1h runs out.');
   await sees(row(page, 'Holds', 'estate.delayed'), 'nothing is waiting 30 s after expiry');
   await sees(row(page, 'Holds', 'estate.read'), 'exclusive lock heir-1 and heir-2 on expiry');
   await sees(row(page, 'Holds', 'estate.gpu'), '3 permits heir-1 on expiry');
@@ -43,7 +44,7 @@ inBothModes('shows what a session would lose, and who gets it', async ({ api, op
   assert.deepEqual(await holders('locks/estate.read'), heirs.slice(0, 2));
   assert.deepEqual(await holders('semaphores/estate.gpu'), [heirs[0]]);
   assert.equal((await api.get('/v1/elections/estate.cron')).leader.session, heirs[2]);
-  await sees(page.locator('.answer'), 'This session has ended');
+  await sees(answer(page), 'This session has ended');
 });
 
 withoutAuth('shows a stalled session, the keys that it keeps, and what it waits for', async ({ api, open }) => {
@@ -58,22 +59,22 @@ withoutAuth('shows a stalled session, the keys that it keeps, and what it waits 
   await claim(api, 'locks/sluggish.input', await api.session('producer'));
   await claim(api, 'locks/sluggish.input', id);
   const page = await open('#/sessions?contains=sluggish');
-  await sees(page.locator('.answer'), '1 of 1 matching session is suspect or stalled: sluggish.');
-  await page.locator('.answer').getByRole('link').click();
+  await sees(answer(page), '1 of 1 matching session is suspect or stalled: sluggish.');
+  await answer(page).getByRole('link').click();
   await sees(page, 'loses 1 wait queue position', 'Its 1 key is kept.', 'no new progress for', '40 %');
   await sees(page, 'waits for lock sluggish.input held by producer');
   await api.delete(`/v1/sessions/${id}`);
 });
 
-withAuth("shows a user's own sessions only", async ({ api, open, cluster }) => {
+withAuth("shows a user's own sessions only", async ({ api, open }) => {
   const foreign = await api.session('foreign-process');
   const token = await tokenWith(api, 'newcomer', 'read,write locks/newcomer.*');
   const page = await open('#/sessions', { token });
-  await sees(page.locator('.answer'), 'There are no sessions.');
+  await sees(answer(page), 'There are no sessions.');
   const { id } = await runShownCommand(page, { token });
   await sees(page, '1 session is open.', 'worker-1');
-  await page.goto(`${cluster.url}/#/sessions/${foreign}`);
-  await sees(page.locator('.answer'), 'or you may not read it');
+  await go(page, `#/sessions/${foreign}`);
+  await sees(answer(page), 'or you may not read it');
   await seesNo(page, 'foreign-process');
   await api.delete(`/v1/sessions/${id}`);
 });

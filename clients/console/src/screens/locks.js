@@ -3,7 +3,7 @@
 import { may } from '../api/account.js';
 import { path } from '../api/http.js';
 import { durationMs } from '../ui/format.js';
-import { facts, notice, relativeTime } from '../ui/text.js';
+import { facts, hint, notice, relativeTime } from '../ui/text.js';
 import { breakLock } from './claims/break-lock.js';
 import { claimScreens } from './claims/kind.js';
 
@@ -53,7 +53,7 @@ function details({ lock, holders, waiting }) {
         'The next waiter acquires this lock together with others, and gets it only when all of them are available.',
       ),
     holders.some((it) => it.overdue) &&
-      notice('bad', 'A hold has lasted longer than max_hold. Coracle reports this, but does not end the hold.'),
+      hint('A hold that lasts longer than max_hold is reported as overdue, but is not ended.'),
     config &&
       facts([
         ['Delay after an expiry (lock_delay)', unlessZero(config.lock_delay)],

@@ -26,6 +26,8 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
   if (!oldest) return null;
   // The lock cannot change hands while any of these holds lasts, and the oldest is the one that is stuck.
   const guard = `${path`locks/${lock}`}; token=${oldest.token}`;
+  // Readers can join a shared lock without it changing hands. `max_token` excludes them, but needs feature level 7.
+  const maxToken = isShared(oldest) && !hasMoreHolders && holders.at(-1)?.token;
   const next = waiters.find((it) => it.session !== oldest.session);
   const outcome = await confirmAction({
     title: ['Break the lock ', name(lock), '?'],
@@ -51,31 +53,33 @@ export async function breakLock({ name: lock, holders, hasMoreHolders, waiters }
         names([oldest]),
         ` still has the hold with token ${oldest.token}, granted `,
         age(oldest.since),
-        ' ago.',
+        ' ago',
+        maxToken !== false && ', and no other reader has joined',
+        '.',
       ),
-      isShared(oldest) &&
-        notice('warn', 'The lock is shared. A reader that joins before you confirm also loses its hold.'),
+      hasMoreHolders && notice('warn', 'A reader that joins before you confirm also loses its hold.'),
     ],
     label: 'Break lock',
     isDestructive: true,
-    input: { label: 'Reason, which the holder and the history show', maxLength: REASON_LENGTH },
+    input: { label: 'Reason (sent to the holder, and kept in the history)', maxLength: REASON_LENGTH },
     requests: (reason) => [
-      { method: 'DELETE', path: path`v1/locks/${lock}`, params: { reason }, headers: { 'If-Held': guard } },
+      {
+        method: 'DELETE',
+        path: path`v1/locks/${lock}`,
+        params: { reason, max_token: maxToken },
+        headers: { 'If-Held': guard },
+      },
     ],
     handles: ['fence_stale'],
   });
   if (!outcome) return null;
-  if (outcome.error)
-    return notice('warn', 'Nothing was broken, because the hold of ', names([oldest]), ' had already ended.');
+  if (outcome.error) {
+    const change =
+      maxToken === false ? ['the hold of ', names([oldest]), ' had already ended'] : 'the holders had changed';
+    return notice('warn', 'Nothing was broken, because ', change, '.');
+  }
   const { broken, more } = /** @type {import('../../api/http.js').Schemas['Broken']} */ (outcome.responses[0]);
-  const joined = hasMoreHolders
-    ? []
-    : broken.filter((it) => !holders.some((shown) => shown.token === it.token && shown.session === it.session));
-  return notice(
-    joined.length > 0 ? 'warn' : 'ok',
-    'You took the lock from ',
-    more ? 'all its holders' : names(broken),
-    '.',
-    joined.length > 0 && [' That includes ', names(joined), ', which joined while the dialog was open.'],
-  );
+  // The claims that were shown may have been named after their sessions.
+  const named = broken.map((claim) => holders.find((it) => it.session === claim.session) ?? claim);
+  return notice('ok', 'You took the lock from ', more ? 'all its holders' : names(named), '.');
 }

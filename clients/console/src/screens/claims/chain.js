@@ -9,7 +9,10 @@ import { LIMITS, waitsOf } from './wait-graph.js';
 
 /** @typedef {import('../../ui/dom.js').View} View */
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
-/** A session in the chain, with the claim through which it was reached. @typedef {Partial<import('./state.js').Claim> & { session: string }} Party */
+/**
+ * A session in the chain, with the claim through which it was reached.
+ * @typedef {Partial<import('./state.js').Claim> & { session: string, isLeader?: boolean }} Party
+ */
 /**
  * One pass over the graph, and what it has found so far.
  * @typedef {object} Walk
@@ -72,15 +75,17 @@ function partyItem(walk, party, before) {
   const session = walk.graph.sessions.get(party.session);
   const waits = waitsOf(walk.graph, party.session);
   const loopStart = before.findIndex((it) => it.session === party.session);
+  // Processes that stand by for each other's leadership are not stuck.
+  const isCycle = loopStart >= 0 && ![...before.slice(loopStart + 1), party].some((it) => it.isLeader);
   /** @type {View} */
   let ending = null;
-  if (loopStart >= 0) {
+  if (isCycle) {
     walk.cycle ??= before.slice(loopStart);
     ending = badge('bad', 'cycle');
   } else if (waits.length === 0 && session !== undefined) {
     ending = session ? 'waits for nothing' : 'you may not read this session, or it has just ended';
   } else if (walk.expanded.has(party.session)) {
-    ending = 'its waits are shown above';
+    ending = 'its waits are already shown';
   } else if (waits.length === 0 || before.length === LIMITS.depth) {
     walk.isCut = true;
     ending = 'not followed further';
@@ -89,9 +94,15 @@ function partyItem(walk, party, before) {
 
   const box = h(
     'div.party',
-    { class: loopStart >= 0 ? 'bad' : session === null ? 'hidden' : session?.waits.length === 0 ? 'last' : '' },
+    { class: isCycle ? 'bad' : session === null ? 'hidden' : session?.waits.length === 0 ? 'last' : '' },
     h('div.who', null, partyLink(walk, party)),
-    party.since && h('div', null, party.token === undefined ? 'waiting for ' : 'holding for ', age(party.since)),
+    party.since &&
+      h(
+        'div',
+        null,
+        party.token === undefined ? 'waiting for ' : party.isLeader ? 'leading for ' : 'holding for ',
+        age(party.since),
+      ),
     party.overdue && h('div', null, badge('bad', 'overdue')),
     session && session.state !== 'active' && h('div', null, badge('warn', session.state)),
     ending && h('div', null, ending),
@@ -126,7 +137,7 @@ function waitItem(walk, wait, session, before) {
     'li',
     { key: keyOf(wait) },
     arrow,
-    branches(walk, blockers, 'holder', (it) => partyItem(walk, it, before)),
+    branches(walk, blockers, 'holder', (it) => partyItem(walk, { ...it, isLeader: family === 'elections' }, before)),
   );
 }
 

@@ -146,7 +146,7 @@ function waitersSection(claims, context) {
     table(title, rows, (it) => it.session, [
       {
         label: claims.election ? 'Candidate' : 'Waiter',
-        cell: (it) => [h('span.position', null, `${it.position}. `), ownerLink(it), upgrade(it)],
+        cell: (it) => [h('span.position', null, `${it.position}.`), ' ', ownerLink(it), upgrade(it)],
       },
       ...termColumns(claims),
       { label: 'Waiting for', kind: 'number', cell: (it) => age(it.since) },

@@ -3,7 +3,7 @@
 // This mirrors `recipes/src/service/pool.rs`, for a pick without filters, a preferred zone or exclusions.
 
 import { h } from '../../ui/dom.js';
-import { count, duration, durationMs, elapsed } from '../../ui/format.js';
+import { count, durationMs, elapsed } from '../../ui/format.js';
 import { age, badge, relativeTime } from '../../ui/text.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
@@ -17,6 +17,7 @@ import { age, badge, relativeTime } from '../../ui/text.js';
  * @property {Set<Instance>} picked The instances that a pick can return.
  * @property {number} totalWeight Of the picked instances.
  * @property {number} medianWeight Of the picked instances.
+ * @property {Instance | undefined} oldest The picked instance that slow start holds back least.
  */
 
 /** Slow start begins at this fraction of an instance's share. */
@@ -46,7 +47,17 @@ export function poolOf(service) {
   const picked = items.filter((it) => it.weight > 0 && IS_ELIGIBLE[scope](it));
   const weights = picked.map((it) => it.weight).sort((a, b) => a - b);
   const totalWeight = weights.reduce((sum, weight) => sum + weight, 0);
-  return { service, scope, picked: new Set(picked), totalWeight, medianWeight: weights[weights.length >> 1] ?? 0 };
+  /** Slow start does not apply to an instance that is not up. @type {(instance: Instance) => number} */
+  const upSince = (it) => (it.up_since ? Date.parse(it.up_since) : 0);
+  const oldest = picked.reduce((best, it) => (upSince(it) < upSince(best ?? it) ? it : best), picked.at(0));
+  return {
+    service,
+    scope,
+    oldest,
+    picked: new Set(picked),
+    totalWeight,
+    medianWeight: weights[weights.length >> 1] ?? 0,
+  };
 }
 
 /** The instance's fraction of the weight of all picked instances. @type {(pool: Pool, instance: Instance) => number} */
@@ -109,21 +120,21 @@ function deadline(time) {
   return elapsed(time) < -1000 ? relativeTime(time) : h('time', { datetime: time }, 'now');
 }
 
-/** @type {(pool: Pool, instance: Instance) => View[]} */
-function reductions({ service, picked, medianWeight }, { up_since: upSince, weight }) {
+/** The fraction of its turns that slow start lets an instance take. @type {(pool: Pool, instance: Instance) => number} */
+function slowStartFraction({ service }, { up_since: upSince }) {
   const period = durationMs(service.config?.slow_start ?? '');
-  const left = upSince ? period - Math.max(elapsed(upSince), 0) : 0;
+  return upSince && period > 0 ? Math.min(Math.max(elapsed(upSince) / period, SLOW_START_FLOOR), 1) : 1;
+}
+
+/** @type {(pool: Pool, instance: Instance) => View[]} */
+function reductions(pool, instance) {
+  const { oldest = instance, medianWeight } = pool;
+  // Instances that came up together are held back equally, which leaves their shares as they are.
+  const relative = slowStartFraction(pool, instance) / slowStartFraction(pool, oldest);
   const reasons = [];
-  // The only instance is picked in any case.
-  if (left > 0 && picked.size > 1) {
-    const fraction = Math.max(1 - left / period, SLOW_START_FLOOR);
-    reasons.push(
-      `it is in slow start for another ${duration(left)}, and takes ${Math.floor(fraction * 100)} % of its turns except in sticky picks`,
-    );
+  if (relative < 0.95) reasons.push(`it is in slow start, at about ${Math.round(relative * 100)} % of its share`);
+  if (instance.weight < medianWeight) {
+    reasons.push(`its weight is below the median of ${count(medianWeight)} (weighted and sticky picks only)`);
   }
-  if (weight < medianWeight)
-    reasons.push(
-      `its weight of ${count(weight)} is below the median of ${count(medianWeight)}, which affects weighted and sticky picks`,
-    );
   return reasons;
 }

@@ -34,8 +34,10 @@ import { explain, isHealthy, joinReasons, percent, poolOf, shareOf, statusBadges
 /** @typedef {import('../../live/visit.js').Context<Local>} Context */
 /** @typedef {{ filter: { family: string, name: string, item?: string }, pool: Pool | null, history: import('../../ui/timeline.js').History }} Data */
 
+/** All but `attached` and `detached`, which only accompany other events. */
+const SHOWN_EVENTS = 'registered,updated,draining,ejected,restored,lost,expired,deregistered,configured,reset';
 const SHARE_HINT =
-  'Shares by weight apply to the weighted and sticky strategies. The default, round_robin, takes the picked instances in turn, and least prefers a lower load. Coracle does not count picks.';
+  'Shares by weight apply to the weighted and sticky strategies. The default, round_robin, takes the picked instances in turn, and least prefers a lower load. Slow start applies to all strategies but sticky. Coracle does not count picks.';
 
 /** @type {Omit<import('../../live/visit.js').Screen<Data, Local>, 'view'>} */
 const loading = {
@@ -46,7 +48,7 @@ const loading = {
     /** @type {[import('../../api/http.js').Schemas['ServiceInstances'] | null, Data['history']]} */
     const [service, history] = await Promise.all([
       reader.find(path`v1/services/${serviceName}`),
-      loadHistory(reader, filter),
+      loadHistory(reader, { ...filter, op: SHOWN_EVENTS }),
     ]);
     return { filter, pool: service && poolOf(service), history };
   },
@@ -205,7 +207,7 @@ function instanceTable(pool, instances, context) {
   };
   return table('Instances', instances, (it) => it.id, [
     { label: 'Instance', cell: (it) => instanceLink(pool, it) },
-    { label: 'Status', cell: statusBadges },
+    { label: 'Status', kind: 'tight', cell: statusBadges },
     { label: 'Picks', kind: 'wide', cell: picking },
     { label: 'Address', cell: (it) => name(addressOf(it)) },
     instances.some((it) => it.zone) && { label: 'Zone', cell: (it) => it.zone && name(it.zone, 30) },

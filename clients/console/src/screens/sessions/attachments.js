@@ -24,7 +24,7 @@ const HOLDS = { locks: 'lock', elections: 'leadership', semaphores: 'semaphore h
 
 /** The noun for an item and its fate, by resource type and state. @type {Record<string, [noun: string, fate: string]>} */
 const ITEMS = {
-  'services attached': ['service instance', "Becomes critical, and is removed after the service's deregister_after"],
+  'services attached': ['service instance', 'Becomes critical, and is removed after deregister_after'],
   'queues received': ['message', 'Counts as a failed delivery, and is retried or becomes a dead letter'],
   'topics delivered': ['message', 'Counts as a failed delivery, and is retried or becomes a dead letter'],
   'queues consumer': ['consumer role', 'Passes to the next consumer'],
@@ -182,7 +182,7 @@ function itemTable(items) {
   return table('Items', items, (it) => it.key, [
     { label: 'Object', cell: (it) => objectLink(it.family, it.name) },
     { label: 'Item', cell: itemCell },
-    { label: 'On expiry', kind: 'wide', cell: (it) => describeItem(it)[1] },
+    { label: 'On expiry', cell: (it) => describeItem(it)[1] },
   ]);
 }
 
