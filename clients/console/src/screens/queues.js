@@ -1,3 +1,10 @@
-import { defineScreen } from '../live/visit.js';
-const screen = defineScreen({ load: () => Promise.resolve(null), view: () => null });
-export const queuesScreen = () => screen;
+// The Queues screens: why a job does not run.
+
+import { listScreen } from './queues/list.js';
+import { messageScreen } from './queues/message.js';
+import { queueScreen } from './queues/queue.js';
+
+/** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
+export function queuesScreen(route) {
+  return [listScreen, queueScreen][route.path.length] ?? messageScreen;
+}

@@ -1,0 +1,141 @@
+// The writes that the Queues screens offer. Each resolves to a notice of what happened, or to `null` if nothing did.
+
+import { may } from '../../api/account.js';
+import { path } from '../../api/http.js';
+import { setParams } from '../../router.js';
+import { confirmAction } from '../../ui/confirm.js';
+import { h } from '../../ui/dom.js';
+import { count, plural } from '../../ui/format.js';
+import { name, notice, series } from '../../ui/text.js';
+import { isDeadLetterName } from './reads.js';
+
+/** @typedef {import('../../api/http.js').Schemas} Schemas */
+/** @typedef {Schemas['QueueMessage']} Message */
+/** @typedef {import('../../ui/dom.js').View} View */
+/** The result of the last action, and the IDs of the selected messages. @typedef {{ result: View, selected: Set<string> }} ActionState */
+/** @typedef {import('../../live/visit.js').Context<ActionState>} Context */
+
+const SKIP_REASONS = new Map([
+  ['not_found', 'is no longer in the dead-letter queue'],
+  ['not_ready', 'is not ready in the dead-letter queue'],
+  ['no_origin', 'has no original queue'],
+]);
+
+/** Runs an action, and shows its result and the new state. @type {(context: Context, action: Promise<View>) => Promise<void>} */
+export async function perform({ route, local, reload }, action) {
+  local.result = await action;
+  // Later pages are read at the revision of the first, so they would still show the messages that are now gone.
+  if (local.result && route.params.has('cursor')) setParams({});
+  else reload();
+}
+
+/** @type {(state: ActionState) => View} */
+export function resultView({ result }) {
+  return h('div.result', { role: 'status' }, result);
+}
+
+/** @type {(queueName: string, isPausing: boolean) => Promise<View>} */
+export async function setPaused(queueName, isPausing) {
+  const label = isPausing ? 'Pause' : 'Resume';
+  await confirmAction({
+    title: [label, ' the queue ', name(queueName), '?'],
+    detail: isPausing
+      ? 'The queue delivers nothing until it is resumed. It still accepts messages, and those in flight can still be acknowledged.'
+      : 'The queue delivers its ready messages to consumers again.',
+    label,
+    requests: () => [{ method: 'POST', path: path`v1/queues/${queueName}/${isPausing ? 'close' : 'open'}` }],
+  });
+  // The screen's first sentence reports the result.
+  return null;
+}
+
+/** `holder` is the queue that a message is in. @type {(holder: string, message: Message) => boolean} */
+export function mayRetry(holder, { dead }) {
+  return dead !== undefined && may('write', 'queues', holder) && may('write', 'queues', dead.queue);
+}
+
+/** @type {(holder: string, letters: Message[]) => Promise<View>} */
+export async function retry(holder, letters) {
+  // The path may name a dead-letter queue only if its name marks it as one. Otherwise it names the original queue.
+  const via = (/** @type {Message} */ letter) => (isDeadLetterName(holder) ? holder : (letter.dead?.queue ?? holder));
+  const origins = [...new Set(letters.flatMap((letter) => letter.dead?.queue ?? []))];
+  const requests = [...new Set(letters.map(via))].map((queueName) => ({
+    method: 'POST',
+    path: path`v1/queues/${queueName}/redrive`,
+    params: { id: letters.filter((letter) => via(letter) === queueName).map((letter) => letter.id) },
+  }));
+  const outcome = await confirmAction({
+    title:
+      letters.length === 1
+        ? `Retry the dead letter ${letters[0].id}?`
+        : `Retry ${plural(letters.length, 'dead letter')}?`,
+    detail: h(
+      'p',
+      null,
+      letters.length === 1 ? 'It returns to ' : 'Each returns to its original queue, ',
+      series(origins.map((it) => name(it))),
+      ', with a new ID and no failed deliveries.',
+    ),
+    label: 'Retry',
+    requests: () => requests,
+  });
+  return outcome && retried(outcome.responses);
+}
+
+/** `queueName` is the original queue, or a dead-letter queue with the usual name. @type {(queueName: string, holder: string, total: number) => Promise<View>} */
+export async function retryAll(queueName, holder, total) {
+  const outcome = await confirmAction({
+    title: ['Retry all dead letters in ', name(holder), '?'],
+    detail: h(
+      'p',
+      null,
+      `It has ${plural(total, 'message')} now. Every dead letter returns to its original queue with a new ID, including those that a search hides and those of other queues that share this dead-letter queue.`,
+    ),
+    label: 'Retry all',
+    requests: () => [{ method: 'POST', path: path`v1/queues/${queueName}/redrive` }],
+  });
+  return outcome && retried(outcome.responses);
+}
+
+/** @type {(responses: unknown[]) => View} */
+function retried(responses) {
+  const results = /** @type {Schemas['QueueCount'][]} */ (responses);
+  const moved = results.reduce((sum, result) => sum + result.count, 0);
+  const skipped = results.flatMap((result) => result.skipped ?? []);
+  const reasons = series(skipped.map(({ id, reason }) => `${id} ${SKIP_REASONS.get(reason) ?? `(${reason})`}`));
+  const tone = moved > 0 && skipped.length === 0 ? 'ok' : 'warn';
+  return notice(
+    tone,
+    `Retried ${plural(moved, 'dead letter')}.`,
+    skipped.length > 0 && [` Skipped ${count(skipped.length)}: `, reasons, '.'],
+  );
+}
+
+/** @type {(holder: string, messages: Message[]) => Promise<View>} */
+export async function remove(holder, messages) {
+  const isInFlight = messages.some((it) => it.state === 'in_flight');
+  const outcome = await confirmAction({
+    title: [
+      'Delete ',
+      messages.length === 1 ? `the message ${messages[0].id}` : plural(messages.length, 'message'),
+      ' from ',
+      name(holder),
+      '?',
+    ],
+    detail: `A deleted message cannot be recovered.${isInFlight ? ' Deleting a message in flight does not stop the consumer that is working on it.' : ''}`,
+    label: 'Delete',
+    isDestructive: true,
+    requests: () => messages.map(({ id }) => ({ method: 'DELETE', path: path`v1/queues/${holder}/messages/${id}` })),
+    handles: ['message_not_found'],
+  });
+  if (!outcome) return null;
+  const deleted = outcome.responses.length;
+  if (!outcome.error) return notice('ok', `Deleted ${plural(deleted, 'message')}.`);
+  const left = messages.length - deleted - 1;
+  return notice(
+    'warn',
+    `Deleted ${plural(deleted, 'message')}. Message ${messages[deleted].id} was already gone`,
+    left > 0 && `, so ${plural(left, 'later message was', 'later messages were')} not deleted`,
+    '.',
+  );
+}

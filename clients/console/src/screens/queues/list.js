@@ -1,0 +1,97 @@
+// The list of queues, with what holds each of them up.
+
+import { path } from '../../api/http.js';
+import { defineScreen } from '../../live/visit.js';
+import { href } from '../../router.js';
+import { empty } from '../../ui/command.js';
+import { h } from '../../ui/dom.js';
+import { count, plural } from '../../ui/format.js';
+import { listingView, loadListing, totalText } from '../../ui/listing.js';
+import { table } from '../../ui/table.js';
+import { age, answer, badge, heading, objectLink } from '../../ui/text.js';
+import { deadSentence, diagnose, missingItems } from './diagnosis.js';
+import { isDeadLetterName } from './reads.js';
+
+/** @typedef {import('./reads.js').Queue} Queue */
+/** @typedef {import('../../ui/dom.js').View} View */
+
+export const listScreen = defineScreen({
+  /** @type {(reader: import('../../api/reader.js').Reader, route: import('../../router.js').Route) => Promise<import('../../ui/listing.js').Listing<Queue>>} */
+  load: (reader, route) => loadListing(reader, route, 'queues'),
+
+  dependsOn: (family, _, { params }) => family === 'queues' && !params.has('cursor'),
+
+  view(listing, { route }) {
+    const isComplete = !listing.next && !['cursor', 'contains', 'show'].some((it) => route.params.has(it));
+    const calm =
+      isComplete && listing.total.count === 0
+        ? 'There are no queues.'
+        : `No queue ${isComplete ? '' : 'on this page '}is stuck.`;
+    return [
+      heading('Queues'),
+      answer(
+        worstSentence(listing.items) ?? calm,
+        listing.attention.count > 1 &&
+          ` In all, ${totalText(listing.attention)} queues are paused, are blocked or have dead letters.`,
+      ),
+      listingView(listing, route, {
+        attention: 'Paused, blocked or dead letters',
+        empty: (prefix) => empty('Send a message to create a queue:', sendRequest(`${prefix}mail`)),
+        table: queueTable,
+      }),
+    ];
+  },
+});
+
+/** @type {(queueName: string) => import('../../api/http.js').Request} */
+export function sendRequest(queueName) {
+  return { method: 'POST', path: path`v1/queues/${queueName}/messages`, body: 'hello' };
+}
+
+/** Prefers a queue that is stuck, then dead letters, then a barrier that holds items. @type {(queues: Queue[]) => View} */
+function worstSentence(queues) {
+  const troubles = queues.flatMap((queue) => {
+    const finding = diagnose(queue).find(({ tone }) => tone === 'warn' || tone === 'bad');
+    return finding ? [{ queue, finding }] : [];
+  });
+  const dying = queues.find((it) => it.dead > 0);
+  const stuck = troubles.find(({ queue }) => !dying || !isDeadLetterName(queue.name));
+  const queue = stuck?.queue ?? dying ?? queues.find((it) => it.filling?.items);
+  if (!queue) return null;
+  const { sentence } = stuck?.finding ?? diagnose(queue)[0];
+  const dead =
+    queue.dead > 0 &&
+    deadSentence({ queueName: queue.name, queue, deadName: queue.dead_letter ?? null, dead: queue.dead });
+  return [objectLink('queues', queue.name), ' ', sentence, dead && [' ', dead]];
+}
+
+/** @type {(queues: Queue[]) => View} */
+function queueTable(queues) {
+  /** @type {(queue: Queue) => View} */
+  const state = (queue) => {
+    const missing = queue.filling && missingItems(queue.filling);
+    return [
+      diagnose(queue).map(({ tone, label }, index) => [index > 0 && ' ', badge(tone, label)]),
+      missing && [', ', missing],
+    ];
+  };
+  /** @type {(queue: Queue) => View} */
+  const dead = ({ name, dead }) =>
+    dead > 0
+      ? h(
+          'a',
+          { href: href(['queues', name], { state: 'dead' }), 'aria-label': plural(dead, 'dead letter') },
+          badge('bad', count(dead)),
+        )
+      : 0;
+  return table('Queues', queues, (it) => it.name, [
+    { label: 'Queue', cell: (it) => objectLink('queues', it.name) },
+    { label: 'State', kind: 'wide', cell: state },
+    { label: 'Messages', kind: 'number', cell: (it) => count(it.length) },
+    { label: 'Ready', kind: 'number', cell: (it) => count(it.ready) },
+    { label: 'In flight', kind: 'number', cell: (it) => count(it.in_flight) },
+    { label: 'Dead letters', kind: 'number', cell: dead },
+    { label: 'Idle consumers', kind: 'number', cell: (it) => count(it.waiting) },
+    { label: 'Oldest', kind: 'number', cell: (it) => it.oldest && age(it.oldest) },
+  ]);
+}

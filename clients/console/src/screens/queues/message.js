@@ -1,0 +1,104 @@
+// The screen of one message, which also follows it into the dead-letter queue and explains it after it is gone.
+
+import { may } from '../../api/account.js';
+import { defineScreen } from '../../live/visit.js';
+import { href } from '../../router.js';
+import { h } from '../../ui/dom.js';
+import { bytes, count } from '../../ui/format.js';
+import { answer, button, facts, heading, name, objectLink, relativeTime, section } from '../../ui/text.js';
+import { loadHistory, recentEvents } from '../../ui/timeline.js';
+import { valueBlock } from '../../ui/value.js';
+import { mayRetry, perform, remove, resultView, retry } from './actions.js';
+import { explainAbsence, explainDeadLetter, explainMessage, loadAhead } from './explanation.js';
+import { messageLink } from './message-table.js';
+import { findMessages, hasReadableDeadLetters, mayAffect, readQueue } from './reads.js';
+
+/** @typedef {import('./actions.js').Message} Message */
+/** @typedef {import('../../ui/dom.js').View} View */
+
+/** No more of a value is drawn. */
+const VALUE_BYTES = 64 * 1024;
+
+export const messageScreen = defineScreen({
+  /** @type {() => import('./actions.js').ActionState} */
+  local: () => ({ result: null, selected: new Set() }),
+
+  async load(reader, { path: [queueName, id] }) {
+    const lookup = { id, limit: 1, preview: VALUE_BYTES };
+    // The reads follow the way that a message takes, so one that moves meanwhile is still found.
+    const own = (await findMessages(reader, queueName, lookup)).items.at(0);
+    const state = await readQueue(reader, queueName);
+    const letters =
+      !own && hasReadableDeadLetters(state)
+        ? await findMessages(reader, queueName, { ...lookup, state: 'dead' })
+        : null;
+    const message = own ?? letters?.items.find((it) => it.id === id || it.dead?.queue === queueName);
+
+    // A dead letter's failed deliveries are events of its original queue.
+    const origin = message?.dead && may('read', 'queues', message.dead.queue) ? message.dead : { queue: queueName, id };
+    const filter = { family: 'queues', name: origin.queue, item: origin.id };
+    const [history, ahead] = await Promise.all([
+      loadHistory(reader, filter),
+      own && isLive(own) ? loadAhead(reader, queueName, own) : {},
+    ]);
+    const isSearched = state.dead === 0 || (letters !== null && !letters.next_cursor);
+    return { ...state, id, message, holder: (!own && state.deadName) || queueName, isSearched, ahead, history, filter };
+  },
+
+  dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
+
+  view(data, context) {
+    const { queueName, queue, deadName, id, message, holder, isSearched, ahead, history, filter } = data;
+    const actions = message && [
+      mayRetry(holder, message) && button('Retry', () => perform(context, retry(holder, [message])), 'primary'),
+      may('purge', 'queues', holder) && button('Delete', () => perform(context, remove(holder, [message])), 'danger'),
+    ];
+    return [
+      heading(`Message ${id}`, {
+        parents: [
+          ['Queues', href(['queues'])],
+          [queueName, href(['queues', queueName])],
+        ],
+        actions,
+      }),
+      answer(
+        message?.dead && [explainDeadLetter(message, message.dead), ' '],
+        message && isLive(message) && holder === queueName && queue && explainMessage(message, queue, ahead),
+        !message && explainAbsence(history.items, deadName === null ? null : { name: deadName, isSearched }),
+      ),
+      resultView(context.local),
+      message && [messageFacts(message, holder, queue?.config.max_deliveries), section('Value', valueBlock(message))],
+      recentEvents(history, filter),
+    ];
+  },
+});
+
+/** A dead letter's state matters only if a consumer of the dead-letter queue has taken it. @type {(message: Message) => boolean} */
+function isLive({ dead, state }) {
+  return !dead || state !== 'ready';
+}
+
+/** @type {(message: Message, holder: string, maxDeliveries?: number) => View} */
+function messageFacts(message, holder, maxDeliveries) {
+  const { dead, reason, expires } = message;
+  const { sent, group, priority, deliveries, name: item } = dead ?? message;
+  const headers = Object.entries(message.headers ?? {});
+  return facts([
+    ['Sent', relativeTime(sent)],
+    ['Deliveries', count(deliveries) + (!dead && maxDeliveries ? ` of ${maxDeliveries}` : '')],
+    ['Original ID', dead && [dead.id, ' in ', objectLink('queues', dead.queue)]],
+    ['Dead letter', dead && [messageLink(holder, message.id), ' in ', objectLink('queues', holder)]],
+    ['Group', group && name(group)],
+    ['Item', item && name(item)],
+    ['Priority', priority],
+    ['Generation', message.generation],
+    ['Expires', expires && relativeTime(expires)],
+    ['Last failure', reason && name(reason, 1000)],
+    ['Size', bytes(message.value_size ?? 0)],
+    ['Content type', message.content_type && name(message.content_type)],
+    [
+      'Headers',
+      headers.length > 0 && headers.map(([key, value]) => h('div', { key }, name(key), ': ', name(value, 200))),
+    ],
+  ]);
+}

@@ -1,0 +1,271 @@
+// The screen of one queue: what holds it up, its throughput, and a search of its messages and dead letters.
+
+import { may } from '../../api/account.js';
+import { defineScreen } from '../../live/visit.js';
+import { href, hrefWith } from '../../router.js';
+import { empty } from '../../ui/command.js';
+import { pager, searchBox, tabs, toolbar } from '../../ui/controls.js';
+import { h } from '../../ui/dom.js';
+import { bytes, clockTime, count, duration, plural } from '../../ui/format.js';
+import {
+  age,
+  answer,
+  button,
+  facts,
+  heading,
+  hint,
+  name,
+  objectLink,
+  ownerLink,
+  section,
+  series,
+} from '../../ui/text.js';
+import { perform, resultView, retryAll, setPaused } from './actions.js';
+import { deadSentence, diagnose } from './diagnosis.js';
+import { sendRequest } from './list.js';
+import { messageLink, messageTable } from './message-table.js';
+import { addSample, rate } from './rates.js';
+import { findMessages, hasReadableDeadLetters, isDeadLetterName, isMessageId, mayAffect, readQueue } from './reads.js';
+
+/** @typedef {import('../../ui/dom.js').View} View */
+/** @typedef {import('../../router.js').Route} Route */
+/** @typedef {import('./reads.js').Messages} Messages */
+/** @typedef {import('./reads.js').Queue} Queue */
+/** @typedef {import('./reads.js').QueueState} QueueState */
+/** @typedef {import('./actions.js').Context} Context */
+/** @typedef {import('./rates.js').Sample} Sample */
+
+/** One request can retry up to 50 messages, so a page must not have more. */
+const PAGE_SIZE = 50;
+/** The number of dead letters that are shown above the other messages. */
+const FIRST_DEAD_LETTERS = 5;
+const PREVIEW_BYTES = 256;
+const STATES = /** @type {const} */ ([
+  ['ready', 'Ready'],
+  ['in_flight', 'In flight'],
+  ['delayed', 'Delayed'],
+  ['blocked', 'Blocked'],
+  ['held', 'Held'],
+]);
+const TOTALS = /** @type {const} */ ([
+  ['sent', 'Sent'],
+  ['acked', 'Acknowledged'],
+  ['failed', 'Failed deliveries'],
+  ['dead', 'Dead-lettered'],
+]);
+const RATE = new Intl.NumberFormat('en-US', { maximumSignificantDigits: 2 });
+
+export const queueScreen = defineScreen({
+  /** @type {() => import('./actions.js').ActionState & { samples: Sample[] }} */
+  local: () => ({ result: null, selected: new Set(), samples: [] }),
+
+  async load(reader, { path: [queueName], params }, local) {
+    const state = await readQueue(reader, queueName);
+    local.samples = addSample(local.samples, state.queue?.totals, performance.now());
+    const [id, shown, cursor] = ['id', 'state', 'cursor'].map((it) => params.get(it));
+    if (id && !isMessageId(id)) return { ...state, messages: null, letters: null };
+
+    const filter = { id, contains: params.get('contains'), group: params.get('group'), preview: PREVIEW_BYTES };
+    const page = { ...filter, state: shown, cursor, limit: PAGE_SIZE };
+    const letterPage =
+      shown === 'dead' ? page : !shown && !cursor && { ...filter, state: 'dead', limit: FIRST_DEAD_LETTERS };
+    const [messages, letters] = await Promise.all([
+      state.queue && shown !== 'dead' ? findMessages(reader, queueName, page) : null,
+      letterPage && hasReadableDeadLetters(state) ? findMessages(reader, queueName, letterPage) : null,
+    ]);
+    return { ...state, messages, letters };
+  },
+
+  dependsOn: (family, changed, _, state) => mayAffect(state, family, changed),
+
+  view(data, context) {
+    const { queueName, queue, dead, messages, letters } = data;
+    const { route, local } = context;
+    const isPaused = queue?.config.paused;
+    const pause =
+      queue &&
+      may('configure', 'queues', queueName) &&
+      button(isPaused ? 'Resume' : 'Pause', () => perform(context, setPaused(queueName, !isPaused)));
+    const [main, ...others] = queue ? diagnose(queue) : [];
+    const absence =
+      dead > 0 ? 'is empty.' : 'does not exist. A queue that was never configured exists only while it is in use.';
+    const shown = route.params.get('state');
+    return [
+      heading(queueName, { parents: [['Queues', href(['queues'])]], actions: pause }),
+      answer(name(queueName), ' ', main?.sentence ?? absence, dead > 0 && [' ', deadSentence(data)]),
+      h(
+        'p.findings',
+        null,
+        others.map(({ sentence }) => ['It ', sentence, ' ']),
+      ),
+      queue && throughput(queue, local.samples),
+      resultView(local),
+      filters(data, route),
+      (shown === 'dead' || (!shown && dead > 0 && !route.params.has('cursor'))) && deadSection(data, letters, context),
+      shown !== 'dead' && messageSection(data, messages, context),
+      queue && settings(queue),
+    ];
+  },
+});
+
+/** @type {(queue: Queue, samples: Sample[]) => View} */
+function throughput({ totals, dropped, oldest, bytes: size, consumers = [], waiting, configured }, samples) {
+  const now = performance.now();
+  /** @type {[string, View][]} */
+  const sums = TOTALS.map(([total, label]) => {
+    const current = rate(samples, total, now);
+    return [
+      label,
+      totals && [count(totals[total]), current && h('span.muted', null, ` · ${RATE.format(current.perSecond)}/s`)],
+    ];
+  });
+  const named = consumers
+    .filter((it) => it.owner)
+    .slice(0, 3)
+    .map(ownerLink);
+  const span = rate(samples, 'sent', now)?.span;
+  return [
+    facts([
+      ...sums,
+      ['Dropped', dropped && count(dropped)],
+      ['Oldest message', oldest && age(oldest)],
+      ['Size', bytes(size)],
+      [
+        'Idle consumers',
+        named.length > 0
+          ? series([...named, ...(waiting > named.length ? [`${count(waiting - named.length)} more`] : [])])
+          : count(waiting),
+      ],
+    ]),
+    totals &&
+      hint(
+        `Totals count from ${totals.since ? clockTime(totals.since) : 'the next message'}`,
+        !configured && ', and restart whenever this unconfigured queue is unused',
+        span ? `. Rates are averages of the last ${duration(span)}.` : '.',
+      ),
+  ];
+}
+
+/** @type {(state: QueueState, route: Route) => View} */
+function filters({ queueName, queue, deadName, dead }, route) {
+  const [id, shown] = [route.params.get('id'), route.params.get('state')];
+  const states = STATES.filter(
+    ([state]) =>
+      state === shown || (state === 'held' ? queue?.config.barrier : state !== 'blocked' || !queue?.config.barrier),
+  );
+  /** @type {[string, string][]} */
+  const choices = states.map(([state, label]) => [state, `${label} (${count(queue?.[state] ?? 0)})`]);
+  if (deadName !== null) choices.push(['dead', `Dead letters (${count(dead)})`]);
+  return [
+    h(
+      'div.message-filters.toolbar',
+      null,
+      searchBox(route, 'contains', 'Search text'),
+      searchBox(route, 'group', 'Group'),
+      searchBox(route, 'id', 'Message ID'),
+    ),
+    toolbar(tabs(route, 'state', 'State', [['', 'All'], ...choices])),
+    id &&
+      hint(
+        isMessageId(id)
+          ? ['See what happened to message ', messageLink(queueName, id), '.']
+          : 'A message ID looks like 812-0. To find an ID that a producer chose, search its text.',
+      ),
+  ];
+}
+
+/** @type {(route: Route) => boolean} */
+function isSearch({ params }) {
+  return ['contains', 'group', 'id'].some((it) => params.has(it));
+}
+
+/** @type {(page: Messages | null, noun: string) => View} */
+function noMatch(page, noun) {
+  return hint(
+    page?.next_cursor
+      ? `Nothing matches among the ${plural(page.scanned ?? 0, noun)} searched so far.`
+      : `No ${noun} matches.`,
+  );
+}
+
+/** @type {(route: Route, page: Messages | null) => View} */
+function pages(route, page) {
+  return pager(
+    route,
+    page?.next_cursor,
+    isSearch(route) && (page?.items.length ?? 0) < PAGE_SIZE ? 'Search further' : 'Next page',
+  );
+}
+
+/** @type {(state: QueueState, page: Messages | null, context: Context) => View} */
+function messageSection({ queueName, queue }, page, context) {
+  const { route } = context;
+  const items = page?.items ?? [];
+  const mayWrite = may('write', 'queues', queueName);
+  const all =
+    isDeadLetterName(queueName) &&
+    mayWrite &&
+    button('Retry all', () => perform(context, retryAll(queueName, queueName, queue?.length ?? 0)));
+  const isFiltered = isSearch(route) || route.params.has('state') || route.params.has('cursor');
+  const nothing = mayWrite
+    ? empty('There are no messages. Send one:', sendRequest(queueName))
+    : hint('There are no messages.');
+  return section(
+    'Messages',
+    items.length > 0
+      ? messageTable('Messages', queueName, items, context, all)
+      : isFiltered
+        ? noMatch(page, 'message')
+        : nothing,
+    pages(route, page),
+  );
+}
+
+/** @type {(state: QueueState, page: Messages | null, context: Context) => View} */
+function deadSection(state, page, context) {
+  const { queueName, deadName, dead } = state;
+  const { route } = context;
+  if (deadName === null || dead === 0) return section('Dead letters', hint('There are no dead letters.'));
+  if (!hasReadableDeadLetters(state))
+    return section('Dead letters', hint('You may not read ', name(deadName), ', which holds them.'));
+  // With a dead-letter queue's name in the path, a redrive would move that queue's own messages.
+  const mayRetryAll = !isDeadLetterName(queueName) && [queueName, deadName].every((it) => may('write', 'queues', it));
+  const all = mayRetryAll && button('Retry all', () => perform(context, retryAll(queueName, deadName, dead)));
+  const more =
+    page?.next_cursor &&
+    hint(
+      h(
+        'a',
+        { href: hrefWith(route, { state: 'dead' }) },
+        isSearch(route) ? 'Search all dead letters' : `Show all ${count(dead)} dead letters`,
+      ),
+    );
+  return section(
+    'Dead letters',
+    page?.items.length
+      ? messageTable('Dead letters', deadName, page.items, context, all)
+      : noMatch(page, 'dead letter'),
+    route.params.has('state') ? pages(route, page) : more,
+  );
+}
+
+/** @type {(queue: Queue) => View} */
+function settings({ config, dead_letter: deadName, consumer, consumerName }) {
+  const { retry, barrier } = config;
+  return section(
+    'Settings',
+    facts([
+      ['Kind', barrier ? `barrier, ${barrier.strict ? 'strict ' : ''}${barrier.delivery} delivery` : config.kind],
+      ['Visibility timeout', config.visibility],
+      ['Maximum deliveries', config.max_deliveries === 0 ? 'unlimited' : config.max_deliveries],
+      ['Retry backoff', retry ? `${retry.min} to ${retry.max}` : 'none'],
+      ['Retention', config.retention],
+      ['Maximum length', config.max_length && count(config.max_length)],
+      ['Dead-letter queue', deadName && objectLink('queues', deadName)],
+      [
+        'Single active consumer',
+        config.single_active && (ownerLink({ session: consumer, owner: consumerName }) || 'none yet'),
+      ],
+    ]),
+  );
+}

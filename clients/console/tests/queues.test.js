@@ -1,0 +1,188 @@
+// Why does my job not run?
+
+import assert from 'node:assert/strict';
+import { runShownCommand, tokenWith } from './support/claims.js';
+import { inBothModes, path, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
+import { answer, click, confirm, go } from './support/page.js';
+
+/** Returns the operations on one queue, each of which returns the API's result. */
+function queueAt(api, name) {
+  const base = path`/v1/queues/${name}`;
+  const send = async (body, query = '') => (await api.post(`${base}/messages?${query}`, body)).id;
+  const receive = async (query = '') => (await api.post(`${base}/receive?visibility=1h&${query}`)).items[0];
+  const settle = (verb, { receipt }, query = '') => api.post(`${base}/${verb}${path`?receipt=${receipt}`}&${query}`);
+  return {
+    send,
+    receive,
+    settle,
+    configure: (config = {}) => api.put(base, config),
+    read: () => api.get(base),
+    values: async (query = '') => (await api.get(`${base}/messages?${query}`)).items.map((item) => item.value),
+    /** Makes a dead letter, and returns its original ID. The queue must have no ready message. */
+    async kill(body, reason) {
+      const id = await send(body);
+      await settle('nack', await receive(), path`fatal=true&reason=${reason}`);
+      return id;
+    },
+  };
+}
+
+inBothModes('follows a job from a queue without consumers to its acknowledgement', async ({ api, open, auth }) => {
+  const queue = queueAt(api, 'q-life');
+  await queue.configure();
+  const [first, second] = [await queue.send('one', 'group=ann'), await queue.send('two', 'group=ann')];
+  const page = await open('#/queues?contains=q-life');
+  await sees(answer(page), 'q-life has 1 message ready, but no consumer is waiting or working.');
+  await answer(page).getByRole('link', { name: 'q-life' }).click();
+
+  await click(page, 'Pause');
+  await confirm(page, 'Pause');
+  await sees(answer(page), 'q-life is paused with 2 messages');
+  assert.equal(await queue.receive(), undefined);
+  await page.getByRole('link', { name: first, exact: true }).click();
+  await sees(answer(page), 'This message is ready, but the queue is paused. It is next.');
+  await page.goBack();
+  await click(page, 'Resume');
+  await confirm(page, 'Resume');
+
+  const delivery = await queue.receive('owner=worker-3');
+  await page.getByRole('link', { name: second, exact: true }).click();
+  await sees(answer(page), `waits behind ${first} in the group ann. That message has been in flight with worker-3 for`);
+  await answer(page).getByRole('link', { name: first, exact: true }).click();
+  await sees(answer(page), 'This message has been in flight with worker-3', 'The delivery times out in');
+  await queue.settle('ack', delivery);
+  await sees(
+    answer(page),
+    auth ? /was acknowledged .* ago by \S+\./ : /was acknowledged .* ago\./,
+    'last delivered to worker-3',
+  );
+  await go(page, '#/queues/q-life');
+  await sees(page, /Sent 2 · [\d.]+\/s Acknowledged 1 · [\d.]+\/s/);
+});
+
+inBothModes('finds dead letters, and retries one, some and all', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-dead');
+  const ids = [];
+  for (const to of ['ann', 'bob', 'cy', 'dee', 'eve', 'fay'])
+    ids.push(await queue.kill(`dear ${to}`, `no address for ${to}`));
+
+  // The queue was never configured, so it no longer exists.
+  const page = await open(`#/queues/q-dead/${ids[0]}`);
+  await sees(answer(page), /became a dead letter .* ago, after 1 delivery: “no address for ann”/);
+  await click(page, 'Retry');
+  await confirm(page, 'Retry');
+  await sees(page, 'Retried 1 dead letter.', 'It has since left the dead-letter queue.');
+  assert.deepEqual(await queue.values(), ['dear ann']);
+
+  await go(page, '#/queues/q-dead');
+  await sees(answer(page), 'It has 5 dead letters.');
+  const letters = page.getByRole('table', { name: 'Dead letters' });
+  const row = (text) => letters.getByRole('row').filter({ hasText: text });
+  for (const text of ['dear bob', 'dear cy', 'dear fay']) await row(text).getByRole('checkbox').check();
+  await click(page, 'Retry selected');
+  const { items } = await api.get(`/v1/queues/q-dead/messages?state=dead&id=${ids[5]}`);
+  await api.delete(`/v1/queues/q-dead.dead/messages/${items[0].id}`);
+  await confirm(page, 'Retry');
+  await sees(page, `Retried 2 dead letters. Skipped 1: ${items[0].id} is no longer in the dead-letter queue.`);
+  assert.deepEqual(await queue.values('state=dead'), ['dear dee', 'dear eve']);
+
+  await page.getByLabel('Search text').fill('FOR EVE');
+  await seesNo(letters, 'dear dee');
+  await sees(letters, 'dear eve', ids[4]);
+  await click(page, 'Retry all');
+  await confirm(page, 'Retry all');
+  await sees(page, 'Retried 2 dead letters.');
+  assert.deepEqual(await queue.values(), ['dear ann', 'dear bob', 'dear cy', 'dear dee', 'dear eve']);
+});
+
+withoutAuth('explains delays, a single active consumer and barriers', async ({ api, open }) => {
+  const slow = queueAt(api, 'q-slow');
+  await slow.configure({ retry: { min: '1h', max: '1h' } });
+  const [failing, behind] = [await slow.send('a', 'group=g'), await slow.send('b', 'group=g')];
+  await slow.settle('nack', await slow.receive(), 'reason=smtp+down');
+  const page = await open(`#/queues/q-slow/${behind}`);
+  await sees(answer(page), `waits behind ${failing}`, /is delayed until .* after 1 failed delivery: “smtp down”/);
+
+  const single = queueAt(api, 'q-single');
+  await single.configure({ single_active: true });
+  await single.send('a');
+  const waiting = await single.send('b');
+  const delivery = await single.receive(`session=${await api.session('primary')}`);
+  await go(page, `#/queues/q-single/${waiting}`);
+  await sees(answer(page), 'only the single active consumer, primary, may receive, and it is busy with 1 message');
+  await single.settle('ack', delivery);
+  await sees(answer(page), 'primary, may receive, and it is not receiving');
+
+  const barrier = queueAt(api, 'q-barrier');
+  const regions = ['north', 'east', 'west', 'center', 'south'];
+  await barrier.configure({ kind: 'barrier', barrier: { contains: regions, strict: true } });
+  const items = [];
+  for (const region of regions.slice(0, 4)) items.push(await barrier.send('1', `id=${region}`));
+  await go(page, '#/queues?contains=q-barrier');
+  await sees(page.getByRole('table'), '4 of 5, missing: south');
+  await go(page, `#/queues/q-barrier/${items[1]}`);
+  await sees(answer(page), 'is held until the release of generation 1: 4 of 5, missing: south.');
+  await barrier.send('1', 'id=south');
+  await barrier.receive();
+  await sees(answer(page), 'the barrier is strict, and an earlier item is still in flight');
+  for (const region of regions) items.push(await barrier.send('2', `id=${region}`));
+  await go(page, `#/queues/q-barrier/${items.at(-1)}`);
+  await sees(answer(page), 'was released with generation 2, but waits for generation 1, which has 5 items left');
+});
+
+withoutAuth('searches, pages and deletes messages', async ({ api, open }) => {
+  const queue = queueAt(api, 'q-many');
+  const items = Array.from({ length: 60 }, (_, n) => ({ value: `job <${n}>`, group: n < 57 ? undefined : 'late' }));
+  const sent = await api.post('/v1/queues/q-many/messages?batch=true', { items });
+  const page = await open('#/queues/q-many');
+  const table = page.getByRole('table', { name: 'Messages' });
+  await page.getByRole('link', { name: 'Next page' }).click();
+  await sees(table, 'job <50>', 'job <59>');
+  await click(table.getByRole('row').filter({ hasText: 'job <55>' }), 'Delete');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 1 message.', 'job <0>');
+
+  await page.getByLabel('Group').fill('late');
+  await seesNo(table, 'job <0>');
+  await page.getByRole('link', { name: 'Blocked (2)' }).click();
+  await seesNo(table, 'job <57>');
+  await page.getByLabel('Select all shown').check();
+  await click(page, 'Delete selected');
+  await confirm(page, 'Delete');
+  await sees(page, 'Deleted 2 messages.');
+  assert.deepEqual(await queue.values('group=late'), ['job <57>']);
+
+  await go(page, `#/queues/q-many?id=${sent.items[7].id}`);
+  await sees(table, 'job <7>');
+  await seesNo(table, 'job <8>');
+  await page.locator('.hint').getByRole('link', { name: sent.items[7].id, exact: true }).click();
+  await sees(answer(page), '7 messages are ahead of it.');
+  await click(page, 'Delete');
+  await confirm(page, 'Delete');
+  await sees(answer(page), 'This message was deleted');
+  assert.equal((await queue.read()).length, 56);
+});
+
+withoutAuth('retries from a shared dead-letter queue with a name of its own', async ({ api, open }) => {
+  const queues = ['q-left', 'q-right'].map((name) => queueAt(api, name));
+  for (const [index, queue] of queues.entries()) {
+    await queue.configure({ dead_letter: 'q-failed' });
+    await queue.kill(`job ${index}`, 'broken');
+  }
+  const page = await open('#/queues/q-failed');
+  await page.getByLabel('Select all shown').check();
+  await click(page, 'Retry selected');
+  await confirm(page, 'Retry');
+  await sees(page, 'Retried 2 dead letters.');
+  assert.deepEqual(await Promise.all(queues.map((queue) => queue.values())), [['job 0'], ['job 1']]);
+});
+
+withAuth('offers a team a command that works, and only the actions that it may perform', async ({ api, open }) => {
+  const token = await tokenWith(api, 'q-team', 'read,write queues/q-team.*');
+  const page = await open('#/queues', { token });
+  await sees(answer(page), 'There are no queues.');
+  await runShownCommand(page, { token });
+  await page.getByRole('table').getByRole('link', { name: 'q-team.mail' }).click();
+  await sees(page.getByRole('table', { name: 'Messages' }), 'hello');
+  assert.deepEqual(await page.locator('main').getByRole('button').allInnerTexts(), []);
+});
