@@ -22,7 +22,7 @@ let entrance = null;
 /** Unsaved work that an expired sign-in interrupted. @type {{ visit: Visit, principal: string } | null} */
 let interrupted = null;
 /** @type {import('./ui/shell.js').Connection} */
-const connection = { state: 'connecting', reason: '', since: 0, isPaused: false };
+const connection = { state: 'connecting', reason: '', since: 0, lacksLeader: false, isPaused: false };
 
 /** @type {() => void} */
 function redraw() {
@@ -56,6 +56,7 @@ function askToSignIn(notice = account.token === null ? '' : 'Your sign-in has ex
   visit?.stop();
   visit = null;
   follow(null);
+  Object.assign(connection, { state: 'connecting', lacksLeader: false });
   document.title = 'Sign in · Coracle';
   entrance = signInForm(notice, redraw, navigate);
   redraw();
@@ -92,16 +93,16 @@ function navigate() {
     return;
   }
   const screen = screenFor(route);
-  const previous = visit ?? (interrupted?.principal === account.me.principal ? interrupted.visit : null);
+  if (interrupted?.principal === account.me.principal) {
+    visit = interrupted.visit;
+    visit.error = null;
+    reconnect();
+  }
   interrupted = null;
+  const previous = visit;
   if (previous?.screen === screen && href(previous.route.path) === href(route.path)) {
     previous.route = route;
     void previous.load();
-    if (!visit) {
-      visit = previous;
-      visit.error = null;
-      connect();
-    }
   } else if (previous && !mayLeave()) {
     const { section, path, params } = previous.route;
     history.pushState(null, '', href([section, ...path], Object.fromEntries(params)));
@@ -110,6 +111,7 @@ function navigate() {
     previous?.stop();
     closeDialog();
     visit = new Visit(screen, route, redraw);
+    visit.lacksLeader = connection.lacksLeader;
     void visit.load();
     connect();
     if (previous) root.querySelector('main')?.focus({ preventScroll: true });
@@ -122,6 +124,7 @@ function navigate() {
 function connect() {
   if (!visit || !account.me) return;
   visit.isPaused = connection.isPaused || document.hidden;
+  visit.lacksLeader = connection.lacksLeader;
   const { principal, token_name: tokenName = '' } = account.me;
   const path = visit.screen.stream?.path ?? CHANGES;
   follow(visit.isPaused ? null : { path, principal: `${principal} ${tokenName}`, token: account.token, notify });
@@ -130,6 +133,8 @@ function connect() {
 
 /** Ends or resumes live updates after the tab was hidden, shown, paused or resumed. @type {() => void} */
 function reconnect() {
+  if (connection.state === 'live') connection.state = 'connecting';
+  connection.lacksLeader = false;
   connect();
   visit?.invalidate();
 }
@@ -147,7 +152,11 @@ function notify(frame) {
     askToSignIn();
     return;
   }
+  connection.lacksLeader = frame.lacksLeader ?? false;
+  if (visit) visit.lacksLeader = connection.lacksLeader;
   if (frame.type === 'offline') {
+    // A load gets the node's local copy, or shows that the user has lost access to the page.
+    if (before !== 'offline') visit?.invalidate();
     if (before !== 'offline') connection.since = Date.now();
     connection.state = 'offline';
     connection.reason = frame.reason ?? '';

@@ -28,7 +28,7 @@ inBothModes('edits one line of a key exactly, and shows the change in its histor
   const created = await api.put(`/v1/kv/k-edit/web/site?session=${session}`, original, { 'content-type': type });
   const page = await open('#/keys');
   for (const name of ['k-edit/', 'web/', 'site']) await follow(page, name);
-  await sees(page, 'k-edit/web/site was created', 'It is deleted when its session ends.', '9007199254740993');
+  await sees(page, 'k-edit/web/site was created', 'it is deleted when its session ends.', '9007199254740993');
 
   await click(page, 'Edit');
   const text = await field(page).inputValue();

@@ -69,8 +69,11 @@ export async function logOut() {
 export function scopes(verb, family) {
   const { me } = account;
   if (me && (!me.closed || me.admin)) return { prefixes: [''], names: [], ranges: [] };
+  // The rule `*` includes the cluster, but `*/team-a.*` does not.
   const rules = (me?.rules ?? []).filter(
-    (rule) => rule.verbs.includes(verb) && (rule.family === family || (rule.family === '*' && family !== 'cluster')),
+    (rule) =>
+      rule.verbs.includes(verb) &&
+      (rule.family === family || (rule.family === '*' && (family !== 'cluster' || rule.prefix === ''))),
   );
   const all = [...new Set(rules.flatMap((rule) => rule.prefix ?? []))].sort();
   const prefixes = all.filter((prefix) => !all.some((other) => other !== prefix && prefix.startsWith(other)));

@@ -37,6 +37,11 @@ export class ApiError extends Error {
   get isTemporary() {
     return this.status === 0 || this.status === 429 || this.status >= 500;
   }
+
+  /** Whether the node responded, but could not reach a leader in time. @returns {boolean} */
+  get lacksLeader() {
+    return [503, 504].includes(this.status) && this.code !== 'unreachable';
+  }
 }
 
 /**

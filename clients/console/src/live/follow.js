@@ -5,6 +5,14 @@ import { subscribe } from './hub.js';
 /** @typedef {import('./hub.js').Frame} Frame */
 /** @typedef {{ createScriptURL: (url: string) => string }} ScriptPolicy */
 
+/** The hub sends a frame at least every 15 seconds, even while it is offline. A browser reports no crash of a worker. */
+const WORKER_SILENCE_MS = 20_000;
+const WORKER_URL = new URL('worker.js', import.meta.url).href;
+
+/** The page's policy allows creating this only once. @type {ScriptPolicy | undefined} */
+let policy;
+/** @type {ReturnType<typeof setTimeout> | undefined} */
+let watchdog;
 /** @type {import('./hub.js').Subscriber | null} */
 let current = null;
 /** Numbers the subscriptions, so that late frames of an earlier one are ignored. */
@@ -20,6 +28,7 @@ let port = startWorker();
 export function follow(subscriber) {
   current = subscriber;
   currentId += 1;
+  watchWorker();
   if (port) {
     const subscription = subscriber && {
       path: subscriber.path,
@@ -34,22 +43,35 @@ export function follow(subscriber) {
   }
 }
 
+/** Starts the worker again unless it sends a frame in time. @type {() => void} */
+function watchWorker() {
+  clearTimeout(watchdog);
+  if (!port || !current) return;
+  watchdog = setTimeout(() => {
+    port?.postMessage({ id: currentId, subscription: null });
+    port?.close();
+    port = startWorker();
+    follow(current);
+  }, WORKER_SILENCE_MS);
+}
+
 /** @type {() => MessagePort | null} */
 function startWorker() {
-  const url = new URL('worker.js', import.meta.url).href;
   const { trustedTypes } =
     /** @type {{ trustedTypes?: { createPolicy: (name: string, rules: ScriptPolicy) => ScriptPolicy } }} */ (
       /** @type {unknown} */ (globalThis)
     );
   try {
-    const policy = trustedTypes?.createPolicy('console-worker', { createScriptURL: () => url });
-    const worker = new SharedWorker(policy?.createScriptURL(url) ?? url, { type: 'module' });
+    policy ??= trustedTypes?.createPolicy('console-worker', { createScriptURL: () => WORKER_URL });
+    const worker = new SharedWorker(policy?.createScriptURL(WORKER_URL) ?? WORKER_URL, { type: 'module' });
     worker.onerror = () => {
       port = null;
       follow(current);
     };
     worker.port.onmessage = (/** @type {MessageEvent<{ id: number, frame: Frame }>} */ { data }) => {
-      if (data.id === currentId) current?.notify(data.frame);
+      if (data.id !== currentId) return;
+      watchWorker();
+      current?.notify(data.frame);
     };
     return worker.port;
   } catch {

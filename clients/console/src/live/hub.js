@@ -16,6 +16,7 @@ import { ApiError, parseJson, send } from '../api/http.js';
  * @property {Schemas['Summary']} [summary]
  * @property {Schemas['Problem']} [problem]
  * @property {string} [reason]
+ * @property {boolean} [lacksLeader] Whether the connection failed only because the node has no leader.
  */
 /**
  * @typedef {object} Subscription
@@ -27,7 +28,7 @@ import { ApiError, parseJson, send } from '../api/http.js';
 
 /** Every stream sends a frame at least every 5 seconds, so a longer silence means that the connection is dead. */
 const SILENCE_MS = 12_000;
-const RETRY_MS = { first: 250, longest: 3000 };
+const RETRY_MS = { first: 250, longest: 3000, forbidden: 15_000 };
 
 /** @type {Map<string, Stream>} */
 const streams = new Map();
@@ -68,9 +69,11 @@ class Stream {
       const error = await this.read(first, this.connection).catch((/** @type {unknown} */ thrown) => thrown);
       this.connection.abort();
       if (error instanceof ApiError && error.status === 401) this.reject(first.token);
-      else
-        this.publish({ type: 'offline', reason: error instanceof ApiError ? error.message : 'the connection ended' });
-      await new Promise((resolve) => setTimeout(resolve, this.retryMs));
+      else if (error instanceof ApiError)
+        this.publish({ type: 'offline', reason: error.message, lacksLeader: error.lacksLeader });
+      else this.publish({ type: 'offline', reason: 'the connection to the node was lost' });
+      const pauseMs = error instanceof ApiError && error.status === 403 ? RETRY_MS.forbidden : this.retryMs;
+      await new Promise((resolve) => setTimeout(resolve, pauseMs));
       this.retryMs = Math.min(this.retryMs * 2, RETRY_MS.longest);
     }
     this.connection = this.greeting = null;
@@ -88,9 +91,9 @@ class Stream {
         const frame = /** @type {Frame} */ (parseJson(line));
         if (frame.problem) throw new ApiError(frame.problem.status, frame.problem);
         if (frame.type === 'bye') {
-          throw new ApiError(503, {
-            detail: frame.reason === 'no_leader' ? 'there is no leader' : 'the node is stopping',
-          });
+          throw frame.reason === 'no_leader'
+            ? new ApiError(503, { code: 'no_leader', detail: 'the node has no leader' })
+            : new ApiError(0, { detail: 'the node closed the connection' });
         }
         this.retryMs = RETRY_MS.first;
         this.publish(frame);
@@ -104,8 +107,7 @@ class Stream {
   publish(frame) {
     // A summary has samples only if they changed.
     if (frame.summary) frame.summary.samples ??= this.greeting?.summary?.samples ?? [];
-    this.greeting =
-      frame.summary || frame.type === 'offline' ? frame : { type: 'synced', revision: frame.revision ?? 0 };
+    this.greeting = frame.summary || frame.type === 'offline' ? frame : { type: 'synced', revision: frame.revision };
     for (const subscriber of this.subscribers) subscriber.notify(frame);
   }
 

@@ -12,6 +12,7 @@ import { Reader } from '../api/reader.js';
  * @typedef {object} Context
  * @property {Route} route The route for which the data was loaded.
  * @property {Local} local The screen's own state, such as a draft. It lasts until the user leaves the object.
+ * @property {boolean} isOffline Whether the stream is disconnected, so that the data may be out of date.
  * @property {() => void} redraw Call this after changing `local`.
  * @property {() => void} reload Call this after an action, so that its result shows at once.
  */
@@ -50,6 +51,8 @@ export class Visit {
   error = null;
   /** While true, changes are noted but not loaded. */
   isPaused = false;
+  /** While true, loads read the node's local copy at once, instead of first waiting for a leader. */
+  lacksLeader = false;
   #isOutdated = false;
   /** Frames that arrived during a load, which may or may not have seen their changes. @type {Frame[]} */
   #pending = [];
@@ -70,11 +73,12 @@ export class Visit {
     this.local = screen.local?.();
   }
 
-  /** @returns {View} */
-  view() {
+  /** @type {(isOffline: boolean) => View} */
+  view(isOffline) {
     if (!this.loaded) return null;
     const { data, route } = this.loaded;
-    return this.screen.view(data, { route, local: this.local, redraw: this.redraw, reload: () => void this.load() });
+    const { local, redraw } = this;
+    return this.screen.view(data, { route, local, isOffline, redraw, reload: () => void this.load() });
   }
 
   /** Loads the data now, in place of any load in progress. @returns {Promise<void>} */
@@ -82,7 +86,7 @@ export class Visit {
     this.stop();
     const loading = (this.#loading = new AbortController());
     this.#isOutdated = false;
-    const pauseMs = await this.#read(loading.signal, false).catch((/** @type {unknown} */ error) => {
+    const pauseMs = await this.#read(loading.signal, this.lacksLeader).catch((/** @type {unknown} */ error) => {
       if (loading.signal.aborted) return 0;
       this.error = error instanceof Error ? error : new Error(String(error));
       this.#isOutdated ||= error instanceof ApiError && error.isTemporary;
@@ -107,8 +111,7 @@ export class Visit {
       signal.throwIfAborted();
       this.loaded = { data, route, revision: reader.revision, isStale };
     } catch (error) {
-      const lacksLeader = error instanceof ApiError && error.status >= 503 && error.code !== 'unreachable';
-      if (isStale || !lacksLeader) throw error;
+      if (isStale || !(error instanceof ApiError && error.lacksLeader)) throw error;
       return this.#read(signal, true);
     }
     this.error = null;
@@ -135,6 +138,8 @@ export class Visit {
   /** @type {(frame: Frame) => boolean} */
   #isAffectedBy({ type, revision = Infinity, changes = [] }) {
     if (type !== 'changed' && type !== 'synced' && type !== 'gap') return false;
+    // No change to the data makes an invalid, forbidden or expired request succeed.
+    if (this.error instanceof ApiError && [400, 403, 410].includes(this.error.status)) return false;
     if (!this.loaded || this.error) return true;
     const { data, route } = this.loaded;
     if (revision <= this.loaded.revision) return false;

@@ -9,7 +9,8 @@ export const electionsScreen = claimScreens({
   family: 'elections',
   title: 'Elections',
   labels: { object: 'Election', holder: 'Leader', heldFor: 'Leading for', waiters: 'Candidates' },
-  attention: { label: 'Without a leader', none: 'Each has a leader.', several: 'have no leader' },
+  // An election exists only while it has a leader, so a filter for those without one would always be empty.
+  attention: { label: null, none: 'Each has a leader.', several: 'have no leader' },
   example: {
     name: 'cron',
     sentence: 'This command becomes the leader for five minutes, and publishes an address:',

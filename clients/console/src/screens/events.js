@@ -1,6 +1,7 @@
 // The Events screen: a filtered live feed, which is an object's timeline if the filter names one.
 
-import { may } from '../api/account.js';
+import { account, may } from '../api/account.js';
+import { ApiError } from '../api/http.js';
 import { defineScreen } from '../live/visit.js';
 import { href, setParams } from '../router.js';
 import { empty } from '../ui/command.js';
@@ -31,10 +32,19 @@ const FAMILIES = [
 const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'cursor'];
 
 const feed = defineScreen({
-  load: (reader, { params }) =>
-    loadHistory(reader, Object.fromEntries(FILTERS.map((it) => [it, params.get(it)])), PAGE_SIZE),
+  /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
+  async load(reader, { params }) {
+    try {
+      return await loadHistory(reader, Object.fromEntries(FILTERS.map((it) => [it, params.get(it)])), PAGE_SIZE);
+    } catch (error) {
+      // A half-typed filter is often rejected, and its field has to stay on the page.
+      if (!(error instanceof ApiError) || ![400, 403].includes(error.status) || params.has('cursor')) throw error;
+      return { items: [], rejection: error };
+    }
+  },
 
-  dependsOn(family, changed, { params }) {
+  dependsOn(family, changed, { params }, { rejection }) {
+    if (rejection) return false;
     if (params.has('cursor') || !(params.get('family')?.split(',').includes(family) ?? true)) return false;
     return (
       changed === null ||
@@ -49,14 +59,17 @@ const feed = defineScreen({
       object === null
         ? heading('Events')
         : heading(`Timeline of ${object}`, { parents: [['Events', href(['events'])]] }),
-      summary(history, route),
+      history.rejection
+        ? answer(history.rejection.status === 403 ? 'You may not read these events.' : 'This filter is not valid.')
+        : summary(history, route),
       toolbar(
         familyMenu(route),
         object === null
           ? searchBox(route, 'prefix', 'Name starts with')
           : searchBox(route, 'item', 'Message or instance ID'),
         searchBox(route, 'op', 'Event, such as broken'),
-        searchBox(route, 'principal', 'Author, such as user:ann'),
+        (account.me?.closed || route.params.has('principal')) &&
+          searchBox(route, 'principal', 'Author, such as user:ann'),
       ),
       history.items.length > 0 && eventTable(history.items, object === null || !route.params.has('family')),
       history.items.length === 0 &&
@@ -67,7 +80,9 @@ const feed = defineScreen({
           body: 'blue',
         }),
       pager(route, history.next_cursor, 'Older events'),
-      hint(historyStart(history), ' Earlier events are no longer stored.'),
+      hint(
+        history.rejection?.message.replace(/,(?=\S)/g, ', ') ?? `${historyStart(history)} Earlier events are not kept.`,
+      ),
     ];
   },
 });

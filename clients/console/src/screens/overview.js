@@ -41,9 +41,9 @@ const overview = defineScreen({
   load: (reader) => reader.get('v1/summary'),
   stream: { path: 'v1/summary?watch=true', data: (frame) => frame.summary },
 
-  view: (summary) => [
+  view: (summary, { isOffline }) => [
     heading('Overview'),
-    answer(tolerance(summary)),
+    answer(isOffline ? unknownTolerance(summary) : tolerance(summary)),
     section('Members', memberTable(summary), storageFacts(summary)),
     section(`The last hour on ${summary.node}`, plots(summary.samples ?? [])),
     section('Needs attention', attentionList(summary)),
@@ -57,10 +57,23 @@ export function overviewScreen() {
   return overview;
 }
 
+/** @type {(tone: import('../ui/text.js').Tone, text: string) => View} */
+function verdict(tone, text) {
+  return h('strong.verdict', { class: tone }, text);
+}
+
+/** The last summary counts this node as healthy, although it may be the one that has failed. @type {(summary: Summary) => View} */
+function unknownTolerance({ members, node, time }) {
+  const others = members.filter((it) => it.name !== node).map((it) => consoleLink(it, node));
+  return [
+    verdict('bad', 'It is unknown whether you can lose a node.'),
+    [' This page is disconnected from ', name(node), ', and shows its last report, from ', relativeTime(time), '.'],
+    others.length > 0 && [' The other members are ', series(others), '.'],
+  ];
+}
+
 /** @type {(summary: Summary) => View} */
 function tolerance({ leader, voters, healthy_voters: healthy, fault_tolerance: spare }) {
-  /** @type {(tone: import('../ui/text.js').Tone, text: string) => View} */
-  const verdict = (tone, text) => h('strong.verdict', { class: tone }, text);
   if (!leader)
     return [
       verdict('bad', 'This node has no leader.'),

@@ -2,9 +2,9 @@
 
 import { defineScreen } from '../live/visit.js';
 import { count, plural } from '../ui/format.js';
-import { listingView, loadListing, totalText } from '../ui/listing.js';
+import { listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
 import { table } from '../ui/table.js';
-import { answer, badge, heading, meter, objectLink } from '../ui/text.js';
+import { badge, meter, objectLink } from '../ui/text.js';
 import { instanceScreen, registration, serviceScreen } from './services/service.js';
 
 /** @typedef {import('../api/http.js').Schemas['Service']} Service */
@@ -19,8 +19,7 @@ const list = defineScreen({
   dependsOn: (family) => family === 'services',
 
   view: (listing, { route }) => [
-    heading('Services'),
-    listing.prefix !== null && answer(listSentence(listing, route.params.has('contains'))),
+    listingHeading('Services', listing, listSentence(listing, route.params.has('contains'))),
     listingView(listing, route, {
       attention: 'Not fully healthy',
       empty: (prefix) => registration(`${prefix}web`),

@@ -7,7 +7,7 @@ import { href } from '../router.js';
 import { empty } from '../ui/command.js';
 import { h } from '../ui/dom.js';
 import { count, durationMs } from '../ui/format.js';
-import { listingView, loadListing, totalText } from '../ui/listing.js';
+import { listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
 import { table } from '../ui/table.js';
 import {
   age,
@@ -33,6 +33,8 @@ import { attachmentTables, lossSentence, readHeldObjects } from './sessions/atta
 /** @typedef {Schemas['SessionBrief']} Brief */
 /** @typedef {import('../ui/dom.js').View} View */
 
+const NAME_ORDER = new Intl.Collator('en-US', { numeric: true });
+
 const list = defineScreen({
   /** @type {(reader: import('../api/reader.js').Reader, route: import('../router.js').Route) => Promise<import('../ui/listing.js').Listing<Brief>>} */
   load: (reader, route) => loadListing(reader, route, 'sessions', { brief: true }),
@@ -40,8 +42,7 @@ const list = defineScreen({
   dependsOn: (family) => family === 'sessions',
 
   view: (listing, { route }) => [
-    heading('Sessions'),
-    answer(listSentence(listing, route.params.has('contains'))),
+    listingHeading('Sessions', listing, listSentence(listing, route.params.has('contains'))),
     listingView(listing, route, {
       attention: 'Suspect or stalled',
       empty: () =>
@@ -50,7 +51,8 @@ const list = defineScreen({
           path: 'v1/sessions',
           params: { ttl: '5m', name: 'worker-1' },
         }),
-      table: sessionTable,
+      // The API orders by ID. Sorting one page of several would suggest that the missing names do not exist.
+      table: (items) => sessionTable(listing.next || route.params.has('cursor') ? items : byName(items)),
     }),
   ],
 });
@@ -132,6 +134,13 @@ function listSentence({ total, attention, troubled }, isSearch) {
     series(examples),
     '.',
   ];
+}
+
+/** Sessions that need attention stay first, and unnamed ones come last. @type {(sessions: Brief[]) => Brief[]} */
+function byName(sessions) {
+  /** @type {(session: Brief) => number} */
+  const rank = (it) => (it.state !== 'active' ? 0 : it.name ? 1 : 2);
+  return sessions.toSorted((a, b) => rank(a) - rank(b) || NAME_ORDER.compare(a.name ?? '', b.name ?? ''));
 }
 
 /** @type {(sessions: Brief[]) => View} */

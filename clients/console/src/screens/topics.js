@@ -6,8 +6,8 @@ import { href } from '../router.js';
 import { empty } from '../ui/command.js';
 import { pager } from '../ui/controls.js';
 import { h } from '../ui/dom.js';
-import { bytes, count, plural } from '../ui/format.js';
-import { PAGE_SIZE, listingView, loadListing, totalText } from '../ui/listing.js';
+import { bytes, count } from '../ui/format.js';
+import { PAGE_SIZE, listingHeading, listingView, loadListing, totalText } from '../ui/listing.js';
 import { table } from '../ui/table.js';
 import { age, answer, badge, facts, heading, hint, name, objectLink, relativeTime, section } from '../ui/text.js';
 import { valueBlock, valuePreview } from '../ui/value.js';
@@ -36,29 +36,16 @@ const list = defineScreen({
 
   view({ listing, behind }, { route }) {
     const troubled = new Set(listing.troubled.map((it) => it.name));
-    const [worst] = behind;
     /** @type {(topic: Schemas['Topic']) => View} */
     const state = (topic) => {
       const slowest = behind.find((it) => it.topic === topic.name);
-      if (slowest) return [badge('warn', `${lagText(slowest)} behind`), ' ', name(slowest.name)];
+      if (slowest) return [badge('warn', 'behind'), ': ', name(slowest.name), ` by ${lagText(slowest)}`];
       if (troubled.has(topic.name)) return badge('warn', 'lag or dead letters');
       if (topic.subscriptions === 0) return badge('idle', 'no subscriptions');
       return listing.attention.count === troubled.size && !listing.attention.isPartial && badge('ok', 'caught up');
     };
     return [
-      heading('Topics'),
-      worst
-        ? answer(
-            lagSentence(worst, true),
-            listing.attention.count > 1 && ` ${totalText(listing.attention)} topics have lag or dead letters.`,
-          )
-        : answer(
-            listing.total.count === 0
-              ? 'There are no topics.'
-              : listing.attention.count > 0
-                ? `${plural(listing.attention.count, 'topic has', 'topics have')} lag or dead letters.`
-                : 'No subscription is behind.',
-          ),
+      listingHeading('Topics', listing, listSentence(listing, behind, route.params.has('contains'))),
       listingView(listing, route, {
         attention: 'Lag or dead letters',
         empty: (prefix) => empty('Publish a message to create a topic:', publishRequest(`${prefix}orders`)),
@@ -171,6 +158,17 @@ const message = defineScreen({
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
 export function topicsScreen(route) {
   return [list, detail][route.path.length] ?? message;
+}
+
+/** @type {(listing: import('../ui/listing.js').Listing<Schemas['Topic']>, behind: Subscription[], isSearch: boolean) => View} */
+function listSentence({ total, attention }, [worst], isSearch) {
+  const noun = isSearch ? 'matching topic' : 'topic';
+  const troubled = `${totalText(attention)} ${noun}${attention.count === 1 ? ' has' : 's have'} lag or dead letters.`;
+  if (worst) return [lagSentence(worst, true), attention.count > 1 && ` ${troubled}`];
+  if (attention.count > 0) return troubled;
+  if (attention.isPartial) return `There are ${totalText(total)} ${noun}s, and not all of them were checked.`;
+  if (total.count === 0) return `There are no ${noun}s.`;
+  return `No subscription ${isSearch ? 'of a matching topic ' : ''}is behind.`;
 }
 
 /** @type {(topic: string) => boolean} */

@@ -41,6 +41,8 @@ export function confirmAction(action) {
   /** @type {ApiError | null} */
   let failure = null;
   let [input, idempotencyKey, isBusy] = ['', randomKey(), false];
+  /** Whether an attempt of the current request may have been applied. */
+  let isUnknown = false;
 
   /** @type {(event: SubmitEvent) => Promise<void>} */
   async function submit(event) {
@@ -54,14 +56,16 @@ export function confirmAction(action) {
         responses.push(
           await readJson(await send({ ...request, headers }, account.token, AbortSignal.timeout(TIMEOUT_MS))),
         );
-        idempotencyKey = randomKey();
+        [idempotencyKey, isUnknown] = [randomKey(), false];
       }
       outcome = { responses };
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       if (action.handles?.includes(error.code)) outcome = { responses, error };
+      // A retry that was turned away before its key was looked up reveals nothing about the earlier attempt.
+      isUnknown = isUncertain(error) || (isUnknown && (error.isTemporary || [401, 403].includes(error.status)));
       // A retry with the same key is applied at most once. After a rejection, it would only repeat the rejection.
-      if (!isUncertain(error)) idempotencyKey = randomKey();
+      if (!isUnknown) idempotencyKey = randomKey();
       failure = error;
     }
     isBusy = false;
@@ -84,16 +88,10 @@ export function confirmAction(action) {
       { onsubmit: submit },
       h('h2', { id: 'dialog-title' }, action.title),
       h('div.detail', null, action.detail),
-      action.input &&
-        h(
-          'label',
-          null,
-          action.input.label,
-          h('input', { ...field, readonly: isBusy || (failure !== null && isUncertain(failure)) }),
-        ),
+      action.input && h('label', null, action.input.label, h('input', { ...field, readonly: isBusy || isUnknown })),
       h('p.hint', null, 'The same with curl:'),
       command(...requests),
-      h('div', { role: 'alert' }, failure && failureNotice(failure, responses.length, requests.length)),
+      h('div', { role: 'alert' }, failure && failureNotice(failure, isUnknown, responses.length, requests.length)),
       h(
         'div.actions',
         null,
@@ -123,6 +121,10 @@ export function confirmAction(action) {
   dialog.oncancel = (event) => {
     if (isBusy) event.preventDefault();
   };
+  // Browsers ignore that for a second press of Escape.
+  dialog.onkeydown = (event) => {
+    if (isBusy && event.key === 'Escape') event.preventDefault();
+  };
   document.body.append(dialog);
   dialog.showModal();
   return new Promise((resolve) => {
@@ -138,10 +140,10 @@ function isUncertain(error) {
   return error.problem.effect === undefined ? error.isTemporary : error.problem.effect !== 'none';
 }
 
-/** @type {(error: ApiError, done: number, total: number) => View} */
-function failureNotice(error, done, total) {
+/** @type {(error: ApiError, isUnknown: boolean, done: number, total: number) => View} */
+function failureNotice(error, isUnknown, done, total) {
   const progress = done > 0 && `${done} of ${total} requests succeeded. `;
-  return isUncertain(error)
+  return isUnknown
     ? notice('warn', progress, `The result is unknown: ${error.message}. It is safe to try again in this dialog.`)
     : notice('bad', progress, `The request was rejected: ${error.message}`);
 }

@@ -3,7 +3,7 @@
 import { scopes } from '../api/account.js';
 import { pager, searchBox, tabs, toolbar } from './controls.js';
 import { count } from './format.js';
-import { hint, name, objectLink, series } from './text.js';
+import { answer, heading, hint, objectLink, series } from './text.js';
 
 /** @typedef {import('./dom.js').View} View */
 /** @typedef {import('../router.js').Route} Route */
@@ -106,12 +106,21 @@ export function totalText(total) {
 }
 
 /**
+ * Draws the title and the sentence. The sentence covers only the listed prefix, so the title names that.
+ * @type {(title: string, listing: { prefix: string | null }, ...sentence: View[]) => View}
+ */
+export function listingHeading(title, { prefix }, ...sentence) {
+  return [heading(prefix ? `${title} matching ${prefix}*` : title), prefix !== null && answer(sentence)];
+}
+
+/**
  * Draws the filters, the table and the pager.
  * @template Item
  * @param {Listing<Item>} listing
  * @param {Route} route
  * @param {object} parts
- * @param {string} parts.attention The label of the filter for objects that need attention, such as `With waiters`.
+ * @param {string | null} parts.attention The label of the filter for objects that need attention, such as `With waiters`.
+ *   With `null`, there is no such filter.
  * @param {(items: Item[]) => View} parts.table
  * @param {(prefix: string) => View} parts.empty What to show if no object exists under the prefix.
  * @returns {View}
@@ -123,7 +132,7 @@ export function listingView(listing, route, parts) {
   const byName =
     names.length > 0 &&
     hint(
-      'You can also open ',
+      prefix === null ? 'You may read ' : 'You can also open ',
       series(
         names.map((it) => objectLink(family, it)),
         Infinity,
@@ -137,10 +146,11 @@ export function listingView(listing, route, parts) {
   return [
     toolbar(
       searchBox(route, 'contains', `Search ${family}`),
-      tabs(route, 'show', 'Filter', [
-        ['', `All (${totalText(listing.total)})`],
-        ['attention', `${parts.attention} (${totalText(listing.attention)})`],
-      ]),
+      parts.attention !== null &&
+        tabs(route, 'show', 'Filter', [
+          ['', `All (${totalText(listing.total)})`],
+          ['attention', `${parts.attention} (${totalText(listing.attention)})`],
+        ]),
       prefixes.length > 1 &&
         tabs(
           route,
@@ -152,7 +162,6 @@ export function listingView(listing, route, parts) {
     ),
     items.length > 0 ? parts.table(items) : isFiltered ? hint(nothing) : parts.empty(prefix),
     pager(route, next, items.length < PAGE_SIZE ? 'Search further' : 'Next page'),
-    prefix && hint('Only names that start with ', name(prefix), ' are listed.'),
     byName,
   ];
 }

@@ -15,8 +15,12 @@ import { badge, name, notice } from './text.js';
  * @property {'connecting' | 'live' | 'offline'} state
  * @property {string} reason Why it is offline.
  * @property {number} since When it went offline, by the local clock.
+ * @property {boolean} lacksLeader Whether it is offline only because the node has no leader.
  * @property {boolean} isPaused
  */
+
+/** The visits whose view has thrown an error, which is logged only once. @type {WeakSet<Visit>} */
+const broken = new WeakSet();
 
 /** @type {(visit: Visit, connection: Connection, actions: { togglePause: () => void, signOut: () => void }) => View} */
 export function shell(visit, connection, { togglePause, signOut }) {
@@ -29,6 +33,7 @@ export function shell(visit, connection, { togglePause, signOut }) {
   );
   const isOffline = connection.state === 'offline' && !connection.isPaused;
   const failure = visit.error instanceof ApiError && visit.error.isTemporary ? null : visit.error;
+  const isForbidden = failure instanceof ApiError && failure.status === 403;
   return [
     h('button.skip', { type: 'button', onclick: () => document.querySelector('main')?.focus() }, 'Skip to content'),
     h(
@@ -60,15 +65,26 @@ export function shell(visit, connection, { togglePause, signOut }) {
       h(
         'div.notices',
         { role: 'alert' },
-        isOffline ? offlineNotice(visit, connection) : loadNotice(visit),
+        isOffline && !isForbidden ? offlineNotice(visit, connection) : loadNotice(visit),
         failure && failureNotice(failure, visit),
       ),
       // A page that cannot be loaded again is still useful, unless the user has lost access to it.
-      !(failure instanceof ApiError && failure.status === 403) &&
-        h('div.screen', { key: href([visit.route.section, ...visit.route.path]) }, visit.view()),
+      !isForbidden &&
+        h('div.screen', { key: href([visit.route.section, ...visit.route.path]) }, screenView(visit, isOffline)),
       !visit.loaded && !visit.error && h('p.loading', null, 'Loading…'),
     ),
   ];
+}
+
+/** A view that fails must not freeze the page, which would keep old data under "Live". @type {(visit: Visit, isOffline: boolean) => View} */
+function screenView(visit, isOffline) {
+  try {
+    return visit.view(isOffline);
+  } catch (error) {
+    if (!broken.has(visit)) reportError(error);
+    broken.add(visit);
+    return notice('bad', `The console failed to draw this page: ${String(error)}`);
+  }
 }
 
 /** @type {(connection: Connection) => View} */
@@ -106,10 +122,10 @@ function loadNotice({ error, loaded }) {
 /** @type {(error: Error, visit: Visit) => View} */
 function failureNotice(error, { route }) {
   if (!(error instanceof ApiError)) return notice('bad', `The console failed to load this page: ${error.message}`);
-  if (route.params.has('cursor') && error.status !== 403) {
+  if (route.params.has('cursor') && [400, 410].includes(error.status)) {
     return notice(
       'warn',
-      'This page of the list has expired. ',
+      error.status === 410 ? 'This page of the list has expired. ' : `Cannot load this page: ${error.message}. `,
       h('a', { href: hrefWith(route, {}) }, 'Go to the first page'),
       '.',
     );

@@ -12,6 +12,8 @@ import { badge, hint, name, objectLink, ownerLink, section } from './text.js';
 /** @typedef {import('./listing.js').Page<PastEvent> & { since?: string | null }} History */
 
 const RECENT_EVENTS = 10;
+/** In the events of these resource types, `token` is not a fencing token. */
+const HAS_GENERATIONS = new Set(['services', 'barriers']);
 /** Operations, causes and statuses that usually mean that something went wrong. */
 const TROUBLE = new Set([
   'broken',
@@ -97,11 +99,12 @@ function word(text) {
 function details(event) {
   const parts = [
     event.item && name(event.item),
-    event.family !== 'sessions' && ownerLink(event),
+    // An instance's ID identifies it better than the ID of its session.
+    event.family !== 'sessions' && (event.family !== 'services' || event.owner) && ownerLink(event),
     event.status && word(event.status),
     event.cause !== event.op && event.cause && word(event.cause),
     event.reason && ['“', name(event.reason, 200), '”'],
-    event.token && `token ${event.token}`,
+    event.token && `${HAS_GENERATIONS.has(event.family) ? 'generation' : 'token'} ${event.token}`,
     typeof event.size === 'number' && bytes(event.size),
   ];
   return parts.filter(Boolean).map((part, index) => [index > 0 && h('span.muted', null, ' · '), part]);

@@ -11,7 +11,7 @@ import { objectScreen } from './object.js';
  * @property {import('./state.js').Family} family
  * @property {string} title
  * @property {{ object: string, holder: string, heldFor: string, waiters: string }} labels Column headings.
- * @property {{ label: string, none: string, several: string }} attention Words for the list's `attention` filter.
+ * @property {{ label: string | null, none: string, several: string }} attention Words for the list's `attention` filter.
  * @property {{ name: string, sentence: string, request: (name: string) => import('../../api/http.js').Request }} example
  *   The command of an empty screen.
  * @property {string} absent Completes the sentence about an object that does not exist.

@@ -3,9 +3,9 @@
 import { defineScreen } from '../../live/visit.js';
 import { empty } from '../../ui/command.js';
 import { count } from '../../ui/format.js';
-import { listingView, loadListing, totalText } from '../../ui/listing.js';
+import { listingHeading, listingView, loadListing, totalText } from '../../ui/listing.js';
 import { table } from '../../ui/table.js';
-import { age, answer, heading, objectLink, ownerLink } from '../../ui/text.js';
+import { age, objectLink, ownerLink } from '../../ui/text.js';
 import { nameClaims } from './names.js';
 import { holderNames, sentence, stateBadge } from './sentence.js';
 import { NOUNS, claimsOf } from './state.js';
@@ -29,8 +29,7 @@ export function listScreen(kind) {
     dependsOn: (family) => family === kind.family,
 
     view: (listing, { route }) => [
-      heading(kind.title),
-      listing.prefix !== null && answer(summary(kind, listing, route.params.has('contains'))),
+      listingHeading(kind.title, listing, summary(kind, listing, route.params.has('contains'))),
       listingView(listing, route, {
         attention: kind.attention.label,
         empty: (prefix) => empty(kind.example.sentence, kind.example.request(prefix + kind.example.name)),
@@ -50,7 +49,7 @@ function summary({ family, attention: words }, { items, troubled, total, attenti
   if (!worst)
     return attention.isPartial
       ? `There are ${all}, and not all of them were checked.`
-      : `There are ${all}. ${words.none}`;
+      : `There ${total.count === 1 ? 'is' : 'are'} ${all}. ${words.none}`;
   return [
     sentence(worst, objectLink(family, worst.name)),
     attention.count > 1 && ` ${totalText(attention)} of ${all} ${words.several}.`,

@@ -142,6 +142,8 @@ export async function reviewAndSave(key, draft, current, handles) {
 /** @type {(base: Entry | null, current: Entry | null) => View} */
 function sessionNotice(base, current) {
   if (current?.session)
-    return hint(`The key stays attached to session ${current.session}, and is deleted when that session ends.`);
+    return hint(
+      `The key stays attached to session ${current.session}, and by default is deleted when that session ends.`,
+    );
   return base?.session && notice('warn', 'The key is no longer attached to a session, so it will not expire.');
 }

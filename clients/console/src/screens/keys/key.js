@@ -109,7 +109,11 @@ function stateSentence({ key, entry, last }) {
     entry.version === 1 ? ' was created' : ' was last changed',
     whenAndWho(last) ?? ` at revision ${entry.mod_revision}`,
     '.',
-    entry.session && [' It is deleted when ', objectLink('sessions', entry.session, 'its session'), ' ends.'],
+    entry.session && [
+      ' By default, it is deleted when ',
+      objectLink('sessions', entry.session, 'its session'),
+      ' ends.',
+    ],
   ];
 }
 

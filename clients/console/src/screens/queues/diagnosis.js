@@ -28,7 +28,7 @@ export function diagnose(queue) {
     ready === 0 &&
       inFlight > 0 && { tone: 'ok', label: 'working', sentence: `has ${plural(inFlight, 'message')} in flight.` },
     blocked > 0 && {
-      tone: 'warn',
+      tone: 'idle',
       label: 'blocked by group',
       sentence: `has ${plural(blocked, 'message')} blocked behind another of the same group.`,
     },

@@ -6,9 +6,9 @@ import { href } from '../../router.js';
 import { empty } from '../../ui/command.js';
 import { h } from '../../ui/dom.js';
 import { count, plural } from '../../ui/format.js';
-import { listingView, loadListing, totalText } from '../../ui/listing.js';
+import { listingHeading, listingView, loadListing, totalText } from '../../ui/listing.js';
 import { table } from '../../ui/table.js';
-import { age, answer, badge, heading, objectLink } from '../../ui/text.js';
+import { age, badge, objectLink } from '../../ui/text.js';
 import { deadSentence, diagnose, missingItems } from './diagnosis.js';
 import { isDeadLetterName } from './reads.js';
 
@@ -28,14 +28,15 @@ export const listScreen = defineScreen({
         ? 'There are no queues.'
         : `No queue ${isComplete ? '' : 'on this page '}is stuck.`;
     return [
-      heading('Queues'),
-      answer(
+      listingHeading(
+        'Queues',
+        listing,
         worstSentence(listing.items) ?? calm,
         listing.attention.count > 1 &&
-          ` In all, ${totalText(listing.attention)} queues are paused, are blocked or have dead letters.`,
+          ` In all, ${totalText(listing.attention)} queues are paused, are broken or have dead letters.`,
       ),
       listingView(listing, route, {
-        attention: 'Paused, blocked or dead letters',
+        attention: 'Paused, broken or dead letters',
         empty: (prefix) => empty('Send a message to create a queue:', sendRequest(`${prefix}mail`)),
         table: queueTable,
       }),
