@@ -6,7 +6,6 @@ import { follow } from './live/follow.js';
 import { Visit } from './live/visit.js';
 import { href, parseRoute } from './router.js';
 import { screenFor, titleOf, visibleSections } from './sections.js';
-import { closeDialog } from './ui/confirm.js';
 import { h, render } from './ui/dom.js';
 import { shell } from './ui/shell.js';
 import { signInForm } from './ui/sign-in.js';
@@ -35,7 +34,7 @@ function redraw() {
 async function start() {
   try {
     await identify(account.token);
-    navigate();
+    await navigate();
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
     if (error.status === 401) {
@@ -58,7 +57,7 @@ function askToSignIn(notice = account.token === null ? '' : 'Your sign-in has ex
   follow(null);
   Object.assign(connection, { state: 'connecting', lacksLeader: false });
   document.title = 'Sign in · Coracle';
-  entrance = signInForm(notice, redraw, navigate);
+  entrance = signInForm(notice, redraw, () => void navigate());
   redraw();
   root.querySelector('input')?.focus();
 }
@@ -73,6 +72,11 @@ function signOut() {
   askToSignIn('');
 }
 
+/** @type {() => void} */
+function closeDialog() {
+  document.querySelector('dialog')?.close();
+}
+
 /** @type {() => boolean} */
 function hasUnsavedWork() {
   return visit?.screen.hasUnsavedWork?.(visit.local) ?? false;
@@ -83,16 +87,24 @@ function mayLeave() {
   return !hasUnsavedWork() || confirm('Discard your unsaved changes?');
 }
 
-/** Shows the screen that the address names. @type {() => void} */
-function navigate() {
+/** Shows the screen that the address names. @type {() => Promise<void>} */
+async function navigate() {
   if (!account.me) return;
-  const route = parseRoute(location.hash);
+  const { hash } = location;
+  const route = parseRoute(hash);
   const [home] = visibleSections();
   if (route.section === '' && home) {
     location.replace(href([home.name]));
     return;
   }
-  const screen = screenFor(route);
+  const screen = await screenFor(route);
+  // The user may have moved on, or been signed out, while the screen's modules were fetched.
+  if (location.hash === hash) show(screen, route);
+}
+
+/** @type {(screen: import('./live/visit.js').AnyScreen, route: import('./router.js').Route) => void} */
+function show(screen, route) {
+  if (!account.me) return;
   if (interrupted?.principal === account.me.principal) {
     visit = interrupted.visit;
     visit.error = null;
@@ -169,7 +181,7 @@ function notify(frame) {
   if (before !== connection.state || frame.summary) redraw();
 }
 
-addEventListener('hashchange', navigate);
+addEventListener('hashchange', () => void navigate());
 document.addEventListener('visibilitychange', reconnect);
 addEventListener('pagehide', () => follow(null));
 addEventListener('pageshow', reconnect);
@@ -187,4 +199,6 @@ addEventListener('keydown', (event) => {
 setInterval(() => {
   if (!document.hidden && !connection.isPaused) redraw();
 }, 1000);
+// Fetch the first screen's modules while the node checks the credentials.
+void screenFor(parseRoute(location.hash));
 await start();

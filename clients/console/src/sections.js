@@ -1,19 +1,11 @@
 // Lists the console's sections in the order of the navigation, and selects the screen for a route.
+//
+// A section's modules are fetched when it is first opened. Fetching all of them would more than double the startup time.
 
 import { may } from './api/account.js';
 import { defineScreen } from './live/visit.js';
-import { electionsScreen } from './screens/elections.js';
-import { eventsScreen } from './screens/events.js';
-import { keysScreen } from './screens/keys.js';
-import { locksScreen } from './screens/locks.js';
-import { overviewScreen } from './screens/overview.js';
-import { queuesScreen } from './screens/queues.js';
-import { semaphoresScreen } from './screens/semaphores.js';
-import { servicesScreen } from './screens/services.js';
-import { sessionsScreen } from './screens/sessions.js';
-import { topicsScreen } from './screens/topics.js';
 import { shorten } from './ui/format.js';
-import { answer, heading } from './ui/text.js';
+import { answer, button, heading } from './ui/text.js';
 
 /** @typedef {import('./router.js').Route} Route */
 /** @typedef {import('./live/visit.js').AnyScreen} AnyScreen */
@@ -22,21 +14,21 @@ import { answer, heading } from './ui/text.js';
  * @property {string} name The first segment of its addresses.
  * @property {string} label
  * @property {string} [family] The resource type that a user must be able to read. Without it, the server filters.
- * @property {(route: Route) => AnyScreen} screen
+ * @property {() => Promise<{ screenFor: (route: Route) => AnyScreen }>} module
  */
 
 /** @type {Section[]} */
 const SECTIONS = [
-  { name: 'overview', label: 'Overview', family: 'cluster', screen: overviewScreen },
-  { name: 'locks', label: 'Locks', family: 'locks', screen: locksScreen },
-  { name: 'semaphores', label: 'Semaphores', family: 'semaphores', screen: semaphoresScreen },
-  { name: 'elections', label: 'Elections', family: 'elections', screen: electionsScreen },
-  { name: 'queues', label: 'Queues', family: 'queues', screen: queuesScreen },
-  { name: 'services', label: 'Services', family: 'services', screen: servicesScreen },
-  { name: 'keys', label: 'Keys', family: 'kv', screen: keysScreen },
-  { name: 'topics', label: 'Topics', family: 'topics', screen: topicsScreen },
-  { name: 'sessions', label: 'Sessions', screen: sessionsScreen },
-  { name: 'events', label: 'Events', screen: eventsScreen },
+  { name: 'overview', label: 'Overview', family: 'cluster', module: () => import('./screens/overview.js') },
+  { name: 'locks', label: 'Locks', family: 'locks', module: () => import('./screens/locks.js') },
+  { name: 'semaphores', label: 'Semaphores', family: 'semaphores', module: () => import('./screens/semaphores.js') },
+  { name: 'elections', label: 'Elections', family: 'elections', module: () => import('./screens/elections.js') },
+  { name: 'queues', label: 'Queues', family: 'queues', module: () => import('./screens/queues.js') },
+  { name: 'services', label: 'Services', family: 'services', module: () => import('./screens/services.js') },
+  { name: 'keys', label: 'Keys', family: 'kv', module: () => import('./screens/keys.js') },
+  { name: 'topics', label: 'Topics', family: 'topics', module: () => import('./screens/topics.js') },
+  { name: 'sessions', label: 'Sessions', module: () => import('./screens/sessions.js') },
+  { name: 'events', label: 'Events', module: () => import('./screens/events.js') },
 ];
 
 const notFound = defineScreen({
@@ -44,14 +36,27 @@ const notFound = defineScreen({
   view: () => [heading('Not found'), answer('The console has no page at this address.')],
 });
 
+/** A browser remembers a failed import until the page is reloaded. */
+const notFetched = defineScreen({
+  load: () => Promise.resolve(null),
+  view: () => [
+    heading('Not loaded'),
+    answer('This part of the console could not be fetched. The node may have been down or upgraded.'),
+    button('Reload', () => location.reload()),
+  ],
+});
+
 /** @type {() => Section[]} */
 export function visibleSections() {
   return SECTIONS.filter(({ family }) => family === undefined || may('read', family));
 }
 
-/** @type {(route: Route) => AnyScreen} */
-export function screenFor(route) {
-  return SECTIONS.find(({ name }) => name === route.section)?.screen(route) ?? notFound;
+/** @type {(route: Route) => Promise<AnyScreen>} */
+export async function screenFor(route) {
+  const section = SECTIONS.find(({ name }) => name === route.section);
+  if (!section) return notFound;
+  const module = await section.module().catch(() => null);
+  return module?.screenFor(route) ?? notFetched;
 }
 
 /** @type {(route: Route) => string} */

@@ -117,3 +117,13 @@ withoutAuth('a paused page keeps its data until updates are resumed', async ({ a
   await page.getByRole('button', { name: 'Resume updates' }).click();
   await sees(page, 'second value', 'Live');
 });
+
+withoutAuth('a section that could not be fetched says so, and a reload repairs it', async ({ cluster, open }) => {
+  const page = await open('#/locks');
+  await sees(status(page), 'Live');
+  await page.route('**/screens/topics.js', (route) => route.abort(), { times: 1 });
+  await page.goto(`${cluster.url}/#/topics`);
+  await sees(page, 'could not be fetched');
+  await page.getByRole('button', { name: 'Reload' }).click();
+  await page.getByRole('heading', { name: 'Topics' }).waitFor();
+});

@@ -5,7 +5,7 @@ import { section } from '../ui/text.js';
 import { valueBlock, valuePreview } from '../ui/value.js';
 import { claimScreens } from './claims/kind.js';
 
-export const electionsScreen = claimScreens({
+export const screenFor = claimScreens({
   family: 'elections',
   title: 'Elections',
   labels: { object: 'Election', holder: 'Leader', heldFor: 'Leading for', waiters: 'Candidates' },

@@ -88,7 +88,7 @@ const feed = defineScreen({
 });
 
 /** @type {() => import('../live/visit.js').AnyScreen} */
-export function eventsScreen() {
+export function screenFor() {
   return feed;
 }
 

@@ -6,7 +6,7 @@ import { binaryKeyScreen, keyScreen } from './keys/key.js';
 import { versionScreen } from './keys/version.js';
 
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
-export function keysScreen({ path, params }) {
+export function screenFor({ path, params }) {
   if (path.length === 0) return params.has('new') ? createScreen : browseScreen;
   if (params.has('revision')) return versionScreen;
   return params.has('base64') ? binaryKeyScreen : keyScreen;

@@ -9,7 +9,7 @@ import { claimScreens } from './claims/kind.js';
 
 /** @typedef {import('../ui/dom.js').View} View */
 
-export const locksScreen = claimScreens({
+export const screenFor = claimScreens({
   family: 'locks',
   title: 'Locks',
   labels: { object: 'Lock', holder: 'Holder', heldFor: 'Held for', waiters: 'Waiting' },

@@ -53,7 +53,7 @@ const overview = defineScreen({
 });
 
 /** @type {() => import('../live/visit.js').AnyScreen} */
-export function overviewScreen() {
+export function screenFor() {
   return overview;
 }
 

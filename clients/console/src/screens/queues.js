@@ -5,6 +5,6 @@ import { messageScreen } from './queues/message.js';
 import { queueScreen } from './queues/queue.js';
 
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
-export function queuesScreen(route) {
+export function screenFor(route) {
   return [listScreen, queueScreen][route.path.length] ?? messageScreen;
 }

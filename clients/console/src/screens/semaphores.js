@@ -10,7 +10,7 @@ import { permitsOf } from './claims/state.js';
 /** @typedef {import('../ui/dom.js').View} View */
 /** @typedef {import('./claims/state.js').Claims} Claims */
 
-export const semaphoresScreen = claimScreens({
+export const screenFor = claimScreens({
   family: 'semaphores',
   title: 'Semaphores',
   labels: { object: 'Semaphore', holder: 'Holder', heldFor: 'Held for', waiters: 'Waiting' },

@@ -29,7 +29,7 @@ const list = defineScreen({
 });
 
 /** @type {(route: Route) => import('../live/visit.js').AnyScreen} */
-export function servicesScreen(route) {
+export function screenFor(route) {
   return [list, serviceScreen][route.path.length] ?? instanceScreen;
 }
 

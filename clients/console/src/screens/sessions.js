@@ -101,7 +101,7 @@ const detail = defineScreen({
 });
 
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
-export function sessionsScreen(route) {
+export function screenFor(route) {
   return route.path.length === 0 ? list : detail;
 }
 

@@ -156,7 +156,7 @@ const message = defineScreen({
 });
 
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
-export function topicsScreen(route) {
+export function screenFor(route) {
   return [list, detail][route.path.length] ?? message;
 }
 

@@ -22,11 +22,6 @@ import { notice } from './text.js';
 
 const TIMEOUT_MS = 30_000;
 
-/** Closes the open dialog, if there is one. @type {() => void} */
-export function closeDialog() {
-  document.querySelector('dialog')?.close();
-}
-
 /**
  * Resolves when the dialog closes: to the response bodies, with `error` if it is one that the caller handles, or to
  * `null` if the action was cancelled or failed. Some requests may have been applied even then, so always reload.

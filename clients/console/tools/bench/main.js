@@ -21,7 +21,8 @@ Starts three nodes, fills them, and writes to the leader while a browser opens e
   --rounds N    Number of measurements of each screen (${DEFAULTS.rounds})
   --seconds N   Minimum length of each CPU measurement (${DEFAULTS.seconds})
 
-The time runs from the start of navigation, with an empty cache, until the screen shows its data. The CPU cost is the
+The times run until the screen shows its data: from the start of navigation in a new profile with an empty cache, and
+from a change of address in the running console. The CPU cost is the
 difference between a measurement with an open tab and the mean of those without one just before and after it.
 A measurement with a tab covers whole reload cycles. CPU time is counted in ticks of 10 ms, so use more seconds for more
 precision. Checkpoints are turned off, because one of them would outweigh that difference.`;
@@ -44,6 +45,8 @@ const WITHOUT_RELOADS = ['overview', 'lock'];
 const TICKS_PER_SECOND = Number(execFileSync('getconf', ['CLK_TCK']));
 /** The milliseconds in which the node finishes the work of a load or of a closed tab. */
 const SETTLE = 250;
+/** The milliseconds for which Chromium is still busy with a new window, which is not part of loading the console. */
+const WINDOW_STARTUP = 2000;
 
 function parseOptions() {
   const numbers = Object.fromEntries(Object.keys(DEFAULTS).map((name) => [name, { type: 'string' }]));
@@ -101,14 +104,19 @@ async function visit(browser, url, screen, whileOpen) {
   const [address, pattern] = SCREENS[screen];
   const { context, problems } = await newProfile(browser);
   const page = await context.newPage();
+  await setTimeout(WINDOW_STARTUP);
   const nextLoad = watchLoads(page);
   await page.goto(`${url}/${address}`, { waitUntil: 'commit' });
   const shown = (source) => new RegExp(source).test(document.querySelector('main')?.textContent) && performance.now();
   const appeared = await (await page.waitForFunction(shown, pattern)).jsonValue();
   const result = await whileOpen(WITHOUT_RELOADS.includes(screen) ? undefined : nextLoad);
+  await page.evaluate(() => (location.hash = '#/nothing'));
+  await page.getByRole('heading', { name: 'Not found' }).waitFor();
+  const clicked = await page.evaluate((hash) => ((location.hash = hash), performance.now()), address);
+  const reappeared = (await (await page.waitForFunction(shown, pattern)).jsonValue()) - clicked;
   await context.close();
   if (problems.length > 0) throw new Error(`the screen '${screen}' failed: ${problems.join('\n')}`);
-  return { appeared, ...result };
+  return { appeared, reappeared, ...result };
 }
 
 async function measure(browser, nodes, load, { screens, rounds, seconds }) {
@@ -120,11 +128,11 @@ async function measure(browser, nodes, load, { screens, rounds, seconds }) {
   for (let round = 1; round <= rounds; round++) {
     console.error(`round ${round} of ${rounds}`);
     for (const screen of screens) {
-      const { appeared, cpu, rate } = await visit(browser, nodes[0].url, screen, takeSample);
+      const { appeared, reappeared, cpu, rate } = await visit(browser, nodes[0].url, screen, takeSample);
       const after = await takeSample();
       const baseline = cpu.map((_, index) => (before.cpu[index] + after.cpu[index]) / 2);
       const [cost, leaderCost] = cpu.map((percent, index) => percent - baseline[index]);
-      results.get(screen).push({ appeared, baseline: baseline[0], cost, leaderCost, rate });
+      results.get(screen).push({ appeared, reappeared, baseline: baseline[0], cost, leaderCost, rate });
       before = after;
     }
   }
@@ -133,7 +141,8 @@ async function measure(browser, nodes, load, { screens, rounds, seconds }) {
 
 function report(results, { locks, keys, rounds }) {
   const columns = [
-    ['Appears after (ms)', 'appeared', 0],
+    ['First load (ms)', 'appeared', 0],
+    ['From another screen (ms)', 'reappeared', 0],
     ['Node CPU without a tab (%)', 'baseline', 1],
     ['Added by a tab (%)', 'cost', 1],
     ['Added on the leader (%)', 'leaderCost', 1],
