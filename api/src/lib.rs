@@ -7,10 +7,13 @@
 //! - No type depends on the store or on Raft, because this crate is the boundary between the server and its clients.
 
 pub mod auth;
+mod changes;
 mod cluster;
 mod code;
 mod decimal;
+mod event;
 mod frame;
+mod history;
 mod kv;
 mod limits;
 pub mod name;
@@ -23,19 +26,23 @@ pub mod schema;
 mod session;
 mod size;
 mod span;
+mod summary;
 pub mod text;
 mod txn;
 mod types;
 
+pub use changes::{ChangedNames, ChangesFrame};
 pub use cluster::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, MemberChange, MemberState,
     Role, SettingsChange, StateHash, Version,
 };
 pub use code::{Code, Effect, Retry, UnknownCode};
-pub use frame::{ByeReason, Event, Frame};
-pub use kv::{Deleted, Entry, KvHistory, KvList, KvVersion, Prefix, Put};
+pub use event::{Event, EventV2};
+pub use frame::{ByeReason, Frame, FrameV2};
+pub use history::{History, HistoryEvent};
+pub use kv::{Deleted, Entry, EntryV2, KvHistory, KvList, KvListV2, KvVersion, Prefix, Put};
 pub use limits::{Limits, LimitsV2};
-pub use page::Page;
+pub use page::{Page, PageV2};
 pub use problem::{InvalidField, PROBLEM_JSON, Problem};
 pub use recipes::barrier::{
     Barrier, BarrierConfig, BarrierKind, Entered, Entering, Gate, Leaving, NewBarrier, Party,
@@ -64,11 +71,15 @@ pub use recipes::topic::{
     TopicMessage, TopicMessages, TopicReceived, TopicReceivedV2,
 };
 pub use session::{
-    Attached, Claim, Hold, Lost, OnExpire, Progress, Session, SessionClosed, SessionCreate, SessionCreated,
-    SessionRenew, SessionRenewed, SessionState, Wait,
+    Attached, AttachmentCounts, Claim, Hold, Lost, OnExpire, Progress, Session, SessionBrief, SessionClosed,
+    SessionCreate, SessionCreated, SessionRenew, SessionRenewed, SessionState, Wait,
 };
 pub use size::{ByteSize, InvalidByteSize};
 pub use span::{InvalidSpan, Span};
+pub use summary::{
+    ActivitySample, AttentionItem, FamilyCount, MemberSummary, RejectedDeadlock, Severity, StorageUsage,
+    Summary, SummaryFrame, TokenExpiry,
+};
 pub use txn::{
     Compare, Comparison, Condition, Holding, Operation, OperationResult, Outgoing, Txn, TxnResult,
 };

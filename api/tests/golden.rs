@@ -31,6 +31,11 @@ fn access() {
     golden::<auth::MeV2>(
         r#"{"principal":"token:ci","closed":true,"roles":["r"],"allow":["read backup"],"token_name":"ci","expires":"2026-04-01T00:00:00Z"}"#,
     );
+    golden::<auth::MeV2>(
+        r#"{"principal":"user:ann","closed":true,"roles":["r"],"allow":["admin *"],"rules":[{"verbs":["admin"],"family":"*","prefix":""}],"admin":true}"#,
+    );
+    golden::<auth::Rule>(r#"{"verbs":["read"],"family":"locks","name":"deploy"}"#);
+    golden::<auth::Rule>(r#"{"verbs":["read"],"family":"kv","start":"a","end":"m"}"#);
     golden::<auth::RoleV2>(r#"{"name":"r","allow":[],"limits":{},"bytes":1,"revision":7,"warnings":["w"]}"#);
     golden::<auth::RoleDeleted>(r#"{"deleted":1,"revision":7,"removed_from":["token:ci"]}"#);
     golden::<auth::Rotation>(r#"{"overlap":"10m","token":"cor_a"}"#);
@@ -65,6 +70,10 @@ fn kv() {
     golden::<KvList>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
     golden::<KvHistory>(
         r#"{"items":[{"revision":1,"time":"2026-11-22T05:40:11Z","entry":{"key":"a","create_revision":1,"mod_revision":1,"version":1}},{"revision":2,"time":"2026-11-22T05:40:12Z","entry":null}],"next_cursor":null,"compact_revision":0,"revision":44}"#,
+    );
+    golden::<PageV2<Lock>>(r#"{"items":[],"count":3,"scanned":9,"next_cursor":"c1","revision":44}"#);
+    golden::<KvListV2>(
+        r#"{"items":[{"key":"a","size":4,"create_revision":1,"mod_revision":1,"version":1}],"prefixes":[{"prefix":"app/"}],"count":7,"scanned":9,"next_cursor":"c1","revision":44}"#,
     );
     golden::<Page<Lock>>(r#"{"items":[],"next_cursor":null,"revision":44}"#);
     rejected::<Entry>(r#"{"create_revision":1,"mod_revision":1,"version":1}"#, "key is missing");
@@ -262,6 +271,14 @@ fn queues() {
         r#"{"items":[{"receipt":"r1:812-0.830","ok":false}],"visibility":"30s","revision":831}"#,
     );
     golden::<Count>(r#"{"count":3,"revision":831}"#);
+    golden::<CountV2>(r#"{"count":3,"revision":831,"skipped":[{"id":"812-0","reason":"not_found"}]}"#);
+    golden::<ConsumerV2>(
+        r#"{"session":"7587d8aa00000001","since":"2026-11-22T05:40:11Z","max":1,"owner":"w"}"#,
+    );
+    golden::<Totals>(r#"{"sent":4,"acked":3,"failed":2,"dead":1,"since":"2026-11-22T05:40:11Z"}"#);
+    golden::<MessageV2>(
+        r#"{"id":"9-0","value_base64":"MTIz","content_type":"application/json","value_size":7,"truncated":true,"deliveries":1,"sent":"2026-11-22T05:40:11Z","owner":"w"}"#,
+    );
     golden::<Controlled>(r#"{"paused":false,"revision":831}"#);
     golden::<Controlled>(r#"{"paused":false,"generation":3,"released":true,"count":10,"revision":831}"#);
     golden::<Consuming>(r#"{"consumer":"7587d8aa00000001","valid_for":"15s","revision":831}"#);
@@ -341,6 +358,9 @@ fn sessions() {
     golden::<SessionRenew>(r#"{"progress":{"percent":40,"note":"half"},"meta":{}}"#);
     golden::<SessionRenewed>(
         r#"{"valid_for":"15s","holds":[{"family":"locks","name":"deploy","token":811,"mode":"exclusive"}],"stalled":true,"lost":[{"family":"locks","name":"x","token":7,"reason":"broken","revision":12},{"family":"groups","name":"crew","item":"w1","reason":"removed","revision":13}],"lost_after":9,"revision":14}"#,
+    );
+    golden::<SessionBrief>(
+        r#"{"id":"7587d8aa00000001","state":"active","ttl":"15s","on_expire":"delete","create_revision":8,"counts":{"holds":1,"waits":2,"items":3,"keys":4}}"#,
     );
     golden::<Session>(
         r#"{"id":"7587d8aa00000001","name":"worker-3","state":"suspect","ttl":"15s","valid_for":"4s","on_expire":"release","lock_delay":"5s","stall_after":"1m","stalled_since":"2026-11-22T05:41:11Z","meta":{"zone":"a"},"progress":{"percent":40},"created":"2026-11-22T05:40:11Z","create_revision":8,"holds":[],"waits":[{"family":"locks","name":"y","position":2}],"items":[{"family":"groups","name":"crew","item":"w1","state":"joined"}],"keys":["a"]}"#,
@@ -446,6 +466,16 @@ fn frames() {
     assert_eq!(error.resume_after(), None);
     let other: Frame = serde_json::from_str(r#"{"type":"of_the_future","x":1}"#).unwrap();
     assert_eq!(other, Frame::Other { kind: "of_the_future".into() });
+}
+
+#[test]
+fn history_and_changed_names() {
+    golden::<History>(
+        r#"{"items":[{"family":"services","op":"updated","name":"web","principal":"user:ann","reason":"x","status":"critical","size":3,"revision":43,"time":"2026-11-22T05:40:11Z"}],"next_cursor":"AQ","revision":50,"compact_revision":7,"since":"2026-11-22T05:40:11Z","scanned":9}"#,
+    );
+    golden::<ChangesFrame>(
+        r#"{"type":"changed","revision":43,"changes":[{"family":"locks","names":["deploy"]},{"family":"kv","many":true}]}"#,
+    );
 }
 
 #[test]

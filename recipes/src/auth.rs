@@ -82,7 +82,7 @@ pub(crate) fn redact_rejection(
 
 pub(crate) fn authorize_condition(authorizer: Authorizer<'_>, condition: &Condition) -> AuthResult {
     let (resource_type, name) = match condition {
-        Condition::LockHeld(name, _) => (lock::RESOURCE_TYPE, name),
+        Condition::LockHeld(name, _) | Condition::LockTokensUpTo(name, _) => (lock::RESOURCE_TYPE, name),
         Condition::PermitsHeld(name, _) => (semaphore::RESOURCE_TYPE, name),
         Condition::IsLeader(name, _) => (election::RESOURCE_TYPE, name),
         Condition::Counter(name, ..) => (counter::RESOURCE_TYPE, name),
@@ -201,7 +201,7 @@ impl TypeAuthorizer<'_> {
                 self.require_with_read(Verb::Purge, name)
             }
             // Each dead letter's destination is authorized when the redrive reaches that message.
-            It::Redrive(name, to, ..) => {
+            It::Redrive(name, to, ..) | It::RedriveIds(name, to, _) => {
                 self.require(Verb::Read, name)?;
                 to.iter().try_for_each(|to| self.require(Verb::Write, to))?;
                 self.require_with_read(Verb::Write, &queue::dead_letter_source(self.authorizer.view, name))

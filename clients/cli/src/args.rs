@@ -11,12 +11,12 @@ use std::sync::LazyLock;
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::commands::cluster::{self, maintenance, ready};
+use crate::commands::cluster::{self, maintenance, ready, summary};
 use crate::commands::recipes::{
     barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
 };
 use crate::commands::snapshot::{self, restore};
-use crate::commands::{auth, bench, cert, dev, events, import_etcd, kv, serve, session, txn};
+use crate::commands::{auth, bench, cert, dev, events, history, import_etcd, kv, serve, session, txn};
 use crate::support::connection::Connection;
 use crate::support::dash_values;
 
@@ -117,6 +117,10 @@ pub enum Command {
     Txn(txn::TxnArgs),
     /// Stream the changes of all resource types
     Events(events::EventsArgs),
+    /// List past events, newest first
+    History(history::HistoryArgs),
+    /// Show whether a node can be lost, and what needs attention
+    Summary(summary::SummaryArgs),
     /// Inspect the cluster, and change its members and settings
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),

@@ -80,6 +80,17 @@ fn curl_is_shown_and_not_run() {
 }
 
 #[test]
+fn queue_open_releases_only_with_now() {
+    let printed = |flags: &[&str]| {
+        let output = coracle(&[&["queue", "open", "gather", "--curl"], flags].concat());
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8(output.stdout).unwrap()
+    };
+    assert!(!printed(&[]).contains("now="));
+    assert!(printed(&["--now", "--held", "locks/boss", "--fence", "7"]).contains("/open?token=7&now=true"));
+}
+
+#[test]
 fn the_settings_show_where_they_come_from() {
     let output = coracle(&["serve", "--quota", "1GiB", "--print-config"]);
     let printed = String::from_utf8(output.stdout).unwrap();
@@ -243,4 +254,17 @@ fn a_misspelt_variable_of_the_connection_is_named() {
     for name in ["CORACLE_TOKEN", "CORACLE_TLS_CERT", "CORACLE_KV_KEY", "CORACLE_DATA"] {
         assert_eq!(printed(name), "");
     }
+}
+
+#[test]
+fn a_repeated_list_flag_adds_to_the_list() {
+    let output = coracle(&[
+        "serve",
+        "--trusted-proxy",
+        "10.0.0.0/8",
+        "--trusted-proxy=::1,192.0.2.1",
+        "--print-config",
+    ]);
+    let printed = String::from_utf8_lossy(&output.stdout);
+    assert!(printed.contains("10.0.0.0/8,::1/128,192.0.2.1/32"), "{output:?}");
 }

@@ -259,6 +259,12 @@ impl Coracle {
         All::new(self.clone(), "/v1/queues")
     }
 
+    /// Like [`Self::queues`], with the totals of each queue.
+    #[must_use]
+    pub fn queues_v2(&self) -> All<api::queue::QueueV2> {
+        All::new(self.clone(), "/v1/queues")
+    }
+
     /// Returns a handle to register, pick and watch the instances of a service.
     #[must_use]
     pub fn service(&self, name: impl Into<String>) -> Service {
@@ -282,7 +288,7 @@ impl Coracle {
         All::new(self.clone(), "/v1/topics")
     }
 
-    /// Watches all changes to one resource type, such as `locks`, or with `None` to all types.
+    /// Watches all changes to some resource types, such as `locks` or `locks,queues`, or with `None` to all types.
     pub fn events(&self, family: Option<&str>) -> WatchBuilder<serde_json::Value> {
         let call = ApiCall::get("/v1/events").query_some("family", family);
         WatchBuilder::new(self.clone(), call)

@@ -12,6 +12,7 @@ mod layers;
 mod legacy;
 mod otlp;
 mod paths;
+pub mod proxies;
 mod suggestions;
 mod timing;
 mod validation;
@@ -53,7 +54,9 @@ impl SettingSpec {
         self.name.replace('_', "-")
     }
 
-    fn is_list(&self) -> bool {
+    /// Whether the value is a comma-separated list.
+    #[must_use]
+    pub fn is_list(&self) -> bool {
         self.value_name == "LIST" || self.value_name.ends_with("...")
     }
 
@@ -165,6 +168,7 @@ settings! {
         data: PathBuf = "./coracle-data" "DIR" "Data directory, which holds the log, the checkpoint and the node's identity. It is created if it does not exist";
         name: String = "n1" "NAME" "Name of this node, unique in the cluster, 1 to 64 bytes. If unset, an existing data directory supplies it, and a joining node takes the first free name of n1, n2, n3 ..." => LegacySettings::name;
         threads: usize = "0" "N" "Number of threads that serve requests. 0 means half of the CPU cores, at least 1 and at most 8";
+        console_dir: Option<PathBuf> = "" "DIR" "Directory from which to serve the web console while you develop it, such as clients/console/src. Every file in it is served without authentication [default: the console in the binary]";
     }
     "Addresses" {
         listen: SocketAddr = "127.0.0.1:7070" "ADDR" "Listen address for clients (HTTP and gRPC): HOST:PORT, PORT for loopback, or :PORT for all interfaces. If unset, a node that joins a cluster on other machines listens on the address from which it reaches them";
@@ -173,6 +177,8 @@ settings! {
         advertise_url: Option<String> = "" "URL" "Base URL at which clients reach this node [default: derived from --listen]" => validation::base_url;
         advertise_peer: Option<String> = "" "HOST:PORT" "Address at which the other nodes reach this node [default: derived from --initial-cluster or --peer-listen]" => validation::peer;
         allowed_host: Vec<hosts::HostPattern> = "" "HOST,..." "Additional names that clients may send in the Host header when neither TLS nor authentication is enabled. *.svc.local allows all subdomains, and * allows any name. IP addresses, localhost, this machine's name and the advertised names are always allowed [default: none]";
+        trusted_proxy: proxies::TrustedProxies = "" "CIDR,..." "Addresses or networks of reverse proxies that report their clients' addresses, for login throttling and the audit log. The flag can be repeated [default: none]";
+        trusted_proxy_header: proxies::ProxyHeader = "x-forwarded-for" "HEADER" "Header in which the proxies in --trusted-proxy report the client's address: x-forwarded-for or forwarded. The other one is ignored, because clients can forge it";
     }
     "Cluster bootstrap and joining" {
         initial_cluster: InitialMembers = "" "LIST" "Initial members of a new cluster, as n1=HOST:PORT,n2=HOST:PORT,... with their peer addresses. Use exactly the same list on each of them [default: a single-node cluster]" => LegacySettings::initial_members;
@@ -375,6 +381,8 @@ impl Config {
             format!(
                 "etcd_listen needs its own port, or leave it unset: the port of listen already serves etcd's protocols address={etcd}"
             )
+        } else if let Some(folder) = self.console_dir.as_ref().filter(|it| !it.join("index.html").is_file()) {
+            format!("console_dir must be a directory that contains index.html path={}", folder.display())
         } else if self.learner && self.join.is_empty() {
             "--learner requires --join: the initial members of a cluster are always voters".to_owned()
         } else if !initial_members.is_empty()

@@ -1,5 +1,7 @@
 //! Serves the manual in `docs/` from every node, with a search, so that it is available without internet access.
+//! `console` serves the web console.
 
+pub mod console;
 pub mod home;
 pub mod html;
 mod moved;
@@ -106,7 +108,7 @@ pub fn contents() -> &'static str {
     HTML.get_or_init(|| {
         format!(
             "<form action=\"/docs\"><input type=\"search\" name=\"q\" placeholder=\"Search\" aria-label=\"Search\">\
-             </form>{}<b>API</b><a href=\"/docs\">API reference</a>",
+             </form><a href=\"/\">Console</a>{}<b>API</b><a href=\"/docs\">API reference</a>",
             navigation(find(INDEX).unwrap_or_default().1)
         )
     })

@@ -2,8 +2,11 @@
 //! runs these steps in order.
 
 mod auth;
+mod browser;
 mod endpoint;
 pub(crate) mod event_source;
+mod forwarded;
+mod origin;
 mod request_log;
 pub(crate) mod response_guard;
 pub(crate) mod service;

@@ -6,6 +6,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use coracle_app::App;
+use coracle_app::cluster::summary::samples;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
 use coracle_host::config::Config;
@@ -166,6 +167,7 @@ impl Server {
             heartbeat_interval = ?node.timing().heartbeat_interval,
             election_timeout = ?node.timing().election_timeout, "serving"
         );
+        tracing::info!("the web console is at {}/", client.trim_end_matches('/'));
         log_how_to_add_members(&config, &node, &client);
         config.max_unsent.get_or_insert_with(|| memory::default_max_unsent(memory::available()));
         let edge = HttpState::new(App::new(node.clone(), config), hosts, route_to_etcd);
@@ -175,6 +177,9 @@ impl Server {
         let mut tasks = JoinSet::new();
         let reload = CredentialReloader::start(&edge, [clients, peers], &mut tasks);
         auth::start(&edge.app, &node, &mut tasks);
+        let sampled = edge.clone();
+        tasks
+            .spawn(samples::record_periodically(edge.app.clone(), move || sampled.metrics.response_totals()));
         tokio::spawn(edge.app.clone().discover_own_address());
         crate::backup::start(&edge.app);
         let listening = coracle_http::listen(listeners, acceptor, edge.clone());

@@ -7,7 +7,7 @@ use clap::{Arg, Command};
 /// The headings of `coracle --help` and of the CLI reference, each with its commands.
 pub(super) const HEADINGS: &[(&str, &[&str])] = &[
     ("Server", &["serve", "dev"]),
-    ("Keys and sessions", &["kv", "txn", "events", "session"]),
+    ("Keys and sessions", &["kv", "txn", "events", "history", "session"]),
     (
         "Recipes",
         &[
@@ -25,7 +25,10 @@ pub(super) const HEADINGS: &[(&str, &[&str])] = &[
             "fence",
         ],
     ),
-    ("Cluster and backups", &["cluster", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"]),
+    (
+        "Cluster and backups",
+        &["summary", "cluster", "ready", "hash", "compact", "snapshot", "recover", "import-etcd"],
+    ),
     ("Authentication and certificates", &["init", "auth", "whoami", "role", "user", "token", "cert"]),
     ("Other", &["bench", "completion", "version", "help"]),
 ];

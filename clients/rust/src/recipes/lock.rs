@@ -16,7 +16,7 @@ use crate::escape::escape;
 use crate::recipes::claim_handle::{ClaimHandle, ClaimName};
 use crate::session::all_pages;
 use crate::session_status::GrantToken;
-use crate::{ClaimGuard, Coracle, Error, Session, WatchBuilder};
+use crate::{ClaimGuard, Coracle, Error, ListQuery, Session, WatchBuilder};
 
 pub(crate) static LOCKS: ClaimRoutes =
     ClaimRoutes { name: "locks", acquire_verb: "acquire", release_verb: "release" };
@@ -274,6 +274,11 @@ impl Locks {
         all_pages(&self.client, &ApiCall::get("/v1/locks").query_some("prefix", prefix)).await
     }
 
+    /// Starts a request to filter or count locks.
+    pub fn query(&self) -> ListQuery<Lock> {
+        ListQuery::new(&self.client, "/v1/locks")
+    }
+
     /// Returns a lock's holders, and its waiters in the order in which they will be granted.
     pub async fn show(&self, name: &str) -> Result<Lock, Error> {
         self.client.request_json(ApiCall::get(lock_path(name))).await
@@ -285,6 +290,13 @@ impl Locks {
         self.client
             .request_json(ApiCall::write(Method::DELETE, lock_path(name)).query("reason", reason))
             .await
+    }
+
+    /// Like [`Self::break_holds`], but fails with `fence_stale` if a holder has a fencing token greater than
+    /// `max_token`. Pass the greatest token that you saw, so that a later holder is never affected.
+    pub async fn break_holds_up_to(&self, name: &str, reason: &str, max_token: u64) -> Result<Broken, Error> {
+        let call = ApiCall::write(Method::DELETE, lock_path(name)).query("reason", reason);
+        self.client.request_json(call.query("max_token", max_token.to_string())).await
     }
 
     /// Transfers a hold from one session to another, bypassing the wait queue.

@@ -1,16 +1,16 @@
-//! The routes for keys, transactions and events.
+//! The routes for keys and transactions.
 
 use coracle_api::Code::{
     Compacted, DuplicateKey, KeyNotFound, MethodNotAllowed, NotHolder, NotLeader, OutOfRange, QueueFull,
     QueueKindMismatch, ReceiptStale, RevisionMismatch, SessionExpired, SubscriptionNotFound, TopicFull,
 };
-use coracle_api::{Deleted, Entry, Event, HoldFrame, KvHistory, KvList, Put, Txn, TxnResult};
+use coracle_api::{Deleted, Entry, HoldFrame, KvHistory, KvListV2, Put, Txn, TxnResult};
 use schemars::JsonSchema;
 
-use crate::handlers::{events, keys, txn};
+use crate::handlers::{keys, txn};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, head, post, put};
 use crate::routes::params::{
-    CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
+    CONTAINS, CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
 };
 
 const KEY: ParamSpec = ParamSpec::new("key", ParamKind::Text(1, 512))
@@ -38,7 +38,7 @@ const RANGE: &[ParamSpec] = &[
 #[schemars(inline)]
 #[allow(dead_code, reason = "for its schema only")]
 enum Listed {
-    List(KvList),
+    List(KvListV2),
     History(KvHistory),
     Entry(Entry),
 }
@@ -57,7 +57,7 @@ pub fn group() -> RouteGroup {
     RouteGroup {
         name: "Keys",
         description: "The key-value store: read, write, list and watch keys, run transactions, and stream all changes.",
-        rows: rows(),
+        rows: rows().into_iter().chain(super::events::rows()).collect(),
     }
 }
 
@@ -100,9 +100,6 @@ fn rows() -> Vec<Endpoint> {
             .description("A failed comparison is not an error: `succeeded` is false, and the `else` operations are applied.")
             .json_required::<Txn>().example_body(r#"{"then":[{"op":"get","key":"a"}]}"#).problems(&[QueueKindMismatch, SubscriptionNotFound]).mutating().responses::<TxnResult>(200)
             .problems(&[DuplicateKey, SessionExpired, NotHolder, NotLeader, OutOfRange, QueueFull, ReceiptStale, TopicFull]),
-        get("/v1/events", events::stream).with_values().summary("Stream the changes of all resource types.")
-            .description("The stream has no snapshot. After a `gap`, it continues with the oldest retained change.")
-            .params(&[FAMILY, NAME_PREFIX]).always_watches::<Event>(),
     ]
 }
 
@@ -118,8 +115,12 @@ const HISTORY_LIMIT: ParamSpec =
 const ALL: ParamSpec =
     ParamSpec::flag("all").description("Confirms that an empty prefix should delete every key.");
 const LISTING: &[ParamSpec] = &[
-    ParamSpec::flag("keys_only").description("Omit the values."),
-    ParamSpec::flag("count_only").description("Return only the number of keys."),
+    ParamSpec::flag("keys_only").description("Omit the values, and return their `size`."),
+    CONTAINS.description(
+        "Include only keys that contain this text, ignoring case. A filtered page can be short or empty, so follow \
+            `next_cursor` until it is null. Not for a watch.",
+    ),
+    ParamSpec::flag("count_only").description("Return only the number of keys. With `contains`, a count that has a `next_cursor` is partial."),
     ParamSpec::text("delimiter")
         .description("Group keys that are equal up to the next delimiter into one folder in `prefixes`.")
         .example("/"),
@@ -129,7 +130,3 @@ const LISTING: &[ParamSpec] = &[
     IF_MATCH.requires("key=a"),
     IF_NONE_MATCH.requires("key=a"),
 ];
-const FAMILY: ParamSpec = ParamSpec::new("family", ParamKind::ResourceType)
-    .description("Include only events of this resource type.");
-const NAME_PREFIX: ParamSpec =
-    ParamSpec::text("prefix").description("Include only names that start with this prefix.").example("app/");

@@ -35,9 +35,11 @@ impl RoutePermission {
         let parts: Vec<_> = path.split('/').skip(1).collect();
         let method = if method == Method::HEAD { "GET" } else { method.as_str() };
         match (method, &parts[..]) {
-            (_, ["" | "version" | "livez" | "readyz" | "openapi.json"] | ["docs" | "problems", ..]) => {
-                Self::Public
-            }
+            (
+                _,
+                ["" | "version" | "livez" | "readyz" | "openapi.json"]
+                | ["console" | "docs" | "problems", ..],
+            ) => Self::Public,
             (_, ["v1", "auth", "login" | "password"]) => Self::Password,
             ("GET", ["v1", "members", ..] | ["v1", "auth", "status"])
             | ("POST", ["v1", "locks"])
@@ -45,7 +47,7 @@ impl RoutePermission {
             | (
                 _,
                 ["v1", "kv", ..]
-                | ["v1", "txn" | "events" | "limits" | "sessions"]
+                | ["v1", "txn" | "events" | "changes" | "history" | "limits" | "sessions"]
                 | ["v1", "auth", "me" | "logout" | "rotate"]
                 | ["v1", "auth", "own-tokens", ..],
             ) => Self::Authenticated,
@@ -56,7 +58,9 @@ impl RoutePermission {
             ("POST", ["v1", "members"]) => Self::Privilege(Privilege::Join),
             ("GET", ["v1", "sessions", _]) => Self::Session(SessionAccess::Read),
             (_, ["v1", "sessions", _, "renew" | "hold"]) => Self::Session(SessionAccess::Renew),
-            (_, ["metrics"] | ["v1", "cluster"] | ["v1", "maintenance", "hash"]) => Self::Cluster(Verb::Read),
+            (_, ["metrics"] | ["v1", "cluster" | "summary"] | ["v1", "maintenance", "hash"]) => {
+                Self::Cluster(Verb::Read)
+            }
             (_, ["v1", "settings"] | ["v1", "maintenance", "compact"]) => Self::Cluster(Verb::Configure),
             (_, ["v1", word, rest @ ..]) => recipes::resource_type_by_name(word)
                 .map_or(Self::Admin, |it| Self::in_recipe(method, it, rest)),

@@ -56,7 +56,9 @@ impl MethodRoute {
             || ["/renew", "/hold", "/purge", "/release", "/resign", "/leave", "/ack", "/nack", "/logout"]
                 .iter()
                 .any(|it| self.path.ends_with(it))
-            || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version" | "/v1/cluster")
+            || self.path.starts_with("/console/")
+            || matches!(self.path, "/" | "/livez" | "/readyz" | "/metrics" | "/version")
+            || matches!(self.path, "/v1/cluster" | "/v1/summary")
     }
 
     /// Whether requests are written to the audit log. Applications configure and purge objects routinely, so those

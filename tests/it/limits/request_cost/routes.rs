@@ -25,6 +25,7 @@ pub enum Worst {
 /// Methods, path, and worst case.
 const HTTP: &[(&str, &str, Worst)] = &[
     ("GET", "/", Small),
+    ("GET", "/console/{file}", Small),
     ("GET", "/docs", Small),
     ("GET", "/docs/{page}", Small),
     ("GET", "/livez", Small),
@@ -59,6 +60,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/barriers/{name}/enter", Small),
     ("POST", "/v1/barriers/{name}/leave", Small),
     ("POST", "/v1/barriers/{name}/open", Small),
+    ("GET", "/v1/changes", Small),
     ("GET", "/v1/cluster", Small),
     ("DELETE", "/v1/counters", Small),
     ("GET", "/v1/counters", Paged),
@@ -79,6 +81,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("GET", "/v1/groups", Paged),
     ("GET", "/v1/groups/{name}", Large("groups")),
     ("DELETE GET PUT", "/v1/groups/{name}/members/{id}", Small),
+    ("GET", "/v1/history", Small),
     ("DELETE POST PUT", "/v1/kv", Small),
     ("GET", "/v1/kv", Large("keys")),
     ("DELETE HEAD POST PUT", "/v1/kv/{key}", Small),
@@ -147,6 +150,7 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/sessions/{id}/renew", Small),
     ("POST", "/v1/settings", Small),
     ("GET", "/v1/snapshot", Streamed),
+    ("GET", "/v1/summary", Small),
     ("GET", "/v1/topics", Paged),
     ("DELETE GET PUT", "/v1/topics/{topic}", Small),
     ("GET", "/v1/topics/{topic}/messages", Large("topics")),

@@ -8,7 +8,7 @@ use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
 use crate::support::exit::Failure;
-use crate::support::name_args::PrefixArg;
+use crate::support::list_args::AttentionListArgs;
 use crate::support::output;
 
 const EXAMPLES: &str = "Examples:
@@ -38,8 +38,10 @@ pub enum LockCommand {
     #[command(after_help = "Example:\n  coracle lock hold ls -- true")]
     Hold(LockHoldArgs),
     /// List locks that have a holder or a waiter
-    #[command(after_help = "Example:\n  coracle lock ls -o ndjson")]
-    Ls(PrefixArg),
+    #[command(after_help = "Examples:\n  coracle lock ls -o ndjson\n  \
+                            coracle lock ls --attention      only locks with waiters or an overdue holder\n  \
+                            coracle lock ls --contains deploy --count")]
+    Ls(AttentionListArgs),
     /// Show a lock's holders and waiters
     #[command(after_help = "Example:\n  coracle lock show deploy")]
     Show {
@@ -54,6 +56,9 @@ pub enum LockCommand {
         /// Reason for breaking the lock, which is recorded
         #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
         reason: String,
+        /// Greatest fencing token to break; fail if a later holder has acquired the lock
+        #[arg(long, value_name = "TOKEN")]
+        max_token: Option<u64>,
     },
     /// Transfer a held lock to another session, ahead of the wait queue
     #[command(
@@ -90,10 +95,14 @@ pub async fn run(connection: &Connection, lock: LockArgs) -> Result<(), Failure>
     match lock.action {
         None => hold(connection, lock.hold).await,
         Some(LockCommand::Hold(args)) => hold(connection, args).await,
-        Some(LockCommand::Ls(prefix)) => list(connection, &prefix).await,
+        Some(LockCommand::Ls(args)) => list(connection, &args).await,
         Some(LockCommand::Show { name }) => show(connection, &name).await,
-        Some(LockCommand::Break { name, reason }) => {
-            let broken = connection.client()?.locks().break_holds(&name, &reason).await?;
+        Some(LockCommand::Break { name, reason, max_token }) => {
+            let locks = connection.client()?.locks();
+            let broken = match max_token {
+                Some(max_token) => locks.break_holds_up_to(&name, &reason, max_token).await?,
+                None => locks.break_holds(&name, &reason).await?,
+            };
             if broken.broken.is_empty() {
                 report!("coracle: the lock had no holder; its min_hold or lock_delay period was ended");
             }
@@ -134,8 +143,10 @@ fn warn_if_unavailable(lock: &coracle_client::api::Lock) {
     }
 }
 
-async fn list(connection: &Connection, prefix: &PrefixArg) -> Result<(), Failure> {
-    let locks = connection.client()?.locks().list_prefix(prefix.text()?).await?;
+async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), Failure> {
+    let Some(locks) = args.fetch(connection, connection.client()?.locks().query()).await? else {
+        return Ok(());
+    };
     locks.iter().for_each(warn_if_unavailable);
     connection.output().list(&locks, &["LOCK", "HOLDERS", "WAITING", "TOKEN", "OWNER", "SINCE"], |lock| {
         let first = lock.holders.first();

@@ -2,6 +2,7 @@
 //!
 //! The HTTP tests fail on an event whose operation is not listed here.
 
+use std::collections::BTreeSet;
 use std::fmt::Write as _;
 
 use serde_json::{Map, Value, json};
@@ -42,6 +43,12 @@ const FAMILIES: &[(&str, &str, &str)] = &[
     ("v2", "set create update delete compareAndSwap compareAndDelete expire", ""),
 ];
 
+/// Returns the operations of all resource types, in alphabetical order.
+pub fn operations() -> Vec<&'static str> {
+    let all: BTreeSet<_> = FAMILIES.iter().flat_map(|(_, ops, _)| ops.split(' ')).collect();
+    all.into_iter().collect()
+}
+
 /// Adds the operations and values to the schema of `Event`. `x-ops` lists the operations by resource type.
 pub fn document(event: &mut Value) {
     let mut op =
@@ -61,4 +68,13 @@ pub fn document(event: &mut Value) {
     fields["value"]["description"] = value.into();
     fields["priority"] =
         json!({ "description": "The leader's priority, in an election.", "type": "integer", "minimum": 0 });
+}
+
+/// Like [`document`], for the schema of `HistoryEvent`, which has no stored values.
+pub fn document_past(event: &mut Value) {
+    document(event);
+    event["properties"]["value"]["description"] = "A counter's new value, as a number.".into();
+    if let Some(fields) = event["properties"].as_object_mut() {
+        fields.retain(|name, _| !matches!(&**name, "value_base64" | "exact_base64" | "content_type"));
+    }
 }

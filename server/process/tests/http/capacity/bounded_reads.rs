@@ -6,6 +6,7 @@
 
 mod dataset;
 mod put_latency;
+mod scans;
 
 use std::collections::BTreeSet;
 
@@ -35,6 +36,7 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/kv?limit=1000&revision={old}",
             "/v1/kv?count_only=true",
             "/v1/kv?delimiter=/",
+            "/v1/kv?contains=none&revision={old}",
             "/v1/kv?prefix=heavy/&limit=1000",
             "/v1/kv?key=small/000001&history=true",
             "/v1/kv?prefix=none/&wait=1ms&after={old}",
@@ -48,11 +50,14 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &["/v1/kv/small/000001", "/v1/kv/heavy/000001", "/v1/kv/small/000001?revision={old}"],
     ),
     ("keys", "/v1/events", &["/v1/events?after={old}", "/v1/events?after={old}&family=locks"]),
+    ("keys", "/v1/changes", &["/v1/changes?after={old}&heartbeat=1s&limit=2"]),
+    ("keys", "/v1/history", &["/v1/history?limit=1000", "/v1/history?name=none", "/v1/history?op=broken"]),
     ("keys", "/metrics", &["/metrics"]),
     ("keys", "/readyz", &["/readyz?verbose"]),
     ("keys", "/", &["/"]),
     ("keys", "/livez", &["/livez"]),
     ("keys", "/version", &["/version"]),
+    ("keys", "/console/{file}", &["/console/index.html"]),
     ("keys", "/docs", &["/docs", "/docs?q=lock"]),
     ("keys", "/docs/{page}", &["/docs/recipes/locks"]),
     ("keys", "/openapi.json", &["/openapi.json"]),
@@ -71,6 +76,13 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
     ("keys", "/v1/auth/tokens", &["/v1/auth/tokens"]),
     ("keys", "/v1/auth/tokens/{name}", &["/v1/auth/tokens/none"]),
     ("keys", "/v1/cluster", &["/v1/cluster"]),
+    ("keys", "/v1/summary", &["/v1/summary"]),
+    ("sessions", "/v1/summary", &["/v1/summary"]),
+    ("locks", "/v1/summary", &["/v1/summary"]),
+    ("semaphores", "/v1/summary", &["/v1/summary"]),
+    ("queues", "/v1/summary", &["/v1/summary"]),
+    ("topics", "/v1/summary", &["/v1/summary"]),
+    ("services", "/v1/summary", &["/v1/summary"]),
     ("keys", "/v1/limits", &["/v1/limits"]),
     ("keys", "/v1/maintenance/hash", &["/v1/maintenance/hash"]),
     ("keys", "/v1/members", &["/v1/members"]),
@@ -82,6 +94,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/sessions?limit=1000",
             "/v1/sessions?limit=1000&revision={old}",
             "/v1/sessions?watch=true",
+            "/v1/sessions?attention=true",
+            "/v1/sessions?brief=true&limit=1000",
             "/v1/sessions?prefix=f&wait=1ms&after={old}",
         ],
     ),
@@ -102,6 +116,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
             "/v1/locks?limit=1000",
             "/v1/locks?limit=1000&revision={old}",
             "/v1/locks?watch=true",
+            "/v1/locks?attention=true",
+            "/v1/locks?count_only=true&revision={old}",
             "/v1/locks?prefix=none&wait=1ms&after={old}",
         ],
     ),
@@ -111,6 +127,11 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &["/v1/locks/crowded", "/v1/locks/crowded?watch=true", "/v1/locks/none?wait=1ms&after={old}"],
     ),
     ("locks", "/metrics", &["/metrics"]),
+    ("semaphores", "/v1/semaphores", &["/v1/semaphores?attention=true&count_only=true"]),
+    ("elections", "/v1/elections", &["/v1/elections?attention=true&count_only=true"]),
+    ("queues", "/v1/queues", &["/v1/queues?attention=true&count_only=true"]),
+    ("topics", "/v1/topics", &["/v1/topics?attention=true&count_only=true"]),
+    ("services", "/v1/services", &["/v1/services?attention=true&count_only=true"]),
     ("locks", "/v1/sessions", &["/v1/sessions?limit=1000"]),
     ("semaphores", "/v1/semaphores", &["/v1/semaphores?limit=1000", "/v1/semaphores?watch=true"]),
     ("semaphores", "/v1/semaphores/{name}", &["/v1/semaphores/crowded", "/v1/semaphores/crowded?watch=true"]),
@@ -133,6 +154,8 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         &[
             "/v1/queues/crowded/messages?limit=1000",
             "/v1/queues/heavy/messages?limit=1000",
+            "/v1/queues/crowded/messages?contains=absent",
+            "/v1/queues/heavy/messages?contains=absent&preview=256",
             "/v1/queues/crowded/messages?state=ready&limit=1000",
             "/v1/queues/crowded/messages?state=in_flight&limit=1000",
             "/v1/queues/heavy/messages?state=ready&watch=true",
@@ -339,6 +362,11 @@ async fn look(running: &TestServer, crowd: &Dataset, url: &str) -> LongestRead {
 
 /// Sends a request and reads the whole response. A stream is read until it waits for new changes.
 async fn read_response(address: std::net::SocketAddr, url: &str) -> u16 {
+    if url.starts_with("/v1/changes") {
+        let mut frames = Frames::open(address, "GET", url, &[]).await;
+        while frames.line().await.is_some() {}
+        return frames.head.status;
+    }
     if url.contains("watch=true") || url.starts_with("/v1/events") {
         let mut frames = Frames::open(address, "GET", url, &[]).await;
         while frames.line().await.is_some_and(|line| !line.starts_with("{\"type\":\"synced\"")) {}

@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_api::ValueEncoding;
 use coracle_app::request::body_budget::{PendingResponse, SMALL, TooSlow};
+use coracle_app::resources::history::attribution::Attribution;
 use coracle_app::stream::watch::{
     KeySource, SavedWatchPosition, ServiceProtection, SnapshotItems, WatchFrame, WatchStream,
 };
@@ -17,6 +18,7 @@ use coracle_store::{Change, Revision};
 use tokio::time::Instant;
 
 use super::{EventWriter, StreamParams};
+use crate::response::event::add_details;
 use crate::response::frame::FrameBuffer;
 use crate::response::frame_cache::{CachedFrameKind, FrameCacheKey};
 use crate::response::{json, wire};
@@ -203,13 +205,20 @@ impl WatchFeed {
                 is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
                 |feed| {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
-                    let written = written.insert(0);
+                    let (written, mut attribution) = (written.insert(0), Attribution::new(&feed.state));
                     let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
-                    feed.frames.change(change, if is_degraded { DEGRADED } else { b"" }, |out, event| {
-                        let is_told = selection.matches(event) && write_event(out, event);
-                        *written += usize::from(is_told);
-                        is_told
-                    })
+                    feed.frames.change(
+                        change,
+                        if is_degraded { DEGRADED } else { b"" },
+                        |out, event, index| {
+                            let is_told = selection.matches(event) && write_event(out, event);
+                            if is_told {
+                                add_details(out, &mut attribution, change, index);
+                            }
+                            *written += usize::from(is_told);
+                            is_told
+                        },
+                    )
                 },
             );
             if is_told {
