@@ -16,7 +16,7 @@ const GROUPS: usize = 5;
 /// The responses that consumers received, in call order.
 #[derive(Default)]
 struct Seen {
-    /// For each value, the times at which it was delivered.
+    /// For each value, when the receives that returned it were sent. A failover can delay their responses.
     delivered: BTreeMap<String, Vec<Instant>>,
     /// For each value, when its acknowledgement was confirmed.
     acked: BTreeMap<String, Instant>,
@@ -43,12 +43,12 @@ async fn produce(client: Coracle, producer: usize) {
 async fn consume(client: Coracle, seen: Arc<Mutex<Seen>>) {
     let queue = client.queue("work");
     loop {
+        let requested = Instant::now();
         let Ok(jobs) = queue.receive().max(3).wait(Duration::from_secs(2)).await else { continue };
-        let now = Instant::now();
         for job in jobs {
             let value = String::from_utf8(job.bytes().to_vec()).expect("text");
             let group = job.message().group.clone().expect("a group");
-            seen.lock().unwrap().delivered.entry(value.clone()).or_default().push(now);
+            seen.lock().unwrap().delivered.entry(value.clone()).or_default().push(requested);
             let sent = Instant::now();
             // The receipt may be stale if the delivery timed out during an election and went to another consumer.
             let Ok(settled) = queue.ack(vec![job.receipt().to_owned()]).await else { continue };
@@ -104,8 +104,7 @@ async fn nothing_is_lost_or_done_twice_while_leaders_are_killed() {
     let seen = std::mem::take(&mut *seen.lock().unwrap());
     assert_eq!(seen.twice, Vec::<String>::new(), "acknowledged twice");
     for (value, acked) in &seen.acked {
-        // Allow for a late response to a receive that was already in progress.
-        let late = seen.delivered[value].iter().any(|delivered| *delivered > *acked + Duration::from_secs(3));
+        let late = seen.delivered[value].iter().any(|requested| requested > acked);
         assert!(!late, "{value} was delivered after it was acknowledged");
     }
     for (group, values) in &seen.order {
