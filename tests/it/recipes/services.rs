@@ -49,20 +49,24 @@ async fn keep(
     sent
 }
 
-/// Watches the service with failover between nodes. Returns each instance's states and when they were reported.
-async fn observe(nodes: Vec<HttpClient>, stop: Arc<AtomicBool>) -> Vec<(Instant, String, String)> {
+/// Watches the service with failover between nodes, until it has seen as many removals as there are instances. Returns
+/// each instance's states and when they were reported.
+async fn observe(nodes: Vec<HttpClient>) -> Vec<(Instant, String, String)> {
     let (mut seen_events, mut after, mut node) = (Vec::new(), None::<u64>, 0);
-    while !stop.load(Ordering::Relaxed) {
+    let mut removals = 0;
+    while removals < INSTANCES {
         node = (node + 1) % nodes.len();
         let from = after.map_or("initial=false".to_owned(), |after| format!("after={after}"));
         let watch = format!("/v1/services/web?watch=true&heartbeat=1s&{from}");
         let Ok(mut frames) = nodes[node].stream(reqwest::Method::GET, &watch).await else { continue };
-        while frames.status == 200 && !stop.load(Ordering::Relaxed) {
-            let Some(frame) = frames.next_within(Duration::from_secs(3)).await else { break };
+        while frames.status == 200 && removals < INSTANCES {
+            // A paused or stalled node sends no heartbeat for seconds.
+            let Some(frame) = frames.next_within(wait::TIMEOUT).await else { break };
             after = frame["revision"].as_u64().or(after);
             for event in frame["events"].as_array().into_iter().flatten() {
                 let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
                 let status = event.get("value").map_or("gone".to_owned(), |value| text(&value["status"]));
+                removals += usize::from(status == "gone");
                 seen_events.push((Instant::now(), text(&event["item"]), status));
             }
         }
@@ -75,14 +79,14 @@ async fn instances_stay_listed_only_while_renewed() {
     let mut cluster = Cluster::start(3).await;
     let settings = cluster.nodes[0].http().put("/v1/services/web", r#"{"deregister_after":"2s"}"#);
     settings.expect(201).await;
-    let (stop, unwatched) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicBool::new(false)));
+    let stop = Arc::new(AtomicBool::new(false));
     let mut keepers = Vec::new();
     for n in 0..INSTANCES {
         let (id, sent) = (format!("i{n:02}"), Instant::now());
         cluster.nodes[n % 3].http().put(&(path(&id) + "?ttl=4s"), body(n)).expect(201).await;
         keepers.push(tokio::spawn(keep(cluster.clients(), n % 3, id, sent, stop.clone())));
     }
-    let observer = tokio::spawn(observe(cluster.clients(), unwatched.clone()));
+    let observer = tokio::spawn(observe(cluster.clients()));
 
     // Kill one leader and pause the next. No instance may change its status.
     let leader = cluster.leader().await;
@@ -113,9 +117,8 @@ async fn instances_stay_listed_only_while_renewed() {
         }
     })
     .await;
-    tokio::time::sleep(Duration::from_secs(1)).await;
-    unwatched.store(true, Ordering::Relaxed);
-    let seen_events = observer.await.expect("an observer");
+    let observed = tokio::time::timeout(wait::TIMEOUT, observer).await.expect("every removal is reported");
+    let seen_events = observed.expect("an observer");
     for (id, sent) in last {
         let when = |status: &str| {
             let mut of = seen_events.iter().filter(|(_, who, what)| *who == id && what == status);
