@@ -121,9 +121,13 @@ mod tests {
     fn logging_never_blocks_and_dropped_lines_are_reported() {
         let (lines, reader) = start();
         let line = [&[b'x'; 1023][..], b"\n"].concat();
-        // Write more than twice the capacity, so that lines are dropped even if the writer has taken a batch.
+        // Block the writer in the pipe first. If it took a batch during the flood, its report would not come last.
+        lines.put(&line);
+        while !lines.lock().writing {
+            std::thread::yield_now();
+        }
         let count = 3 * CAPACITY_BYTES / line.len();
-        (0..count).for_each(|_| lines.put(&line));
+        (1..count).for_each(|_| lines.put(&line));
         let missing = lines.dropped();
         assert!((1..count as u64).contains(&missing), "{missing} of {count}");
         lines.flush(Duration::from_millis(1));
