@@ -276,15 +276,18 @@ impl TokenExpiry {
 #[non_exhaustive]
 pub enum SummaryFrame {
     /// Sent at once, and then about every two seconds.
+    #[non_exhaustive]
     Summary {
         /// The current summary.
         summary: Box<Summary>,
     },
     /// The server ends the stream. Open a new one on any node.
+    #[non_exhaustive]
     Bye {
         /// Why the server ends the stream.
         reason: ByeReason,
     },
+    #[non_exhaustive]
     Error {
         /// The error that ends the stream.
         problem: Box<Problem>,
@@ -292,6 +295,12 @@ pub enum SummaryFrame {
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
+}
+
+impl From<Summary> for SummaryFrame {
+    fn from(summary: Summary) -> Self {
+        Self::Summary { summary: Box::new(summary) }
+    }
 }
 
 #[cfg(test)]

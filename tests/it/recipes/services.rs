@@ -117,8 +117,8 @@ async fn instances_stay_listed_only_while_renewed() {
         }
     })
     .await;
-    let observed = tokio::time::timeout(wait::TIMEOUT, observer).await.expect("every removal is reported");
-    let seen_events = observed.expect("an observer");
+    let finished = tokio::time::timeout(wait::TIMEOUT, observer).await.expect("every removal is reported");
+    let seen_events = finished.expect("an observer");
     for (id, sent) in last {
         let when = |status: &str| {
             let mut of = seen_events.iter().filter(|(_, who, what)| *who == id && what == status);

@@ -21,6 +21,7 @@ pub enum SummaryUpdate {
     /// The current summary. It has no `samples` if they are those of the previous summary.
     Summary(Box<Summary>),
     /// The connection has ended, so the previous summary is out of date. The stream reconnects automatically.
+    #[non_exhaustive]
     Reconnecting { detail: String },
 }
 
@@ -60,12 +61,14 @@ impl FrameHandler for SummaryFrameHandler {
 
     fn handle_frame(&mut self, frame: SummaryFrame) -> Result<FrameOutcome<SummaryUpdate>, Error> {
         match frame {
-            SummaryFrame::Summary { summary } => Ok(FrameOutcome::Update(SummaryUpdate::Summary(summary))),
+            SummaryFrame::Summary { summary, .. } => {
+                Ok(FrameOutcome::Update(SummaryUpdate::Summary(summary)))
+            }
             SummaryFrame::Bye { .. } => {
                 let update = Self::reconnecting("the node closed the stream".to_owned());
                 Ok(FrameOutcome::Last { update, leave: true })
             }
-            SummaryFrame::Error { problem } => FrameOutcome::problem(*problem, Self::reconnecting),
+            SummaryFrame::Error { problem, .. } => FrameOutcome::problem(*problem, Self::reconnecting),
             _ => Ok(FrameOutcome::Nothing),
         }
     }

@@ -52,7 +52,7 @@ impl SummaryFeed {
         }
         match self.summaries.next().await {
             Ok(Some(summary)) => {
-                self.frames.object("summary", &SummaryFrame::Summary { summary: Box::new(summary) });
+                self.frames.object("summary", &SummaryFrame::from(summary));
                 self.left = self.left.map(|left| left - 1);
                 return (self.frames.take(), Some(self));
             }

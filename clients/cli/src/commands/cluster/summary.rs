@@ -46,7 +46,7 @@ pub async fn run(connection: &Connection, args: SummaryArgs) -> Result<(), Failu
                 OutputFormat::Raw => writeln!(std::io::stdout(), "{}", summary.fault_tolerance)?,
                 OutputFormat::Json | OutputFormat::Ndjson => output::line(&mut std::io::stdout(), &summary)?,
             },
-            SummaryUpdate::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+            SummaryUpdate::Reconnecting { detail, .. } => report!("coracle: reconnecting: {detail}"),
             _ => {}
         }
     }
