@@ -28,7 +28,7 @@ export function objectLink(family, objectName, label = objectName) {
 }
 
 /**
- * Names whoever holds or waits for something: by the owner text if there is one, and else by the session's ID.
+ * Links to the session of a holder or waiter, labeled with its owner text or else the session's ID.
  * @type {(who: { session?: string | null, owner?: string | null }) => View}
  */
 export function ownerLink({ session, owner }) {
