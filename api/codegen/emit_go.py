@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 from .model import NOTICE, Api, Field, Operation, Struct, Type
 
-INITIALISMS = {"api", "id", "json", "kv", "ok", "ttl", "url"}
+INITIALISMS = {"api", "dns", "id", "json", "kv", "ok", "ttl", "url"}
 SCALARS = {
     "string": "string",
     "secret": "Secret",

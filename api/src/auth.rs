@@ -1,6 +1,7 @@
 //! Request and response bodies for authentication and authorization: roles, users and access tokens.
 
 mod inspect;
+mod roles;
 mod tokens;
 
 use std::io::{self, Read};
@@ -10,6 +11,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use serde::{Deserialize, Serialize};
 
 pub use self::inspect::{Check, DryRun, MeV2, Rejection, RoleDeleted, RoleV2, Rule};
+pub use self::roles::RoleConfigV2;
 pub use self::tokens::{LoginInfo, OwnTokenConfig, Rotation, TOKEN_EXPIRES, TokenV2};
 use crate::{Instant, Span};
 

@@ -7,6 +7,7 @@ use crate::{Entry, Event, EventV2, Instant, Problem};
 /// Why the server ends a stream. In every case, resume on another node after the last revision received.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[cfg_attr(feature = "schema", schemars(transform = add_later_reasons))]
 #[serde(rename_all = "snake_case")]
 pub enum ByeReason {
     /// The node is shutting down.
@@ -18,6 +19,18 @@ pub enum ByeReason {
     #[serde(other)]
     #[cfg_attr(feature = "schema", schemars(skip))]
     Other,
+}
+
+/// Documents the reasons that the frozen enum reads as [`ByeReason::Other`].
+#[cfg(feature = "schema")]
+fn add_later_reasons(schema: &mut schemars::Schema) {
+    if let Some(serde_json::Value::Array(choices)) = schema.get_mut("oneOf") {
+        choices.push(serde_json::json!({
+            "description": "The cluster retains the next changes, but this node cannot read them now.",
+            "type": "string",
+            "const": "history_unavailable",
+        }));
+    }
 }
 
 /// One frame of a watch. `I` is the item type of the watched resource, such as [`Entry`] or [`crate::Lock`].

@@ -9,6 +9,7 @@
 pub mod auth;
 mod changes;
 mod cluster;
+mod cluster_status;
 mod code;
 mod decimal;
 mod event;
@@ -30,12 +31,14 @@ mod summary;
 pub mod text;
 mod txn;
 mod types;
+mod versions;
 
 pub use changes::{ChangedNames, ChangesFrame};
 pub use cluster::{
     Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, MemberChange, MemberState,
     Role, SettingsChange, StateHash, Version,
 };
+pub use cluster_status::{ClusterSettingsV2, ClusterV2, HistoryStatus, SettingsChangeV2};
 pub use code::{Code, Effect, Retry, UnknownCode};
 pub use event::{Event, EventV2};
 pub use frame::{ByeReason, Frame, FrameV2};
@@ -65,6 +68,9 @@ pub use recipes::service::{
     Instance, InstanceRenewed, InvalidRatio, Liveness, Picked, PrometheusGroup, Ratio, Registration, Service,
     ServiceConfig, ServiceInstances, Status, authority,
 };
+pub use recipes::service_v2::{
+    INSTANCE_NOTE_BYTES, InstanceV2, PickedV2, RegistrationV2, ServiceInstancesV2,
+};
 pub use recipes::topic::{
     DeadLetter, Gap, PublishBatch, PublishItem, Published, Subscription, SubscriptionConfig,
     SubscriptionMode, Topic, TopicConfig, TopicDeleted, TopicDelivery, TopicDeliveryV2, TopicFrame,
@@ -86,7 +92,11 @@ pub use txn::{
 pub use types::cluster_identity::{ClusterIdentity, InvalidClusterIdentity};
 pub use types::instant::{Instant, InvalidInstant};
 pub use types::key::Key;
+pub use types::limit::{Limit, UNLIMITED};
 pub use types::session_id::{InvalidSessionId, SessionId};
 pub use types::trace::{InvalidTraceParent, TraceParent, trace_state};
 pub use types::value::{InvalidValue, OCTET_STREAM, TEXT, Value, is_json};
 pub use types::value_encoding::{ValueEncoding, escape_line_separators};
+pub use versions::{
+    KeyDiff, KeyDifference, KeyVersion, KeyVersions, RolledBack, VersionPolicies, VersionPolicy,
+};

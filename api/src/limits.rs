@@ -205,6 +205,9 @@ pub struct LimitsV2 {
     /// one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub body_items_max: Option<u64>,
+    /// Maximum size of the `note` of a service instance.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub instance_note_bytes_max: Option<u64>,
     /// Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64 bytes
     /// for each key.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -216,4 +219,22 @@ pub struct LimitsV2 {
     /// A page of a list ends with the item that takes it past this size, and has a `next_cursor` if there are more.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub page_bytes_max: Option<u64>,
+    /// Maximum number of versions that a key keeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versions_per_key_max: Option<u64>,
+    /// Maximum number of versioned prefixes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub versioned_prefixes_max: Option<u64>,
+    /// Maximum time for which a deleted key keeps its versions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub keep_deleted_max: Option<Span>,
+    /// Maximum size of a write's comment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub comment_bytes_max: Option<u64>,
+    /// Maximum number of keys with versions under the prefix of one rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback_keys_max: Option<u64>,
+    /// Maximum total size of the old values of the keys that have changed since a rollback's revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rollback_bytes_max: Option<u64>,
 }

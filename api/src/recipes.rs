@@ -11,4 +11,5 @@ pub(crate) mod latch;
 pub(crate) mod lock;
 pub(crate) mod semaphore;
 pub(crate) mod service;
+pub(crate) mod service_v2;
 pub(crate) mod topic;

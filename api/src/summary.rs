@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::{ByeReason, Instant, MemberState, Problem, Role, Span};
+use crate::{ByeReason, HistoryStatus, Instant, MemberState, Problem, Role, Span};
 
 /// Response of `GET /v1/summary`: the cluster's health, and what needs attention.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -30,6 +30,9 @@ pub struct Summary {
     pub members: Vec<MemberSummary>,
     /// The use of the storage quota.
     pub storage: StorageUsage,
+    /// The retained history on the responding node.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub history: Option<HistoryStatus>,
     /// The number of objects of each resource type. A resource type is missing until its first count has finished.
     pub counts: Vec<FamilyCount>,
     /// When the oldest of the counts was taken. Absent while a resource type is missing from `counts`.
@@ -58,6 +61,7 @@ impl Summary {
             cluster_id,
             node,
             leader: None,
+            history: None,
             voters: 0,
             healthy_voters: 0,
             fault_tolerance: 0,

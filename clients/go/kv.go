@@ -39,30 +39,31 @@ func (kv *KV) Get(ctx context.Context, key string, options ...Option) (*api.Entr
 	return fetch[api.Entry](ctx, kv.client, withOptions(request, options, "AtRevision Stale"))
 }
 
-// Put writes a key. It takes [IfRevision], [IfAbsent], [TTL], [InSession], [KeepSession] and [ReturnPrevious].
+// Put writes a key. It takes [IfRevision], [IfAbsent], [TTL], [InSession], [KeepSession], [ReturnPrevious] and
+// [Comment].
 func (kv *KV) Put(ctx context.Context, key string, value Value, options ...Option) (*api.Put, error) {
 	request := keyRequest("PUT", key).Raw(value.Bytes, value.ContentType)
-	withOptions(request, options, "IfRevision IfAbsent TTL InSession KeepSession ReturnPrevious Fence")
+	withOptions(request, options, "IfRevision IfAbsent TTL InSession KeepSession ReturnPrevious Comment Fence")
 	return fetch[api.Put](ctx, kv.client, request)
 }
 
 // Append writes a new key that consists of prefix and 20 digits. Such keys sort in the order of their writes. It takes
-// [TTL] and [InSession].
+// [TTL], [InSession] and [Comment].
 func (kv *KV) Append(ctx context.Context, prefix string, value Value, options ...Option) (*api.Put, error) {
 	request := keyRequest("POST", prefix).Raw(value.Bytes, value.ContentType)
-	return fetch[api.Put](ctx, kv.client, withOptions(request, options, "TTL InSession Fence"))
+	return fetch[api.Put](ctx, kv.client, withOptions(request, options, "TTL InSession Comment Fence"))
 }
 
-// Delete deletes a key. The result counts 0 if it did not exist. It takes [IfRevision] and [ReturnPrevious].
+// Delete deletes a key. The result counts 0 if it did not exist. It takes [IfRevision], [ReturnPrevious] and [Comment].
 func (kv *KV) Delete(ctx context.Context, key string, options ...Option) (*api.Deleted, error) {
-	request := withOptions(keyRequest("DELETE", key), options, "IfRevision ReturnPrevious Fence")
+	request := withOptions(keyRequest("DELETE", key), options, "IfRevision ReturnPrevious Comment Fence")
 	return fetch[api.Deleted](ctx, kv.client, request)
 }
 
 // DeletePrefix deletes the keys that start with prefix, which must not be empty. Unlike [Txn.DeletePrefix], it has no
-// limit and is not atomic.
+// limit and is not atomic. It takes [Comment].
 func (kv *KV) DeletePrefix(ctx context.Context, prefix string, options ...Option) (*api.Deleted, error) {
-	request := withOptions(wire.Keyed("DELETE", "/v1/kv").Param("prefix", prefix), options, "Fence")
+	request := withOptions(wire.Keyed("DELETE", "/v1/kv").Param("prefix", prefix), options, "Comment Fence")
 	return fetch[api.Deleted](ctx, kv.client, request)
 }
 

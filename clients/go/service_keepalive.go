@@ -21,6 +21,9 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 	err := r.register(lasting)
 	registered.set(err)
 	if err == nil {
+		if r.check != nil {
+			c.tasks.start(func() { r.check.run(r.active, r.renewNow) })
+		}
 		r.keepAlive(lasting, due)
 	}
 	if r.generation == 0 || !isClosed(r.active) {
@@ -36,8 +39,16 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 
 func (r *Registration) register(ctx context.Context) error {
 	r.mu.Lock()
-	request := r.service.write("PUT", "/instances/{id}", r.id).Param("ttl", r.ttl).JSON(r.body)
+	body := r.body
 	r.mu.Unlock()
+	if r.check != nil {
+		current, hasSucceeded := r.check.state()
+		if !overridesCheck(body.Status) {
+			body.Status, body.Note = current.status, current.note
+		}
+		body.Unverified = api.Ptr(!hasSucceeded)
+	}
+	request := r.service.write("PUT", "/instances/{id}", r.id).Param("ttl", r.ttl).JSON(body)
 	instance, err := decoded[api.Instance](r.service.client.transport.send(ctx, request))
 	if err == nil {
 		r.generation = instance.Generation
@@ -107,8 +118,23 @@ func (r *Registration) renew() error {
 	r.mu.Lock()
 	sent := maps.Clone(r.changes)
 	r.mu.Unlock()
+	reported, hasStatus := sent["status"].(health)
+	// The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
+	// maintenance that an operator has started since the previous renewal.
+	if r.check != nil && (hasStatus || r.needsCorrection) && !overridesCheck(reported.status) {
+		reported, _ = r.check.state()
+	}
+	r.needsCorrection = false
 	for name, value := range sent {
-		request.Param(name, value)
+		if name != "status" {
+			request.Param(name, value)
+		}
+	}
+	if reported.status != "" {
+		request.Param("status", reported.status)
+	}
+	if reported.note != "" {
+		request.Param("note", reported.note)
 	}
 	renewed, err := decoded[api.InstanceRenewed](r.service.client.transport.renew(r.active, request, r.ttl))
 	if err != nil {
@@ -119,6 +145,12 @@ func (r *Registration) renew() error {
 	r.mu.Unlock()
 	if renewed.Status == api.InstanceStatusDraining && !renewed.Leaves.IsZero() {
 		r.markDrain()
+	}
+	if r.check != nil && !overridesCheck(renewed.Status) {
+		if current, _ := r.check.state(); current.status != renewed.Status && current.status != reported.status {
+			r.needsCorrection = true
+			signal(r.renewNow)
+		}
 	}
 	return nil
 }

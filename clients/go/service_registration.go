@@ -30,6 +30,8 @@ type Instance struct {
 	Weight int
 	// Status is passing by default.
 	Status api.InstanceStatus
+	// Check, if it is set, decides the status.
+	Check *HealthCheck
 }
 
 // Registration keeps an instance registered: it renews it, and registers it again after an outage or restore. It ends
@@ -47,14 +49,19 @@ type Registration struct {
 	removed   *outcome
 	// generation is that of the latest registration, or 0. Only the keep-alive goroutine uses it.
 	generation int64
+	// check is nil without a health check.
+	check *checker
+	// needsCorrection means that the last renewal returned a status that the check's status should replace. Only the
+	// keep-alive goroutine uses it.
+	needsCorrection bool
 
 	mu   sync.Mutex
 	body api.Registration
-	// changes are the parameters that no renewal has delivered yet.
+	// changes are the parameters that no renewal has delivered yet. The value of "status" is a health.
 	changes map[string]any
 }
 
-// Register registers an instance. Call it once the server is listening. It takes [TTL] and [Linger].
+// Register registers an instance. Without a Check, call it once the server is listening. It takes [TTL] and [Linger].
 func (s *Service) Register(ctx context.Context, instance Instance, options ...Option) (*Registration, error) {
 	r := &Registration{
 		service: s.object, id: cmp.Or(instance.ID, strings.ToLower(rand.Text())),
@@ -70,6 +77,12 @@ func (s *Service) Register(ctx context.Context, instance Instance, options ...Op
 	}
 	if instance.Weight != 0 {
 		r.body.Weight = api.Ptr(int64(instance.Weight))
+	}
+	if instance.Check != nil {
+		var err error
+		if r.check, err = newChecker(*instance.Check); err != nil {
+			return nil, err
+		}
 	}
 	check := s.write("PUT", "/instances/{id}", r.id)
 	settings := parseOptions(check, options, "TTL Linger")
@@ -109,8 +122,14 @@ func (r *Registration) Done() <-chan struct{} { return r.active.Done() }
 // [ClaimLostError].
 func (r *Registration) Err() error { return context.Cause(r.active) }
 
-// SetStatus changes the instance's health. It is sent in the background, immediately.
+// SetStatus changes the instance's health. It is sent in the background, immediately. With a [HealthCheck], maintenance
+// and draining override the check, and any other status returns control to it.
 func (r *Registration) SetStatus(status api.InstanceStatus) error {
+	return r.SetStatusWithNote(status, "")
+}
+
+// SetStatusWithNote is like SetStatus, with a reason that is shortened to 256 bytes and stored if the status changes.
+func (r *Registration) SetStatusWithNote(status api.InstanceStatus, note string) error {
 	// The server would reject every renewal with an unknown status.
 	known := []api.InstanceStatus{
 		api.InstanceStatusStarting, api.InstanceStatusPassing, api.InstanceStatusWarning,
@@ -119,7 +138,8 @@ func (r *Registration) SetStatus(status api.InstanceStatus) error {
 	if !slices.Contains(known, status) {
 		return invalid("%q is not an instance's status: use one of %v", status, known)
 	}
-	r.change("status", status, func() { r.body.Status = status })
+	note = toNote(note)
+	r.change("status", health{status, note}, func() { r.body.Status, r.body.Note = status, note })
 	signal(r.renewNow)
 	return r.Err()
 }

@@ -2,6 +2,7 @@ package coracle_test
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -128,4 +129,32 @@ func TestADrainedInstanceDoesNotRegisterAgain(t *testing.T) {
 	registration.SetWeight(2)
 	eventually(t, "the registration ends", func() bool { return registration.Err() != nil || t.Failed() })
 	expect(t, registration.Err(), coracle.ErrClaimLost)
+}
+
+func TestTheStatusFollowsConsecutiveProbes(t *testing.T) {
+	ctx, client := connect(t)
+	service, results, count := client.Service("streaks"), make(chan rune), 0
+	probe := func(ctx context.Context) error {
+		select {
+		case <-ctx.Done():
+		case result := <-results:
+			if count++; result == 'c' {
+				panic(count)
+			} else if result == 'w' {
+				return fmt.Errorf("%w %d", coracle.HealthWarning("slow"), count)
+			}
+		}
+		return nil
+	}
+	expect(t, errorOf(service.Register(ctx, coracle.Instance{Address: "h", Check: &coracle.HealthCheck{}})), coracle.ErrInvalid)
+	check := &coracle.HealthCheck{Probe: probe, Interval: time.Millisecond, Timeout: time.Hour}
+	must(service.Register(ctx, coracle.Instance{Address: "h", Check: check}))
+	// A note is that of the result that changed the status, so it shows how many results that took.
+	for _, step := range [][3]string{{"p", "passing", ""}, {"ccpccc", "critical", "the health check panicked: 7"}, {"wcww", "warning", "slow 11"}} {
+		for _, result := range step[0] {
+			results <- result
+		}
+		eventually(t, step[1], func() bool { return string(must(service.Instances(ctx))[0].Status) == step[1] })
+		equal(t, must(service.Instances(ctx))[0].Note, step[2])
+	}
 }

@@ -156,7 +156,7 @@ func (t *Txn) AckDelivery(delivery *Delivery) *Txn {
 	return t.add("ack", map[string]any{"topic": from.topic.name, "subscription": from.name, "receipt": delivery.Receipt})
 }
 
-// Commit sends the transaction. A false condition is not an error, so check the result's Succeeded.
+// Commit sends the transaction. A false condition is not an error, so check the result's Succeeded. It takes [Comment].
 func (t *Txn) Commit(ctx context.Context, options ...Option) (*api.TxnResult, error) {
-	return fetch[api.TxnResult](ctx, t.client, withOptions(t.request.Clone(), options, "Fence").JSON(t.body))
+	return fetch[api.TxnResult](ctx, t.client, withOptions(t.request.Clone(), options, "Comment Fence").JSON(t.body))
 }

@@ -214,6 +214,18 @@ tests:
           - exp_labels: {severity: warning, job: coracle, instance: a}
             exp_annotations: {summary: "a has not written a checkpoint for more than 10 minutes, and its log is growing"}
 
+  - name: "CoracleHistoryMissing: not while a new member fetches the history"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_history_missing_changes{job="coracle", instance="a"}', values: 900x4 0x4 70x40}
+    alert_rule_test:
+      - {alertname: CoracleHistoryMissing, eval_time: 35m, exp_alerts: []}
+      - alertname: CoracleHistoryMissing
+        eval_time: 45m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: coracle, instance: a}
+            exp_annotations: {summary: "a lacks 70 changes of the history, and cannot serve those revisions"}
+
   - name: "CoracleQuotaFull: also while no client writes"
     interval: 1m
     input_series:
@@ -555,6 +567,19 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: coracle, instance: a, door: peers}
             exp_annotations: {summary: "a accepts unauthenticated connections on its port for peers"}
+
+  - name: "CoracleDnsRoleMissing: only on the node that lacks the role"
+    interval: 1m
+    input_series:
+      - {series: 'coracle_dns_role_missing{job="coracle", instance="a"}', values: 0 1x5}
+      - {series: 'coracle_dns_role_missing{job="coracle", instance="b"}', values: 0x6}
+    alert_rule_test:
+      - {alertname: CoracleDnsRoleMissing, eval_time: 1m, exp_alerts: []}
+      - alertname: CoracleDnsRoleMissing
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: coracle, instance: a}
+            exp_annotations: {summary: "a fails DNS lookups because --dns-role is not set or names no role"}
 
   - name: "CoracleBackupOld: uses the newest backup of any node"
     interval: 1m

@@ -99,6 +99,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} has not written a checkpoint for more than 10 minutes, and its log is growing"
+      - alert: CoracleHistoryMissing
+        expr: coracle_history_missing_changes > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} lacks {{ $value }} changes of the history, and cannot serve those revisions"
       - alert: CoracleQuotaFull
         expr: >-
           max by (job) (coracle_quota_full) == 1
@@ -263,6 +269,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} accepts unauthenticated connections on its port for {{ $labels.door }}"
+      - alert: CoracleDnsRoleMissing
+        expr: coracle_dns_role_missing == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} fails DNS lookups because --dns-role is not set or names no role"
       - alert: CoracleBackupOld
         expr: time() - max by (job) (coracle_backup_last_success_timestamp_seconds) > 26 * 3600
         for: 2h

@@ -66,8 +66,8 @@ async fn mirror(folder: &Path, short: bool) -> Result<()> {
         ensure!(short || taken.files >= 5000, "fewer than 5000 files: name trees with --tree");
     }
 
-    // History is kept in full, so that the check can replay all of it.
-    let flags = ["--history-bytes", "1GiB", "--history-count", "10000000", "--history-age", "24h"];
+    // The check replays the whole history, so its size must not be scaled down on a small disk.
+    let flags = ["--history-bytes", "1GiB"];
     let mut cluster = Cluster::start(folder, &flags).await?;
     let client = cluster.client().await?;
     println!("cluster   {}", cluster.urls());

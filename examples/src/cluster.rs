@@ -32,6 +32,14 @@ impl Cluster {
     /// # Errors
     /// Fails if a process cannot be started or is not ready within 30 s.
     pub async fn start(folder: &Path, flags: &[&str]) -> Result<Self> {
+        Self::start_each(folder, |_| flags.iter().map(ToString::to_string).collect()).await
+    }
+
+    /// Like [`Self::start`], with flags that depend on the index of the node.
+    ///
+    /// # Errors
+    /// As for [`Self::start`].
+    pub async fn start_each(folder: &Path, flags: impl Fn(usize) -> Vec<String>) -> Result<Self> {
         let binary = crate::coracle_binary()?;
         let ports = free_ports(6)?;
         let initial_members: Vec<String> =
@@ -46,10 +54,8 @@ impl Cluster {
                     ("--peer-listen", format!("127.0.0.1:{}", ports[2 * i + 1])),
                     ("--initial-cluster", initial_members.join(",")),
                 ];
-                let arguments = own
-                    .into_iter()
-                    .flat_map(|(flag, value)| [flag.to_owned(), value])
-                    .chain(flags.iter().map(ToString::to_string));
+                let arguments =
+                    own.into_iter().flat_map(|(flag, value)| [flag.to_owned(), value]).chain(flags(i));
                 Node {
                     url: format!("http://127.0.0.1:{}", ports[2 * i]),
                     log: folder.join(format!("{name}.log")),

@@ -50,8 +50,18 @@ fn haproxy_follows_a_service() {
 }
 
 #[test]
+fn haproxy_follows_a_service_by_dns() {
+    passes_with("haproxy", env!("CARGO_BIN_EXE_service_dns"));
+}
+
+#[test]
 fn the_curl_stories_come_true() {
     passes(concat!(env!("CARGO_MANIFEST_DIR"), "/curl/run"), &[]);
+}
+
+#[test]
+fn a_bad_configuration_is_rolled_back() {
+    passes(concat!(env!("CARGO_MANIFEST_DIR"), "/config_rollback/run"), &[]);
 }
 
 #[test]

@@ -141,6 +141,7 @@ macro_rules! recipes {
                 ResourceType::SESSION => "sessions",
                 ResourceType::AUTH => "auth",
                 ResourceType::WAITERS => "waiters",
+                ResourceType::VERSIONS => "versions",
                 ResourceType::CLUSTER => "cluster",
                 auth::SUBSCRIPTIONS => "subscriptions",
                 shared::timer::RESOURCE_TYPE => "timers",
@@ -306,7 +307,7 @@ impl Condition {
 /// Computes the wait queue positions of many waiters in one pass. Waiters must be visited in key order.
 ///
 /// This relies on the key layout: after the object's name and the tag byte, waiter keys sort in grant order.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct PositionScanner {
     /// The last key that was counted.
     last_key: Option<Key>,

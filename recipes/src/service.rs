@@ -49,6 +49,8 @@ pub const NAME: &str = "services";
 pub const RESOURCE_TYPE: ResourceType = ResourceType(b'd');
 /// Maximum number of instances of one service.
 pub const MAX_INSTANCES: u64 = 20_000;
+/// Maximum length of an instance's note, in bytes.
+pub const MAX_NOTE_BYTES: usize = 256;
 /// The maximum weight, and the denominator of values that are given in thousandths.
 pub const SCALE: u16 = 1_000;
 /// The maximum of the durations in the settings and of a drain deadline, in milliseconds.
@@ -181,7 +183,7 @@ pub(crate) fn on_timer(txn: &mut Txn<'_>, timer: &[u8]) {
     lifecycle::on_timer(txn, timer);
 }
 
-/// An instance can renew, drain and deregister even when the store is full.
+/// An instance can renew, drain and deregister even when the store is full. A renewal can add only a short note.
 pub(crate) fn drains(operation: &Operation) -> bool {
     match operation {
         Operation::Register(_) | Operation::Report(..) | Operation::Configure(..) => false,

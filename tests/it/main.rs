@@ -6,6 +6,7 @@ mod backup;
 mod claims;
 mod clients;
 mod cluster;
+mod dns;
 mod etcd;
 mod faults;
 mod limits;

@@ -7,7 +7,14 @@ from pathlib import Path
 from typing import Any
 
 DUTIES = range(1, 26)
-CAPABILITIES = {"cancel_acquire", "mirror", "fork", "keepalive_thread", "keepalive_on_loop"}
+CAPABILITIES = {
+    "cancel_acquire",
+    "mirror",
+    "fork",
+    "keepalive_thread",
+    "keepalive_on_loop",
+    "health_check",
+}
 CLUSTERS = {"single", "three", "auth", "tls", "tls-wrong-name"}
 
 _BINDING = re.compile(r"(\w+) = ")

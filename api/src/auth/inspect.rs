@@ -69,6 +69,9 @@ pub struct RoleV2 {
     pub allow: Vec<String>,
     /// Resource limits for the principals that have this role.
     pub limits: Limits,
+    /// Maximum bytes per second that all principals of this role together may write. Absent if there is no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub write_rate: Option<u64>,
     /// The current usage that counts toward `limits.bytes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<u64>,

@@ -8,8 +8,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 /// A wall-clock timestamp with millisecond precision.
 ///
 /// It is formatted as `2026-11-22T05:40:11Z`, with fractional seconds only if they are nonzero. Parsing accepts any UTC
-/// offset.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+/// offset. The default is the Unix epoch.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[doc(alias = "timestamp")]
 pub struct Instant(jiff::Timestamp);
 
@@ -30,6 +30,29 @@ impl Instant {
     #[must_use]
     pub fn unix_ms(self) -> u64 {
         u64::try_from(self.0.as_millisecond()).unwrap_or(0)
+    }
+
+    /// Parses a time that a person has typed. Unlike [`str::parse`], it also accepts a space before the offset, and
+    /// `UTC` for `Z`, as in `2026-11-22 03:12 UTC`.
+    ///
+    /// # Errors
+    /// The error is a message that says what is wrong with the text.
+    pub fn parse_input(text: &str) -> Result<Self, String> {
+        let mut words: Vec<_> = text.split_whitespace().collect();
+        let offset =
+            words.pop_if(|last| last.starts_with(['+', '-', 'Z', 'z']) || last.eq_ignore_ascii_case("utc"));
+        let offset = offset.map_or("", |it| if it.eq_ignore_ascii_case("utc") { "Z" } else { it });
+        let text = words.join(" ") + offset;
+        text.parse().map_err(|_| {
+            let is_date = text.parse::<jiff::civil::Date>().is_ok();
+            let cause = match (is_date, text.parse::<jiff::civil::Time>().is_ok()) {
+                (true, true) => "the time has no UTC offset: add Z for UTC, or an offset such as +01:00",
+                (true, false) => "the date has no time of day",
+                (false, true) => "the time has no date",
+                (false, false) => "not an RFC 3339 timestamp, or one of its fields is out of range",
+            };
+            format!("{cause}; for example, 2026-11-22T03:12:00Z")
+        })
     }
 }
 
@@ -76,6 +99,29 @@ mod tests {
         assert_eq!(Instant::from_unix_ms(1_795_326_011_250).to_string(), "2026-11-22T05:40:11.25Z");
         assert_eq!(Instant::from_unix_ms(0).to_string(), "1970-01-01T00:00:00Z");
         assert!(Instant::from_unix_ms(u64::MAX).to_string().starts_with("9999-12-"));
+    }
+
+    #[test]
+    fn typed_times_are_accepted_or_explained() {
+        for text in [
+            "2026-11-22T03:12Z",
+            "2026-11-22 03:12 UTC",
+            " 2026-11-22t03:12:00z ",
+            "2026-11-22 04:12:00 +01:00",
+            "2026-11-22 04:12:00  0100",
+            "2026-11-21 22:12 -05",
+        ] {
+            assert_eq!(Instant::parse_input(text).unwrap().to_string(), "2026-11-22T03:12:00Z", "{text}");
+        }
+        for (text, cause) in [
+            ("2026-11-22 03:12", "no UTC offset"),
+            ("2026-11-22", "no time of day"),
+            ("03:12", "no date"),
+            ("2026-13-22T03:12Z", "out of range"),
+            ("", "not an RFC 3339"),
+        ] {
+            assert!(Instant::parse_input(text).unwrap_err().contains(cause), "{text}");
+        }
     }
 
     #[test]

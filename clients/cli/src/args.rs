@@ -425,6 +425,8 @@ mod tests {
             "coracle session new --ttl 1m --name x --hold",
             "coracle service register web --port 80 --tag a --tag b --meta owner=ann -- ./serve --port 80",
             "coracle service register db --address db.example --permanent",
+            "coracle service register db --port 5432 --check tcp --check-interval 1s --check-timeout 500ms",
+            "coracle service watch web --settle 1s --min 2",
             "coracle service ls",
             "coracle service show web",
             "coracle service pick web --strategy sticky --for ann -n 3 --exclude a --exclude b --wait 5s",

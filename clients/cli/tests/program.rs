@@ -179,6 +179,7 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
             "auth login" => Some("coracle auth login --user ann".to_owned()),
             "auth logout" => Some("coracle auth logout".to_owned()),
             "bench" => Some("coracle bench".to_owned()),
+            "kv diff" => Some("coracle kv diff --prefix a/ --from 1 --to 2".to_owned()),
             "kv edit" => Some("coracle kv edit a".to_owned()),
             _ => None,
         };

@@ -18,6 +18,18 @@ inBothModes("shows one object's timeline, newest first, with reason and author",
   await sees(page, "The cluster's history begins at");
 });
 
+withoutAuth('starts the timeline at a time', async ({ api, open }) => {
+  await api.put('/v1/kv/until/key', 'x');
+  const page = await open('#/events?family=kv&prefix=until/');
+  await sees(page, 'The latest event is put on until/key');
+  await page.getByLabel('Until').fill('2001-01-01 03:12');
+  await sees(page, 'No recent event matches.');
+  await page.getByLabel('Until').fill('2100-01-01 03:12');
+  await sees(page, 'This page starts with put on until/key');
+  await page.getByLabel('Until').fill('2100-02-30 03:12');
+  await sees(page, 'This filter is not valid.');
+});
+
 withoutAuth('filters the live feed, and pages back through it', async ({ api, open }) => {
   const page = await open('#/events');
   await page.getByLabel('Resource type').selectOption('kv');

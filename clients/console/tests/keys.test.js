@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { buffer } from 'node:stream/consumers';
 import { runShownCommand, tokenWith } from './support/claims.js';
 import { inBothModes, path, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
-import { answer, click, confirm, go } from './support/page.js';
+import { answer, changedLines, click, confirm, go } from './support/page.js';
 
 const follow = (page, name) => page.getByRole('table').getByRole('link', { name, exact: true }).click();
 const field = (page) => page.getByRole('textbox', { name: 'Value' });
@@ -13,12 +13,6 @@ const field = (page) => page.getByRole('textbox', { name: 'Value' });
 async function stored(api, key) {
   const entry = await api.get(`/v1/kv?key=${key}&format=json`, { 'Coracle-Values': 'base64' });
   return { ...entry, text: Buffer.from(entry.value_base64, 'base64').toString() };
-}
-
-async function changedLines(target) {
-  await target.locator('.diff').waitFor();
-  const lines = await target.locator('.diff :is(.removed, .added)').all();
-  return Promise.all(lines.map(async (line) => (await line.locator('.sign, .text').allTextContents()).join('')));
 }
 
 inBothModes('edits one line of a key exactly, and shows the change in its history', async ({ api, open, auth }) => {
@@ -165,7 +159,7 @@ withAuth('starts a team at its own keys, where it can create one', async ({ api,
   await reader.goBack();
   await follow(reader, 'k-team/color');
   await sees(reader.getByRole('region', { name: 'Value' }), 'blue');
-  assert.deepEqual(await reader.locator('main').getByRole('button').allInnerTexts(), ['Download']);
+  assert.deepEqual(await reader.locator('main').getByRole('button').allInnerTexts(), ['Versions', 'Download']);
 });
 
 withAuth('keeps a draft through an expired sign-in', async ({ api, cluster, open }) => {

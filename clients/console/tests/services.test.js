@@ -3,7 +3,7 @@
 
 import assert from 'node:assert/strict';
 import { runShownCommand, tokenWith } from './support/claims.js';
-import { inBothModes, sees, seesNo, withAuth, withoutAuth } from './support/index.js';
+import { inBothModes, sees, seesNo, startCluster, withAuth, withoutAuth } from './support/index.js';
 import { answer, click, confirm } from './support/page.js';
 
 const rows = (page) => page.getByRole('table', { name: 'Instances' }).locator('tbody tr');
@@ -88,6 +88,19 @@ withoutAuth('explains draining, slow start and both kinds of degraded service', 
   await sees(row(page, 'c'), 'picked less: it is in slow start, at about 10 % of its share');
 });
 
+withoutAuth('shows why a health check fails, and that protect skips an unverified instance', async ({ api, open }) => {
+  await api.put('/v1/services/checked', { protect: 1 });
+  await register(api, 'checked', 'new', { status: 'critical', note: 'connection refused', unverified: true });
+  await register(api, 'checked', 'old', { status: 'critical', note: '<b>HTTP 503</b>' });
+  await register(api, 'checked', 'slow', { status: 'warning', note: 'HTTP 429' });
+  const page = await open('#/services/checked');
+  await sees(row(page, 'new'), 'not picked: its health check has not succeeded yet (connection refused)');
+  await sees(row(page, 'old'), 'picked although unhealthy: it reports the status critical (<b>HTTP 503</b>)');
+  await assertAgreesWithPicks(page, api, 'checked');
+  await row(page, 'slow').getByRole('link').click();
+  await sees(page, 'slow is picked.', 'HTTP 429');
+});
+
 withoutAuth('does not drain an instance that registered again', async ({ api, open, cluster }) => {
   const page = await open('#/services/fresh');
   await sees(answer(page), 'fresh has no instances.');
@@ -101,6 +114,16 @@ withoutAuth('does not drain an instance that registered again', async ({ api, op
   await sees(page, 'Nothing was drained, because web-1 registered again');
   assert.equal((await api.get('/v1/services/fresh/instances/web-1')).status, 'passing');
   await api.request('DELETE', `/v1/sessions/${session}`);
+});
+
+withoutAuth('shows the DNS name of a service if the node serves DNS', async ({ t, api, open }) => {
+  const withDns = await startCluster({ size: 1, flags: ['--dns-listen', '127.0.0.1:0'] });
+  t.after(() => withDns.stop());
+  for (const each of [api, withDns.api()]) await register(each, 'named', 'a');
+  await sees(await open('#/services/named', { url: withDns.url }), 'DNS name', 'named.service.coracle');
+  const plain = await open('#/services/named');
+  await sees(plain, 'named has 1 of 1 instance healthy.');
+  await seesNo(plain, 'DNS name');
 });
 
 withAuth('shows a large service in parts, and offers a reader no drain', async ({ api, open }) => {

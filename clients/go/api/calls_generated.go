@@ -646,6 +646,7 @@ type HistoryParams struct {
 	Item        string    `query:"item"`
 	Op          string    `query:"op"`
 	Principal   string    `query:"principal"`
+	Until       string    `query:"until"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
 	Consistency string    `query:"consistency"`
@@ -661,6 +662,7 @@ func (c *Client) History(ctx context.Context, params *HistoryParams) (*History, 
 // KVAppendParams are the query parameters of [Client.KVAppend].
 type KVAppendParams struct {
 	Key     string    `query:"key,required"`
+	Comment string    `query:"comment"`
 	Session string    `query:"session"`
 	TTL     *Duration `query:"ttl"`
 	IfHeld  []string  `query:"if_held"`
@@ -677,6 +679,7 @@ type KVDeleteParams struct {
 	IfMatch     string   `query:"if_match"`
 	IfNoneMatch string   `query:"if_none_match"`
 	Return      string   `query:"return"`
+	Comment     string   `query:"comment"`
 	IfHeld      []string `query:"if_held"`
 }
 
@@ -687,11 +690,12 @@ func (c *Client) KVDelete(ctx context.Context, params *KVDeleteParams) (*Deleted
 
 // KVDeleteRangeParams are the query parameters of [Client.KVDeleteRange].
 type KVDeleteRangeParams struct {
-	Prefix string   `query:"prefix"`
-	Start  string   `query:"start"`
-	End    string   `query:"end"`
-	All    *bool    `query:"all"`
-	IfHeld []string `query:"if_held"`
+	Prefix  string   `query:"prefix"`
+	Start   string   `query:"start"`
+	End     string   `query:"end"`
+	All     *bool    `query:"all"`
+	Comment string   `query:"comment"`
+	IfHeld  []string `query:"if_held"`
 }
 
 // KVDeleteRange sends DELETE /v1/kv. Delete a range of keys.
@@ -770,6 +774,7 @@ type KVPutParams struct {
 	IfNoneMatch string    `query:"if_none_match"`
 	Return      string    `query:"return"`
 	KeepSession *bool     `query:"keep_session"`
+	Comment     string    `query:"comment"`
 	Session     string    `query:"session"`
 	TTL         *Duration `query:"ttl"`
 	IfHeld      []string  `query:"if_held"`
@@ -1457,6 +1462,7 @@ func (c *Client) ServicesInstancesPut(ctx context.Context, name string, id strin
 type ServicesInstancesRenewParams struct {
 	Generation *int64   `query:"generation"`
 	Status     string   `query:"status"`
+	Note       string   `query:"note"`
 	Weight     *int64   `query:"weight"`
 	Load       string   `query:"load"`
 	IfHeld     []string `query:"if_held"`
@@ -1778,7 +1784,10 @@ func (c *Client) TopicsSubscriptionsSeek(ctx context.Context, topic string, name
 }
 
 // TxnParams are the query parameters of [Client.Txn].
-type TxnParams = AuthInitParams
+type TxnParams struct {
+	Comment string   `query:"comment"`
+	IfHeld  []string `query:"if_held"`
+}
 
 // Txn sends POST /v1/txn. Change several keys atomically if all comparisons succeed.
 func (c *Client) Txn(ctx context.Context, body Txn, params *TxnParams) (*TxnResult, error) {
@@ -1788,4 +1797,101 @@ func (c *Client) Txn(ctx context.Context, body Txn, params *TxnParams) (*TxnResu
 // Version sends GET /version. Get the server and API versions.
 func (c *Client) Version(ctx context.Context) (*ServerVersion, error) {
 	return call[ServerVersion](ctx, c, wire.New("GET", "/version").Anonymous())
+}
+
+// VersionsDeletePolicyParams are the query parameters of [Client.VersionsDeletePolicy].
+type VersionsDeletePolicyParams struct {
+	Prefix string   `query:"prefix,required"`
+	IfHeld []string `query:"if_held"`
+}
+
+// VersionsDeletePolicy sends DELETE /v1/versions/policies. Stop keeping versions under a prefix, and remove
+// them.
+func (c *Client) VersionsDeletePolicy(ctx context.Context, params *VersionsDeletePolicyParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/versions/policies").Params(params))
+}
+
+// VersionsDiffParams are the query parameters of [Client.VersionsDiff].
+type VersionsDiffParams struct {
+	From        int64     `query:"from,required"`
+	Key         string    `query:"key"`
+	Prefix      string    `query:"prefix"`
+	To          *int64    `query:"to"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// VersionsDiff sends GET /v1/versions/diff. List the keys that differ between two revisions.
+func (c *Client) VersionsDiff(ctx context.Context, params *VersionsDiffParams) (*KeyDiff, error) {
+	return call[KeyDiff](ctx, c, wire.New("GET", "/v1/versions/diff").Params(params))
+}
+
+// VersionsListParams are the query parameters of [Client.VersionsList].
+type VersionsListParams struct {
+	Key         string    `query:"key"`
+	Prefix      string    `query:"prefix"`
+	Revision    *int64    `query:"revision"`
+	KeysOnly    *bool     `query:"keys_only"`
+	Limit       *int64    `query:"limit"`
+	Cursor      string    `query:"cursor"`
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
+
+// VersionsList sends GET /v1/versions. List the versions of a key or a prefix, newest first.
+func (c *Client) VersionsList(ctx context.Context, params *VersionsListParams) (*KeyVersions, error) {
+	return call[KeyVersions](ctx, c, wire.New("GET", "/v1/versions").Params(params))
+}
+
+// VersionsPoliciesParams are the query parameters of [Client.VersionsPolicies].
+type VersionsPoliciesParams = AuthDryRunParams
+
+// VersionsPolicies sends GET /v1/versions/policies. List the versioned prefixes.
+func (c *Client) VersionsPolicies(ctx context.Context, params *VersionsPoliciesParams) (*VersionPolicies, error) {
+	return call[VersionPolicies](ctx, c, wire.New("GET", "/v1/versions/policies").Params(params))
+}
+
+// VersionsPurgeParams are the query parameters of [Client.VersionsPurge].
+type VersionsPurgeParams struct {
+	Key    string   `query:"key"`
+	Prefix string   `query:"prefix"`
+	IfHeld []string `query:"if_held"`
+}
+
+// VersionsPurge sends DELETE /v1/versions. Remove all versions of a key or a prefix except the current ones.
+func (c *Client) VersionsPurge(ctx context.Context, params *VersionsPurgeParams) (*Deleted, error) {
+	return call[Deleted](ctx, c, wire.Keyed("DELETE", "/v1/versions").Params(params))
+}
+
+// VersionsRollbackParams are the query parameters of [Client.VersionsRollback].
+type VersionsRollbackParams struct {
+	Revision         int64    `query:"revision,required"`
+	Key              string   `query:"key"`
+	Prefix           string   `query:"prefix"`
+	IfUnchangedSince *int64   `query:"if_unchanged_since"`
+	Comment          string   `query:"comment"`
+	IfHeld           []string `query:"if_held"`
+}
+
+// VersionsRollback sends POST /v1/versions/rollback. Restore a key or a prefix to its state at a revision,
+// atomically.
+func (c *Client) VersionsRollback(ctx context.Context, params *VersionsRollbackParams) (*RolledBack, error) {
+	return call[RolledBack](ctx, c, wire.Keyed("POST", "/v1/versions/rollback").Params(params))
+}
+
+// VersionsSetPolicyParams are the query parameters of [Client.VersionsSetPolicy].
+type VersionsSetPolicyParams struct {
+	Prefix      string    `query:"prefix,required"`
+	Keep        *int64    `query:"keep"`
+	KeepDeleted *Duration `query:"keep_deleted"`
+	IfHeld      []string  `query:"if_held"`
+}
+
+// VersionsSetPolicy sends PUT /v1/versions/policies. Keep the last versions of each key under a prefix.
+func (c *Client) VersionsSetPolicy(ctx context.Context, params *VersionsSetPolicyParams) (*VersionPolicy, error) {
+	return call[VersionPolicy](ctx, c, wire.Keyed("PUT", "/v1/versions/policies").Params(params))
 }

@@ -379,6 +379,8 @@ type AuthRole struct {
 	Bytes int64 `json:"bytes,omitzero"`
 	// Explanations of rules that are valid, but probably mistyped.
 	Warnings []string `json:"warnings,omitzero"`
+	// Maximum bytes per second that all principals of this role together may write. Absent if there is no limit.
+	WriteRate int64 `json:"write_rate,omitzero"`
 }
 
 // AuthRolePage: One page of a list, at one revision.
@@ -548,6 +550,8 @@ type Cluster struct {
 	Term int64 `json:"term"`
 	// The software version of the responding node.
 	Version string `json:"version"`
+	// The retained history, which starts after compact_revision, as stored on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 	// Whether the responding node was started with --hold-level.
 	HoldLevel bool `json:"hold_level,omitzero"`
 	// The member ID of the Raft leader, or null if there is none.
@@ -563,14 +567,18 @@ type Cluster struct {
 
 // ClusterSettings: Settings that apply to the whole cluster.
 type ClusterSettings struct {
-	// The minimum time for which history is retained, unless history_count or history_bytes is exceeded.
+	// The minimum time for which history is retained, unless history_count or history_bytes is exceeded. 876000h
+	// means unlimited.
 	HistoryAge Duration `json:"history_age"`
-	// The maximum size of the retained history, in bytes.
+	// The maximum size of the retained history, in bytes. 9007199254740991 means unlimited.
 	HistoryBytes int64 `json:"history_bytes"`
-	// The maximum number of changes retained in history.
+	// The maximum number of changes retained in history. 9007199254740991 means unlimited.
 	HistoryCount int64 `json:"history_count"`
 	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
 	QuotaBytes int64 `json:"quota_bytes"`
+	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent
+	// below feature level 7, where all history is in memory.
+	HistoryMemoryBytes int64 `json:"history_memory_bytes,omitzero"`
 }
 
 // Compare: One comparison in a transaction. It checks a key, a held claim, a session or a counter.
@@ -1100,6 +1108,22 @@ func (x HistoryEvent) MarshalJSON() ([]byte, error) {
 	return json.Marshal(w)
 }
 
+// HistoryStatus: The retained history on one node.
+type HistoryStatus struct {
+	// The size of those changes in bytes, as the setting history_bytes counts it.
+	Bytes int64 `json:"bytes"`
+	// The number of changes that the node has, in memory and on disk.
+	Changes int64 `json:"changes"`
+	// The size of the node's history files, in bytes.
+	DiskBytes int64 `json:"disk_bytes"`
+	// The part of bytes that is in memory.
+	MemoryBytes int64 `json:"memory_bytes"`
+	// The number of retained changes that the node still has to fetch from other members.
+	MissingChanges int64 `json:"missing_changes"`
+	// The time of the oldest change that the node has. Absent if it has none.
+	OldestAt time.Time `json:"oldest_at,omitzero"`
+}
+
 // Holder: A current holder of a lock.
 type Holder struct {
 	// The number of times that the session has acquired the lock without releasing it.
@@ -1150,6 +1174,8 @@ type Instance struct {
 	Lost time.Time `json:"lost,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
+	// The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+	Note string `json:"note,omitzero"`
 	// The main port.
 	Port int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -1162,6 +1188,8 @@ type Instance struct {
 	Tags []string `json:"tags,omitzero"`
 	// The instance's time to live, if it has one.
 	TTL Duration `json:"ttl,omitzero"`
+	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
+	Unverified bool `json:"unverified,omitzero"`
 	// Since when the instance has been available for calls.
 	UpSince time.Time `json:"up_since,omitzero"`
 	// Time until the instance expires, if that was requested. Count it from when the request was sent.
@@ -1211,6 +1239,110 @@ type Joined struct {
 	// The revision at which a member last joined or left. Two different divisions of the work never have the same
 	// view.
 	View int64 `json:"view"`
+}
+
+// KeyDiff: One page of the differences between two revisions of a key or a prefix.
+type KeyDiff struct {
+	// The revision of each before.
+	From int64 `json:"from"`
+	// The keys that differ, in key order. A page can be short or empty even if it is not the last one.
+	Items []KeyDifference `json:"items"`
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+	// The revision of each after.
+	To int64 `json:"to"`
+	// An opaque cursor for the next page, or null on the last page.
+	NextCursor string `json:"next_cursor,omitzero"`
+}
+
+// KeyDifference: A key whose value or content type differs between two revisions.
+type KeyDifference struct {
+	// The key at revision to, or null if it did not exist.
+	After *Entry `json:"after,omitzero"`
+	// The key at revision from, or null if it did not exist.
+	Before *Entry `json:"before,omitzero"`
+	// The key, which may contain any bytes.
+	Key string `json:"-"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (x *KeyDifference) UnmarshalJSON(data []byte) error {
+	type plain KeyDifference
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(x)
+	err := json.Unmarshal(data, &w)
+	x.Key = w.keyFields.decode()
+	return err
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x KeyDifference) MarshalJSON() ([]byte, error) {
+	type plain KeyDifference
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(&x)
+	w.keyFields.encode(x.Key)
+	return json.Marshal(w)
+}
+
+// KeyVersion: The state of a key after one change.
+type KeyVersion struct {
+	// The revision of the change.
+	Revision int64 `json:"revision"`
+	// session_expired or session_closed, if the end of a session made the change.
+	Cause string `json:"cause,omitzero"`
+	// The comment of the write.
+	Comment string `json:"comment,omitzero"`
+	// The key after the change, or null if the change deleted it.
+	Entry *Entry `json:"entry,omitzero"`
+	// The key, which may contain any bytes.
+	Key string `json:"-"`
+	// The user or token that made the change, such as user:ann. Absent if the client was anonymous.
+	Principal string `json:"principal,omitzero"`
+	// The time of the change. Absent if it was made before the prefix was versioned.
+	Time time.Time `json:"time,omitzero"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (x *KeyVersion) UnmarshalJSON(data []byte) error {
+	type plain KeyVersion
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(x)
+	err := json.Unmarshal(data, &w)
+	x.Key = w.keyFields.decode()
+	return err
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x KeyVersion) MarshalJSON() ([]byte, error) {
+	type plain KeyVersion
+	var w struct {
+		*plain
+		keyFields
+	}
+	w.plain = (*plain)(&x)
+	w.keyFields.encode(x.Key)
+	return json.Marshal(w)
+}
+
+// KeyVersions: One page of the versions of a key or a prefix.
+type KeyVersions struct {
+	// The versions, newest first. Those of one revision are in key order.
+	Items []KeyVersion `json:"items"`
+	// The policy under which they are kept.
+	Policy VersionPolicy `json:"policy"`
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+	// An opaque cursor for the older versions, or null on the last page.
+	NextCursor string `json:"next_cursor,omitzero"`
 }
 
 // KVHistory: Response of GET /v1/kv?key=K&history=true: the retained versions of one key.
@@ -1456,14 +1588,28 @@ type Limits struct {
 	// Maximum number of list items and object fields in a JSON body. The value of an operation or message counts as
 	// one.
 	BodyItemsMax int64 `json:"body_items_max,omitzero"`
+	// Maximum size of a write's comment.
+	CommentBytesMax int64 `json:"comment_bytes_max,omitzero"`
+	// Maximum size of the note of a service instance.
+	InstanceNoteBytesMax int64 `json:"instance_note_bytes_max,omitzero"`
+	// Maximum time for which a deleted key keeps its versions.
+	KeepDeletedMax Duration `json:"keep_deleted_max,omitzero"`
 	// A page of a list ends with the item that takes it past this size, and has a next_cursor if there are more.
 	PageBytesMax int64 `json:"page_bytes_max,omitzero"`
+	// Maximum total size of the old values of the keys that have changed since a rollback's revision.
+	RollbackBytesMax int64 `json:"rollback_bytes_max,omitzero"`
+	// Maximum number of keys with versions under the prefix of one rollback.
+	RollbackKeysMax int64 `json:"rollback_keys_max,omitzero"`
 	// Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
 	// bytes for each key.
 	TransactionResponseBytesMax int64 `json:"transaction_response_bytes_max,omitzero"`
 	// Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass over
 	// all keys.
 	TransactionScanKeysMax int64 `json:"transaction_scan_keys_max,omitzero"`
+	// Maximum number of versioned prefixes.
+	VersionedPrefixesMax int64 `json:"versioned_prefixes_max,omitzero"`
+	// Maximum number of versions that a key keeps.
+	VersionsPerKeyMax int64 `json:"versions_per_key_max,omitzero"`
 }
 
 // Lock: Response of GET /v1/locks/{name}: the current state of a lock.
@@ -2635,6 +2781,8 @@ type Registration struct {
 	Address string `json:"address,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
+	// The reason for status, such as connection refused: at most 256 bytes, without control characters.
+	Note string `json:"note,omitzero"`
 	// The main port.
 	Port *int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -2645,6 +2793,9 @@ type Registration struct {
 	Status InstanceStatus `json:"status,omitzero"`
 	// Application-defined tags.
 	Tags []string `json:"tags,omitzero"`
+	// If true, the instance is never picked, not even under protect, until it first reports passing or warning.
+	// status then defaults to starting.
+	Unverified *bool `json:"unverified,omitzero"`
 	// The instance's application-defined version.
 	Version string `json:"version,omitzero"`
 	// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
@@ -2696,6 +2847,9 @@ type RoleConfig struct {
 	Allow []string `json:"allow,omitzero"`
 	// Resource limits for the principals that have this role.
 	Limits *RoleLimitsRequest `json:"limits,omitzero"`
+	// Maximum bytes per second that all principals of this role together may write, across all nodes. 0 removes the
+	// limit. If the field is absent, the role keeps its current write rate.
+	WriteRate *int64 `json:"write_rate,omitzero"`
 }
 
 // RoleDeleted: Response of DELETE /v1/auth/roles/{name}.
@@ -2736,6 +2890,18 @@ type RoleLimitsRequest struct {
 	Streams *int64 `json:"streams,omitzero"`
 	// Maximum concurrently waiting requests, per node.
 	Waits *int64 `json:"waits,omitzero"`
+}
+
+// RolledBack: Response to a rollback.
+type RolledBack struct {
+	// The number of keys that were deleted because they did not exist then.
+	Deleted int64 `json:"deleted"`
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+	// The number of keys that differ, but were left alone because they are or were attached to a session.
+	Skipped int64 `json:"skipped"`
+	// The number of keys that got their old value back.
+	Written int64 `json:"written"`
 }
 
 // Semaphore: Response of GET /v1/semaphores/{name}: the current state of a semaphore.
@@ -2854,6 +3020,9 @@ type ServiceInstances struct {
 	Revision int64 `json:"revision"`
 	// The service's configuration, if one was set.
 	Config *ServiceConfig `json:"config,omitzero"`
+	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
+	// if DNS cannot serve the name.
+	DNSName string `json:"dns_name,omitzero"`
 	// A human-readable warning, present if some instances are permanent.
 	Warning string `json:"warning,omitzero"`
 }
@@ -3088,12 +3257,15 @@ type SessionWait struct {
 
 // SettingsChange: Body of POST /v1/settings. Absent fields keep their current values.
 type SettingsChange struct {
-	// The minimum time for which history is retained, unless history_count or history_bytes is exceeded.
+	// The minimum time for which history is retained, unless history_count or history_bytes is exceeded. 876000h
+	// means unlimited.
 	HistoryAge *Duration `json:"history_age,omitzero"`
-	// The maximum size of the retained history, in bytes.
+	// The maximum size of the retained history, in bytes. 9007199254740991 means unlimited.
 	HistoryBytes *int64 `json:"history_bytes,omitzero"`
-	// The maximum number of changes retained in history.
+	// The maximum number of changes retained in history. 9007199254740991 means unlimited.
 	HistoryCount *int64 `json:"history_count,omitzero"`
+	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
+	HistoryMemoryBytes *int64 `json:"history_memory_bytes,omitzero"`
 	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
 	QuotaBytes *int64 `json:"quota_bytes,omitzero"`
 }
@@ -3241,6 +3413,8 @@ type Summary struct {
 	Voters int64 `json:"voters"`
 	// When the oldest of the counts was taken. Absent while a resource type is missing from counts.
 	CountedAt time.Time `json:"counted_at,omitzero"`
+	// The retained history on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 	// The name of the Raft leader. If it is absent, there is none, and the figures may be out of date.
 	Leader string `json:"leader,omitzero"`
 	// The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream omits
@@ -3606,6 +3780,51 @@ type UserPage struct {
 	Revision int64 `json:"revision"`
 	// An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision.
 	NextCursor string `json:"next_cursor,omitzero"`
+}
+
+// VersionPolicies: The versioned prefixes that the caller may read.
+type VersionPolicies struct {
+	// The policies, in the order of their prefixes.
+	Items []VersionPolicy `json:"items"`
+	// The revision at which the request was applied or read.
+	Revision int64 `json:"revision"`
+}
+
+// VersionPolicy: How many versions the keys under a prefix keep.
+type VersionPolicy struct {
+	// A prefix cannot be compared with, or rolled back to, a revision before this one. A single key can.
+	CompleteSince int64 `json:"complete_since"`
+	// The number of versions per key, including the current one.
+	Keep int64 `json:"keep"`
+	// How long a deleted key keeps its versions.
+	KeepDeleted Duration `json:"keep_deleted"`
+	// The prefix, which may contain any bytes.
+	Prefix string `json:"-"`
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (x *VersionPolicy) UnmarshalJSON(data []byte) error {
+	type plain VersionPolicy
+	var w struct {
+		*plain
+		prefixFields
+	}
+	w.plain = (*plain)(x)
+	err := json.Unmarshal(data, &w)
+	x.Prefix = w.prefixFields.decode()
+	return err
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (x VersionPolicy) MarshalJSON() ([]byte, error) {
+	type plain VersionPolicy
+	var w struct {
+		*plain
+		prefixFields
+	}
+	w.plain = (*plain)(&x)
+	w.prefixFields.encode(x.Prefix)
+	return json.Marshal(w)
 }
 
 // Waiter: A claim in a lock's wait queue.

@@ -6,7 +6,9 @@ import contextvars
 import json
 import sys
 import threading
+import time
 import traceback
+from collections.abc import Callable
 from typing import Any
 
 import coracle_client as cc
@@ -15,6 +17,9 @@ Command = dict[str, Any]
 Fields = dict[str, Any]
 
 trace: contextvars.ContextVar[str | None] = contextvars.ContextVar("trace", default=None)
+
+health: dict[int, Command] = {}
+"""The latest `health` command, by its target."""
 
 _KINDS = {
     cc.ProblemError: "problem",
@@ -93,8 +98,33 @@ def claim_options(command: Command, handles: dict[Any, Any]) -> Fields:
     }
 
 
-def registration_options(command: Command) -> Fields:
+def report_health(id: int) -> None:
+    command = health.get(id, {"result": "critical", "note": "not yet"})
+    if command["result"] != "passing":
+        raise (cc.HealthWarning if command["result"] == "warning" else OSError)(command["note"])
+
+
+def hangs(id: int) -> bool:
+    return id in health and health[id]["result"] == "hang"
+
+
+def probe(id: int) -> None:
+    while hangs(id):
+        time.sleep(0.01)
+    report_health(id)
+
+
+async def probe_async(id: int) -> None:
+    if hangs(id):
+        await asyncio.Event().wait()
+    report_health(id)
+
+
+def registration_options(command: Command, check: Callable[[int], object]) -> Fields:
     fields = {"id": command["instance"], "port": command["port"], "address": "127.0.0.1"}
+    if interval := duration(command, "check_ms"):
+        fields |= {"check_interval": interval, "check_timeout": 10 * interval}
+        fields["check"] = lambda: check(command["id"])
     return {**fields, "ttl": duration(command, "ttl_ms")}
 
 

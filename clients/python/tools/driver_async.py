@@ -123,10 +123,17 @@ class AsyncDriver:
 
     async def do_register(self, command: Command) -> None:
         service = self.client.service(command["service"])
-        self.handles[command["id"]] = await service.register(**driver.registration_options(command))
+        self.handles[command["id"]] = await service.register(
+            **driver.registration_options(command, driver.probe_async)
+        )
 
     async def do_update(self, command: Command) -> None:
-        self.handles[command["target"]].update(status=command["status"], weight=command["weight"])
+        self.handles[command["target"]].update(
+            status=command["status"], note=command.get("note"), weight=command["weight"]
+        )
+
+    async def do_health(self, command: Command) -> None:
+        driver.health[command["target"]] = command
 
     async def do_deregister(self, command: Command) -> None:
         await self.handles[command["target"]].close()
@@ -179,7 +186,7 @@ class AsyncDriver:
 
 async def main() -> None:
     asynchronous = AsyncDriver()
-    capabilities = ["cancel_acquire", "mirror", "fork", "keepalive_thread"]
+    capabilities = ["cancel_acquire", "mirror", "fork", "health_check", "keepalive_thread"]
     write(hello="python-asyncio", capabilities=capabilities)
     while line := await asyncio.to_thread(sys.stdin.buffer.readline):
         asynchronous.start(json.loads(line))

@@ -123,10 +123,17 @@ class SyncDriver:
 
     def do_register(self, command: Command) -> None:
         service = self.client.service(command["service"])
-        self.handles[command["id"]] = service.register(**driver.registration_options(command))
+        self.handles[command["id"]] = service.register(
+            **driver.registration_options(command, driver.probe)
+        )
 
     def do_update(self, command: Command) -> None:
-        self.handles[command["target"]].update(status=command["status"], weight=command["weight"])
+        self.handles[command["target"]].update(
+            status=command["status"], note=command.get("note"), weight=command["weight"]
+        )
+
+    def do_health(self, command: Command) -> None:
+        driver.health[command["target"]] = command
 
     def do_deregister(self, command: Command) -> None:
         self.handles[command["target"]].close()
@@ -172,7 +179,7 @@ class SyncDriver:
 
 def main() -> None:
     sync = SyncDriver()
-    write(hello="python-sync", capabilities=["mirror", "fork"])
+    write(hello="python-sync", capabilities=["mirror", "fork", "health_check"])
     for line in sys.stdin.buffer:
         command = json.loads(line)
         sync.running.add(command["id"])

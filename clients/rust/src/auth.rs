@@ -2,7 +2,8 @@
 
 use coracle_api::auth::{
     Check, DryRun, Init, LoggedIn, Login, LoginInfo, Me, MeV2, OwnTokenConfig, PasswordChange, Role,
-    RoleConfig, RoleDeleted, RoleV2, Rotation, Secret, Status, Token, TokenConfig, TokenV2, User, UserConfig,
+    RoleConfig, RoleConfigV2, RoleDeleted, RoleV2, Rotation, Secret, Status, Token, TokenConfig, TokenV2,
+    User, UserConfig,
 };
 use coracle_api::{Code, Deleted};
 use reqwest::Method;
@@ -164,7 +165,7 @@ impl Auth {
         self.client.request_json(ApiCall::get(path("roles", name))).await
     }
 
-    /// Creates a role, or replaces its rules and limits.
+    /// Creates a role, or replaces its rules and limits. It keeps the write rate, which [`Self::set_role_v2`] sets.
     pub async fn set_role(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<Role, Error> {
         self.client.request_json(put("roles", name, expect).json(role)?).await
     }
@@ -174,18 +175,23 @@ impl Auth {
         self.client.request_json(ApiCall::write(Method::DELETE, path("roles", name))).await
     }
 
-    /// Like [`Self::role`], with warnings about rules that are probably mistyped.
+    /// Like [`Self::role`], with the write rate, and warnings about rules that are probably mistyped.
     pub async fn role_v2(&self, name: &str) -> Result<RoleV2, Error> {
         self.client.request_json(ApiCall::get(path("roles", name))).await
     }
 
-    /// Like [`Self::roles`], with warnings about rules that are probably mistyped.
+    /// Like [`Self::roles`], with the write rate, and warnings about rules that are probably mistyped.
     pub async fn roles_v2(&self) -> Result<Vec<RoleV2>, Error> {
         all_pages(&self.client, &ApiCall::get("/v1/auth/roles")).await
     }
 
-    /// Like [`Self::set_role`], with warnings about rules that are probably mistyped.
-    pub async fn set_role_v2(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<RoleV2, Error> {
+    /// Like [`Self::set_role`], with the write rate, and warnings about rules that are probably mistyped.
+    pub async fn set_role_v2(
+        &self,
+        name: &str,
+        role: &RoleConfigV2,
+        expect: Expect,
+    ) -> Result<RoleV2, Error> {
         self.client.request_json(put("roles", name, expect).json(role)?).await
     }
 

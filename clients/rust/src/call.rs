@@ -97,6 +97,11 @@ impl ApiCall {
         if set { self.query(name, "true") } else { self }
     }
 
+    /// Adds a comment for the versions that the write records. An empty one is omitted, so older servers accept it.
+    pub(crate) fn comment(self, comment: &str) -> Self {
+        if comment.is_empty() { self } else { self.query("comment", comment) }
+    }
+
     /// Makes the write conditional on these claims still being held.
     pub(crate) fn fences(self, fences: &[Fence]) -> Self {
         fences.iter().fold(self, |call, fence| call.header("if-held", fence.to_string()))

@@ -4,8 +4,8 @@ pub(crate) mod snapshot;
 pub(crate) mod summary;
 
 use coracle_api::{
-    Cluster, ClusterSettings, HistoryCompacted, Member, MemberAdd, MemberAdded, Page, SettingsChange,
-    StateHash, Summary,
+    Cluster, ClusterSettings, ClusterSettingsV2, ClusterV2, HistoryCompacted, Member, MemberAdd, MemberAdded,
+    Page, SettingsChange, SettingsChangeV2, StateHash, Summary,
 };
 use reqwest::Method;
 
@@ -25,8 +25,13 @@ impl ClusterApi {
         Self { client }
     }
 
-    /// Returns the cluster's status as seen by the responding node.
+    /// Returns the cluster's status as seen by the responding node. [`Self::status_v2`] returns more fields.
     pub async fn status(&self) -> Result<Cluster, Error> {
+        self.client.request_json(ApiCall::get("/v1/cluster")).await
+    }
+
+    /// Returns the cluster's status as seen by the responding node, including the size of the history.
+    pub async fn status_v2(&self) -> Result<ClusterV2, Error> {
         self.client.request_json(ApiCall::get("/v1/cluster")).await
     }
 
@@ -69,8 +74,14 @@ impl ClusterApi {
         self.client.send(ApiCall::write(Method::POST, member_path(id) + "/transfer")).await.map(drop)
     }
 
-    /// Updates the settings that are set in `change`, and returns all active settings.
+    /// Updates the settings that are set in `change`, and returns all active settings. [`Self::configure_v2`] has
+    /// more settings.
     pub async fn configure(&self, change: &SettingsChange) -> Result<ClusterSettings, Error> {
+        self.client.request_json(ApiCall::write(Method::POST, "/v1/settings").json(change)?).await
+    }
+
+    /// Updates the settings that are set in `change`, and returns all active settings.
+    pub async fn configure_v2(&self, change: &SettingsChangeV2) -> Result<ClusterSettingsV2, Error> {
         self.client.request_json(ApiCall::write(Method::POST, "/v1/settings").json(change)?).await
     }
 

@@ -2,7 +2,7 @@
 
 use std::future::IntoFuture;
 
-use coracle_api::History;
+use coracle_api::{History, Instant};
 
 use crate::call::ApiCall;
 use crate::kv::RequestFuture;
@@ -62,6 +62,13 @@ impl HistorySearch {
     /// Includes only the changes that this user or token made, such as `user:ann`.
     pub fn principal(mut self, principal: &str) -> Self {
         self.call = self.call.query("principal", principal);
+        self
+    }
+
+    /// Starts with the events at or before this time, instead of the newest. The search fails with `compacted` if the
+    /// history does not reach back that far.
+    pub fn until(mut self, time: Instant) -> Self {
+        self.call = self.call.query("until", time.to_string());
         self
     }
 

@@ -1,6 +1,7 @@
 //! The key-value API: put, get, delete and append.
 
 pub(crate) mod list;
+pub(crate) mod versions;
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -76,7 +77,7 @@ impl Kv {
         List::new(self.client.clone(), prefix.as_ref())
     }
 
-    /// Reads the retained versions of one key.
+    /// Reads one key's changes that are still in the cluster's history. See also [`Self::versions`].
     pub fn history(&self, key: impl AsRef<[u8]>) -> History {
         History::new(self.client.clone(), key.as_ref())
     }
@@ -108,6 +109,12 @@ pub struct Put {
 }
 
 impl Put {
+    /// Stores a comment with the versions that this write creates under a versioned prefix.
+    pub fn comment(mut self, comment: &str) -> Self {
+        self.call = self.call.comment(comment);
+        self
+    }
+
     /// Requires that the key was last changed at `revision`. Otherwise the request fails with `revision_mismatch`.
     pub fn if_match(mut self, revision: u64) -> Self {
         self.call = self.call.header("if-match", format!("\"{revision}\""));
@@ -239,6 +246,12 @@ pub struct Delete {
 }
 
 impl Delete {
+    /// Stores a comment with the versions that this write creates under a versioned prefix.
+    pub fn comment(mut self, comment: &str) -> Self {
+        self.call = self.call.comment(comment);
+        self
+    }
+
     /// Requires that the key was last changed at `revision`. Otherwise the request fails with `revision_mismatch`.
     pub fn if_match(mut self, revision: u64) -> Self {
         self.call = self.call.header("if-match", format!("\"{revision}\""));
@@ -268,6 +281,12 @@ pub struct DeleteRange {
 }
 
 impl DeleteRange {
+    /// Stores a comment with the versions that this write creates under a versioned prefix.
+    pub fn comment(mut self, comment: &str) -> Self {
+        self.call = self.call.comment(comment);
+        self
+    }
+
     /// Requires that the claim is still held. Otherwise the request fails with `fence_stale`. Can be called repeatedly.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);

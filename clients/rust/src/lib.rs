@@ -19,7 +19,7 @@
 //! - Idempotent retries: all attempts of a write carry the same `Idempotency-Key`, so it is applied at most once.
 //! - Authentication: it sends a token with every call, and logs in again when a login ends.
 //! - Streams: they resume after a disconnect without losing or repeating a change, and report any gap.
-//! - Service registrations: they are renewed, and recreated after a loss (`c.service("web").register(..)`).
+//! - Service registrations: they are renewed, health-checked, and recreated after a loss (`c.service("web").register(..)`).
 //! - Workers: they renew their deliveries, acknowledge on `Ok` and requeue on `Err` (`c.queue("mail").worker()`).
 //! - Sessions: they are kept alive. A loss is reported as an event, by cancelling the guarded block, and as an error.
 //!
@@ -68,6 +68,7 @@ pub use fencing_token::Fence;
 pub use history::HistorySearch;
 pub use keepalive::Session;
 pub use kv::list::{History, List};
+pub use kv::versions::{DiffVersions, ListVersions, Rollback, SetVersionPolicy, Versions};
 pub use kv::{Delete, DeleteRange, Get, Kv, Put};
 pub use list_query::ListQuery;
 pub use recipes::barrier::{Barrier, Enter};
@@ -81,9 +82,11 @@ pub use recipes::latch::Latch;
 pub use recipes::lock::{Acquire, Locks};
 pub use recipes::queue::{Job, MessageSearch, Queue, SendMessage};
 pub use recipes::receive::{Nack, Receive};
-pub use recipes::registration::{Instance, Registration, RegistrationEnd, RegistrationState};
+pub use recipes::registration::{
+    Health, HealthCheck, Instance, Registration, RegistrationEnd, RegistrationState,
+};
 pub use recipes::semaphore::Semaphores;
-pub use recipes::service::{Pick, ResolvedInstance, Resolver, Seen, Service, Services};
+pub use recipes::service::{Pick, ResolvedInstance, Resolver, Seen, SeenV2, Service, Services};
 pub use recipes::topic::{
     Consume, Delivery, MessageUpdate, Messages, Publish, Subscribe, Subscription, Topic,
 };

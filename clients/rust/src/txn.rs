@@ -18,11 +18,12 @@ pub struct TxnBuilder {
     txn: Txn,
     fences: Vec<Fence>,
     otherwise: bool,
+    comment: String,
 }
 
 impl TxnBuilder {
     pub(crate) fn new(client: Coracle) -> Self {
-        Self { client, txn: Txn::default(), fences: Vec::new(), otherwise: false }
+        Self { client, txn: Txn::default(), fences: Vec::new(), otherwise: false, comment: String::new() }
     }
 
     /// Replaces all comparisons and operations added so far with those of `txn`.
@@ -141,6 +142,12 @@ impl TxnBuilder {
         self
     }
 
+    /// Stores a comment with the versions that the transaction creates under a versioned prefix.
+    pub fn comment(mut self, comment: &str) -> Self {
+        comment.clone_into(&mut self.comment);
+        self
+    }
+
     /// Fails the whole transaction with `fence_stale` unless the claim is still held.
     pub fn fence(mut self, fence: Fence) -> Self {
         self.fences.push(fence);
@@ -154,8 +161,8 @@ impl IntoFuture for TxnBuilder {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let call = ApiCall::write(Method::POST, "/v1/txn").fences(&self.fences).json(&self.txn)?;
-            self.client.request_json(call).await
+            let call = ApiCall::write(Method::POST, "/v1/txn").comment(&self.comment).fences(&self.fences);
+            self.client.request_json(call.json(&self.txn)?).await
         })
     }
 }

@@ -1,7 +1,8 @@
 /** Translates the commands of the conformance suite into calls of the client's public API. */
 
+import { once } from 'node:events';
 import { inspect } from 'node:util';
-import { Coracle, Value } from 'coracle-client';
+import { Coracle, HealthWarning, Value } from 'coracle-client';
 import type { Delivery, Held, InstanceChanges, Mirror, Registration, Resolver, Session } from 'coracle-client';
 
 /** The fields of all commands. Each command has only those that the protocol lists for it. */
@@ -22,6 +23,9 @@ export interface Command {
   content_type: string;
   headers?: Record<string, string>;
   status: InstanceChanges['status'];
+  note?: string;
+  result: 'passing' | 'warning' | 'critical' | 'hang';
+  check_ms?: number;
   weight: number;
   port: number;
   concurrency: number;
@@ -66,6 +70,8 @@ export class Commands {
   readonly #claims = new Map<number, Held>();
   readonly #sessions = new Map<number, Session>();
   readonly #registrations = new Map<number, Registration>();
+  /** The latest `health` command, by its target. */
+  readonly #health = new Map<number, Command>();
   readonly #resolvers = new Map<string, Promise<Resolver>>();
   readonly #mirrors = new Map<string, Promise<Mirror>>();
   #connected: Coracle | undefined;
@@ -160,13 +166,31 @@ export class Commands {
     return source.work(handler, { concurrency, visibility: visibility_ms, signal: this.#signalFor(id) });
   }
 
-  async register({ id, service, instance, port, ttl_ms }: Command): Promise<void> {
+  async register({ id, service, instance, port, ttl_ms, check_ms }: Command): Promise<void> {
     const options = { id: instance, address: '127.0.0.1', port, ttl: ttl_ms };
-    this.#registrations.set(id, await this.#client.service(service).register(options));
+    const check =
+      check_ms === undefined
+        ? {}
+        : {
+            check: (signal: AbortSignal) => this.#probe(id, signal),
+            checkInterval: check_ms,
+            checkTimeout: 10 * check_ms,
+          };
+    this.#registrations.set(id, await this.#client.service(service).register({ ...options, ...check }));
   }
 
-  update({ target, status, weight }: Command): Promise<void> {
-    return lookUp(this.#registrations, target).update({ status, weight });
+  async #probe(id: number, signal: AbortSignal): Promise<void> {
+    const { result, note } = lookUp(this.#health, id);
+    if (result === 'hang') await once(signal, 'abort');
+    if (result !== 'passing') throw result === 'warning' ? new HealthWarning(note) : new Error(note);
+  }
+
+  health(command: Command): void {
+    this.#health.set(command.target, command);
+  }
+
+  update({ target, status, note, weight }: Command): Promise<void> {
+    return lookUp(this.#registrations, target).update({ status, note, weight });
   }
 
   deregister({ target }: Command): Promise<void> {

@@ -45,6 +45,9 @@ async function execute(command: Command): Promise<void> {
   }
 }
 
-write({ hello: 'typescript', capabilities: ['cancel_acquire', 'mirror', 'keepalive_thread', 'keepalive_on_loop'] });
+write({
+  hello: 'typescript',
+  capabilities: ['cancel_acquire', 'mirror', 'health_check', 'keepalive_thread', 'keepalive_on_loop'],
+});
 for await (const line of createInterface({ input: process.stdin })) void execute(JSON.parse(line) as Command);
 if (running > 0) process.exit(0);

@@ -16,6 +16,7 @@ export {
   isProblem,
 } from './errors.js';
 export { ERROR_CODES } from './generated/codes.js';
+export { HealthWarning } from './service/health.js';
 export { authority } from './service/service.js';
 export { Value } from './value.js';
 
@@ -37,7 +38,7 @@ export type { ErrorCode } from './generated/codes.js';
 export type * as api from './generated/types.js';
 export type { Group } from './group.js';
 export type { AppendOptions, DeleteOptions, Entry, GetOptions, Key, KeyRange } from './kv.js';
-export type { Kv, KvEvent, ListOptions, PutOptions } from './kv.js';
+export type { CommentOptions, Kv, KvEvent, ListOptions, PutOptions, VersionPolicyOptions } from './kv.js';
 export type { Latch } from './latch.js';
 export type { Lock, LockName, LockOptions, Locks, LocksOptions } from './lock.js';
 export type { Assignment, JoinOptions, MemberData, Membership } from './membership.js';
@@ -47,6 +48,7 @@ export type { ReceiveOptions } from './queue/inbox.js';
 export type { GuardOptions, Job, MessageFilter, MessageOptions, Queue, SendOptions } from './queue/queue.js';
 export type { Handler, WorkOptions } from './queue/worker.js';
 export type { Semaphore, SemaphoreOptions } from './semaphore.js';
+export type { HealthCheckOptions } from './service/health.js';
 export type { InstanceChanges, RegisterOptions, Registration, RegistrationState } from './service/registration.js';
 export type { LocalPickOptions, Resolver } from './service/resolver.js';
 export type { InstanceFilter, PickOptions, Service } from './service/service.js';
@@ -56,4 +58,5 @@ export type { StartPosition, Subscription } from './subscription.js';
 export type { PublishOptions, StartOptions, Topic, TopicMessage, TopicMessageOptions, TopicUpdate } from './topic.js';
 export type { Comparison, Operations, Txn } from './txn.js';
 export type { ValueInput } from './value.js';
+export type { DiffOptions, RollbackOptions, VersionListOptions, VersionScope, Versions } from './versions.js';
 export type { Gap, Update, Watch, WatchOptions } from './watch.js';

@@ -16,6 +16,8 @@ import { encode, keyPath, withQuery } from './transport/url.js';
 import type { Query } from './transport/url.js';
 import { Value } from './value.js';
 import type { ValueInput } from './value.js';
+import { Versions } from './versions.js';
+import type { VersionScope } from './versions.js';
 import { WATCH, watch } from './watch.js';
 import type { Watch, WatchOptions } from './watch.js';
 
@@ -47,14 +49,26 @@ export interface ListOptions extends KeyRange, GetOptions {
   pageSize?: number | undefined;
 }
 
-export interface DeleteOptions extends WriteOptions {
+export interface CommentOptions extends WriteOptions {
+  /** Is stored with the versions that the write creates under a versioned prefix. */
+  comment?: string | undefined;
+}
+
+export interface VersionPolicyOptions extends WriteOptions {
+  /** The number of versions per key, including the current one. The default is 20. */
+  keep?: number | undefined;
+  /** How long a deleted key keeps its versions. The default is 30 days. */
+  keepDeleted?: Duration | undefined;
+}
+
+export interface DeleteOptions extends CommentOptions {
   /** Fails with `revision_mismatch` unless the key's `mod_revision` is this one. */
   ifMatch?: number | undefined;
   /** Returns the old entry in `previous`. */
   returnPrevious?: boolean | undefined;
 }
 
-export interface AppendOptions extends WriteOptions {
+export interface AppendOptions extends CommentOptions {
   /** Deletes the key when this session ends. */
   session?: Session | undefined;
   /** Deletes the key after this time. */
@@ -71,11 +85,11 @@ export interface PutOptions extends DeleteOptions, AppendOptions {
 const RANGE = ['prefix', 'start', 'end'] as const;
 const GET = [...READ, 'revision'] as const;
 const LIST = [...GET, ...RANGE, 'contains', 'order', 'pageSize'] as const;
-const DELETE = [...WRITE, 'ifMatch', 'returnPrevious'] as const;
+const DELETE = [...WRITE, 'comment', 'ifMatch', 'returnPrevious'] as const;
 const PUT = [...DELETE, 'session', 'ttl', 'ifAbsent', 'keepSession'] as const;
 
 function writeQuery(options: PutOptions): Query {
-  const { ifMatch, ifAbsent, returnPrevious, keepSession, session, ttl } = options;
+  const { ifMatch, ifAbsent, returnPrevious, keepSession, session, ttl, comment } = options;
   return {
     if_match: ifMatch === undefined ? undefined : integer(ifMatch, 'ifMatch'),
     if_none_match: flag(ifAbsent, 'ifAbsent') ? '*' : undefined,
@@ -83,11 +97,16 @@ function writeQuery(options: PutOptions): Query {
     keep_session: keepSession,
     session: liveId(session),
     ttl: ttl === undefined ? undefined : formatDuration(ttl, 'ttl'),
+    comment,
   };
 }
 
 function rangeTarget({ prefix, start, end }: KeyRange, query: Query = {}): string {
   return withQuery('/v1/kv', { prefix: prefix === '' ? undefined : prefix, start, end, ...query });
+}
+
+function policyTarget(prefix: Key): string {
+  return `/v1/versions/policies?prefix=${encode(prefix, 'the prefix')}`;
 }
 
 export class Kv {
@@ -120,7 +139,7 @@ export class Kv {
 
   /** Writes to a new key that consists of `folder` and 20 digits. Such keys sort in the order of writing. */
   async append(folder: Key, value: ValueInput, options: AppendOptions = {}): Promise<api.Put & { key: string }> {
-    checkOptions(options, [...WRITE, 'session', 'ttl']);
+    checkOptions(options, [...WRITE, 'comment', 'session', 'ttl']);
     const target = withQuery(`/v1/kv?key=${encode(folder, 'the folder')}`, writeQuery(options));
     return this.#core.fetch({ method: 'POST', target, ...valueBody(value) }, options);
   }
@@ -132,9 +151,10 @@ export class Kv {
   }
 
   /** Deletes a range of keys, which is not atomic. Deleting every key requires `all: true`. */
-  async deleteRange(options: KeyRange & WriteOptions & { all?: boolean | undefined }): Promise<api.Deleted> {
-    checkOptions(options, [...WRITE, ...RANGE, 'all']);
-    return this.#core.fetch({ method: 'DELETE', target: rangeTarget(options, { all: options.all }) }, options);
+  async deleteRange(options: KeyRange & CommentOptions & { all?: boolean | undefined }): Promise<api.Deleted> {
+    checkOptions(options, [...WRITE, ...RANGE, 'all', 'comment']);
+    const { all, comment } = options;
+    return this.#core.fetch({ method: 'DELETE', target: rangeTarget(options, { all, comment }) }, options);
   }
 
   /** Returns all entries in a range, as of one revision. */
@@ -182,6 +202,30 @@ export class Kv {
     const target = withQuery(keyPath(key), { history: true });
     for await (const version of this.#core.pages<api.KvVersion>(target, options)) versions.push(version);
     return versions.sort((a, b) => a.revision - b.revision);
+  }
+
+  /** Returns a handle to the versions of a `key` or a `prefix` under a versioned prefix. */
+  versions(scope: VersionScope): Versions {
+    return new Versions(this.#core, scope);
+  }
+
+  /** Makes each key under a prefix keep its last versions, or replaces the prefix's policy. Omitted settings are reset. */
+  async setVersionPolicy(prefix: Key, options: VersionPolicyOptions = {}): Promise<api.VersionPolicy> {
+    checkOptions(options, [...WRITE, 'keep', 'keepDeleted']);
+    const { keep, keepDeleted } = options;
+    const keep_deleted = keepDeleted === undefined ? undefined : formatDuration(keepDeleted, 'keepDeleted');
+    const target = withQuery(policyTarget(prefix), { keep, keep_deleted });
+    return this.#core.fetch({ method: 'PUT', target }, options);
+  }
+
+  /** Returns the versioned prefixes that the caller may read. */
+  async versionPolicies(options: ReadOptions = {}): Promise<api.VersionPolicy[]> {
+    return (await this.#core.read<api.VersionPolicies>('/v1/versions/policies', options)).items;
+  }
+
+  /** Stops keeping versions under a prefix, and removes them. The keys stay. If there was no policy, `deleted` is 0. */
+  async deleteVersionPolicy(prefix: Key, options: WriteOptions = {}): Promise<api.Deleted> {
+    return this.#core.write({ method: 'DELETE', target: policyTarget(prefix) }, options);
   }
 
   /** Watches one `key` or a range: first a snapshot, then every change. */

@@ -3,17 +3,19 @@
 import { platform } from '#platform';
 import { callable, checkOptions, integer, invalid, text } from './arguments.js';
 import { jsonBody } from './body.js';
-import type { Core, WriteOptions } from './core.js';
+import { WRITE } from './core.js';
+import type { Core } from './core.js';
 import { checkFence } from './fence.js';
 import type { FencingToken } from './fence.js';
 import type * as api from './generated/types.js';
-import type { Key } from './kv.js';
+import type { CommentOptions, Key } from './kv.js';
 import { Delivery } from './queue/delivery.js';
 import { MESSAGE, messageFields } from './queue/queue.js';
 import type { MessageOptions } from './queue/queue.js';
 import { leaseOf, liveId } from './session/session.js';
 import type { Session } from './session/session.js';
 import type { TopicMessageOptions } from './topic.js';
+import { withQuery } from './transport/url.js';
 import { toValue } from './value.js';
 import type { ValueInput } from './value.js';
 
@@ -140,9 +142,11 @@ export class Txn extends Operations {
   }
 
   /** Applies the transaction. A false condition is not an error, so check `succeeded`. */
-  async commit(options: WriteOptions = {}): Promise<api.TxnResult> {
+  async commit(options: CommentOptions = {}): Promise<api.TxnResult> {
+    checkOptions(options, [...WRITE, 'comment']);
+    const target = withQuery('/v1/txn', { comment: options.comment });
     const body = jsonBody({ if: this.#conditions, then: this.operations, else: this.#otherwise.operations });
-    const result = this.#core.write<api.TxnResult>({ method: 'POST', target: '/v1/txn', ...body }, options);
+    const result = this.#core.fetch<api.TxnResult>({ method: 'POST', target, ...body }, options);
     const settle = (branch: Operations, when: boolean): Promise<void>[] =>
       branch.deliveries.map((delivery) => delivery.settleWith(result.then(({ succeeded }) => succeeded === when)));
     await Promise.all([result, ...settle(this, true), ...settle(this.#otherwise, false)]);

@@ -1,10 +1,12 @@
-//! The background tasks that run on every node: checkpoints, the disk monitor, the hash check and the connectivity
-//! probe.
+//! The background tasks that run on every node: checkpoints, the disk monitor, the hash check, the connectivity
+//! probe, and the history's disk budget and backfill.
 
+mod backfill;
 pub mod checkpoints;
 mod connectivity;
 mod disk_monitor;
 mod hash_check;
+mod history_space;
 mod log_retention;
 
 use std::sync::Arc;
@@ -17,6 +19,8 @@ pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture
         Box::pin(checkpoints::run(node.clone())),
         Box::pin(hash_check::run(node.clone())),
         Box::pin(disk_monitor::run(node.clone())),
+        Box::pin(history_space::run(node.clone())),
+        Box::pin(backfill::run(node.clone())),
         Box::pin(connectivity::run(node.clone())),
     ]
 }

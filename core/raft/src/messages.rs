@@ -5,6 +5,7 @@
 
 pub(crate) mod gossip;
 pub(crate) mod health;
+pub(crate) mod history;
 pub(crate) mod notice;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use minicbor::{Decode, Encode};
 use crate::errors::{MemberError, Unavailable};
 use crate::messages::gossip::Gossip;
 use crate::messages::health::HealthReport;
+use crate::messages::history::{ChangesPart, RetentionLimits, RetentionReport, RevisionRange};
 use crate::options::{PartialSettings, SettingsChange};
 use crate::telemetry::entry_timing::EntryTiming;
 use crate::types::{Member, NodeId};
@@ -71,6 +73,15 @@ pub enum PeerQuery {
     /// Gets the peer's report about its own health.
     #[n(14)]
     Health,
+    /// Gets the part of the peer's history that exceeds these limits or its disk.
+    #[n(15)]
+    Retention(#[n(0)] RetentionLimits),
+    /// Gets the newest changes of this range, from this offset in their encoding.
+    #[n(16)]
+    Changes(#[n(0)] RevisionRange, #[n(1)] u64),
+    /// Like [`Self::ReadIndex`], with the highest term in which the sender has voted.
+    #[n(17)]
+    ReadIndexWithTerm(#[n(0)] u64),
 }
 
 /// The response to a [`PeerRequest`].
@@ -109,6 +120,11 @@ pub enum PeerResponse {
     Gossip(#[n(0)] Gossip),
     #[n(14)]
     Health(#[n(0)] Box<HealthReport>),
+    #[n(15)]
+    Retention(#[n(0)] RetentionReport),
+    /// Consecutive changes that end where the requested range does, encoded. `None` if the peer lacks the last one.
+    #[n(16)]
+    Changes(#[n(0)] Option<ChangesPart>),
 }
 
 /// State hash at a revision.
@@ -291,6 +307,7 @@ mod tests {
         for request in [
             PeerRequest::Write(Bytes::from_static(b"command")),
             PeerRequest::Query(PeerQuery::ReadIndex),
+            PeerRequest::Query(PeerQuery::ReadIndexWithTerm(3)),
             PeerRequest::Query(PeerQuery::Renew(SessionId(7))),
             PeerRequest::Query(PeerQuery::AddLearner(Member::new("n4", "h:1", "http://h"))),
             PeerRequest::Query(PeerQuery::Settings(None)),

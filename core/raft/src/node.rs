@@ -2,10 +2,13 @@
 
 mod health;
 mod heartbeat;
+mod history;
 mod housekeeping;
 mod lifecycle;
 mod metrics;
+mod past;
 mod peer_service;
+mod retention;
 mod snapshot_transfer;
 
 use std::sync::Arc;
@@ -23,10 +26,12 @@ pub use crate::membership::MAX_LAG_ENTRIES;
 pub use crate::messages::health::HealthReport;
 use crate::messages::{PeerQuery, PeerResponse};
 pub use crate::node::health::MemberHealth;
+pub use crate::node::past::PinnedReader;
 pub use crate::options::{Options, PartialSettings, SettingsChange, StartMode};
 use crate::state::inner::NodeInner;
 pub use crate::state::wake::Watch;
-pub use crate::status::{MemberStatus, NodeStatus, PendingMemberChange};
+pub use crate::status::{HistoryStatus, MemberStatus, NodeStatus, PendingMemberChange};
+pub use crate::storage::archive::{ChangeRun, KeySpan, PriorRecords};
 pub use crate::telemetry::metrics::{MemberMetrics, NodeMetrics};
 pub use crate::telemetry::read_cost::LongestRead;
 use crate::telemetry::request_trace::{self, TraceStage};

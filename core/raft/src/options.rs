@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use coracle_store::command::Condition;
-use coracle_store::{IdempotencyKey, Millis, Principal, Settings};
+use coracle_store::{FeatureLevel, IdempotencyKey, Millis, Principal, Settings};
 use minicbor::{Decode, Encode};
 
 use crate::timing::Timing;
@@ -101,6 +101,8 @@ pub struct PartialSettings {
     pub history_count: Option<u64>,
     #[n(3)]
     pub history_bytes: Option<u64>,
+    #[n(4)]
+    pub history_memory: Option<u64>,
 }
 
 /// A request to change cluster settings.
@@ -116,7 +118,27 @@ pub struct SettingsChange {
     pub values: PartialSettings,
 }
 
+/// What stands for an unlimited history while all of it is in memory. Earlier versions use these values for
+/// `--etcd-history`.
+const LEGACY_MAX_HISTORY_COUNT: u64 = u32::MAX as u64;
+const LEGACY_MAX_HISTORY_BYTES: u64 = 512 << 20;
+
 impl PartialSettings {
+    /// Returns what these flags mean at a feature level.
+    pub(crate) fn at(&self, level: FeatureLevel) -> Self {
+        if level.archives_history() {
+            return self.clone();
+        }
+        let bounded =
+            |limit: Option<u64>, max| limit.map(|limit| if limit == u64::MAX { max } else { limit });
+        Self {
+            history_count: bounded(self.history_count, LEGACY_MAX_HISTORY_COUNT),
+            history_bytes: bounded(self.history_bytes, LEGACY_MAX_HISTORY_BYTES),
+            history_memory: None,
+            ..*self
+        }
+    }
+
     /// Returns `settings` with the values that are set here replaced.
     pub(crate) fn apply_to(&self, settings: &Settings) -> Settings {
         Settings {
@@ -124,6 +146,7 @@ impl PartialSettings {
             history_age: self.history_age.unwrap_or(settings.history_age),
             history_count: self.history_count.unwrap_or(settings.history_count),
             history_bytes: self.history_bytes.unwrap_or(settings.history_bytes),
+            history_memory: self.history_memory.or(settings.history_memory),
         }
     }
 
@@ -137,6 +160,7 @@ impl PartialSettings {
             history_age: same(self.history_age, other.history_age),
             history_count: same(self.history_count, other.history_count),
             history_bytes: same(self.history_bytes, other.history_bytes),
+            history_memory: same(self.history_memory, other.history_memory),
         }
     }
 
@@ -147,6 +171,7 @@ impl PartialSettings {
             history_age: self.history_age.filter(|value| *value != settings.history_age),
             history_count: self.history_count.filter(|value| *value != settings.history_count),
             history_bytes: self.history_bytes.filter(|value| *value != settings.history_bytes),
+            history_memory: self.history_memory.filter(|value| *value != settings.history_memory()),
         }
     }
 }

@@ -4,6 +4,8 @@
 pub(crate) mod addresses;
 pub(crate) mod connectivity;
 pub(crate) mod foreign_cluster;
+pub(crate) mod history_budget;
+pub(crate) mod history_source;
 pub(crate) mod host;
 pub(crate) mod inner;
 pub(crate) mod log_clock;

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use coracle_store::{Revision, Settings};
+use coracle_store::{Revision, Settings, Timestamp};
 
 use crate::types::{Member, NodeId};
 
@@ -39,6 +39,27 @@ pub struct NodeStatus {
     pub state_full: bool,
     /// The reason, if the node has stopped itself.
     pub stopped: Option<Arc<str>>,
+}
+
+/// The retained history on one node.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct HistoryStatus {
+    /// The time of the oldest change that the node has.
+    pub oldest: Option<Timestamp>,
+    /// The changes that the node has, in memory and on disk.
+    pub changes: u64,
+    /// The size of those changes, as [`Settings::history_bytes`] counts it.
+    pub bytes: u64,
+    /// The part of `bytes` that is in memory.
+    pub memory_bytes: u64,
+    /// The size of the archive's files.
+    pub disk_bytes: u64,
+    /// The retained changes that the node lacks.
+    pub missing_changes: u64,
+    /// Reads of the archive's files that found damage, since the node started.
+    pub damaged_blocks: u64,
+    /// Writes to the archive's files that failed, since the node started.
+    pub write_errors: u64,
 }
 
 /// One member, as seen by this node. Replication progress is known only on the leader.

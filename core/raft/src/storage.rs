@@ -1,5 +1,7 @@
-//! Durable storage of a node: the write-ahead log, checkpoints, snapshots, and the identity and key files.
+//! Durable storage of a node: the write-ahead log, checkpoints, snapshots, the history archive, and the identity and
+//! key files.
 
+pub mod archive;
 pub mod checkpoint;
 pub(crate) mod data_dir;
 pub mod identity;

@@ -1,7 +1,7 @@
 //! Applies one log entry to the state.
 //!
 //! The steps are: advance log time, authorize the command, look up its idempotency key, check its guards, run its
-//! action, and record the reply. A rejected action is rolled back completely.
+//! action, record the reply, and evict old changes from memory. A rejected action is rolled back completely.
 
 mod cost;
 mod operations;
@@ -17,7 +17,7 @@ use crate::etcd::ResponseBudget;
 use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, Timestamp};
 use crate::limits::{
-    CHANGE_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
+    CHANGE_BYTES, COMMENT_BYTES, IDEMPOTENCY_KEY_BYTES, KEY_OVERHEAD, OPERATIONS, TRANSACTION_KEYS,
     TRANSACTION_RESPONSE_BYTES,
 };
 use crate::mvcc::record::{Change, Record};
@@ -33,8 +33,16 @@ impl Store {
     /// Applies one log entry and advances log time to `max(now, time)`. Any input produces a reply: bytes that do not
     /// decode are rejected with [`Rejection::Malformed`].
     pub fn apply(&mut self, time: Timestamp, command: &[u8]) -> Reply {
+        let tail_bytes = self.state.history.footprint();
+        let reply = self.apply_command(time, command);
+        self.state.evict(tail_bytes);
+        reply
+    }
+
+    fn apply_command(&mut self, time: Timestamp, command: &[u8]) -> Reply {
         let Self { state, program } = self;
         let before = state.now;
+        state.comment = None;
         state.now = state.now.max(time);
         state.replies.advance_time(state.level, before, state.now, state.settings.quota_bytes);
         // Normally an `Advance` entry gets here first. Any other entry must not grant to an expired token either, so
@@ -56,6 +64,7 @@ impl Store {
         state.trace = trace;
         state.credential =
             if let Action::WithCredential(credential, _) = &action { Some(*credential) } else { None };
+        state.select_write_rates(&**program, &principal, &action);
         let action = match authorize(state, &**program, &principal, &mut guards, action) {
             Ok(action) => action,
             Err(rejection) => return rejected(rejection),
@@ -97,18 +106,26 @@ impl Store {
 /// Unwraps the action and checks that the principal may run it. This comes before the idempotency lookup, because a
 /// stored reply may contain data that the principal is no longer allowed to see.
 fn authorize(
-    state: &State,
+    state: &mut State,
     program: &dyn Program,
     principal: &Principal,
     guards: &mut [Condition],
     action: Action,
 ) -> Result<Action, Rejection> {
-    let (credential, mut action) = match action {
+    let (credential, action) = match action {
         Action::Cleanup(action) if state.level.access_control() => return Ok(*action),
         Action::WithCredential(credential, action) if state.level.access_control() => {
             (Some(credential), *action)
         }
         action => (None, action),
+    };
+    let mut action = match action {
+        Action::WithComment(comment, action) if state.level.keeps_versions() => {
+            check_bounds("comment", comment.len(), 1..=COMMENT_BYTES)?;
+            state.comment = Some(comment);
+            *action
+        }
+        action => action,
     };
     if !state.policy.is_auth_enabled() {
         return Ok(action);
@@ -162,20 +179,27 @@ pub(crate) fn apply_atomically(
     spared: Option<ClaimId>,
     act: impl FnOnce(&mut EntryContext<'_>) -> Result<Outcome, Rejection>,
 ) -> Result<Outcome, Rejection> {
-    let (before, kept) = (state.revision, state.history.bytes());
+    let (before, kept, live) = (state.revision, state.history.bytes(), state.keys.live_bytes);
     let mut entry =
         EntryContext { txn: Txn::begin(state, principal), program, principal, delete_budget: None };
-    let result = act(&mut entry);
+    let result = act(&mut entry).and_then(|outcome| {
+        if entry.txn.record_versions() {
+            entry.txn.check_growth(live)?;
+        }
+        entry.txn.charge_write_rates().map(|()| outcome)
+    });
     match &result {
         Ok(_) => entry.txn.commit(),
         Err(_) => entry.txn.roll_back(),
     }
     if state.revision > before {
         claim::end_released_claims(state, program, spared);
-        if is_oversized(state, state.history.bytes().saturating_sub(kept))
-            && state.level.drops_oversized_changes()
-        {
-            state.clear_history();
+        if is_oversized(state, state.history.bytes().saturating_sub(kept)) {
+            if state.level.archives_history() {
+                state.evict_all();
+            } else if state.level.drops_oversized_changes() {
+                state.clear_history();
+            }
         }
     }
     result
@@ -207,15 +231,20 @@ impl EntryContext<'_> {
             Action::Compact(target) => {
                 let state = &mut *self.txn.state;
                 state.compact(target);
-                Ok(Outcome::Compacted(state.history.compacted()))
+                state.evict_batch();
+                Ok(Outcome::Compacted(state.compacted))
             }
-            Action::Configure(settings) => {
+            Action::Configure(mut settings) => {
+                // A version that does not know this field ignores it.
+                settings.history_memory.take_if(|_| !self.txn.level().archives_history());
                 self.txn.state.settings = settings;
+                self.txn.state.evict_batch();
                 Ok(Outcome::None)
             }
             Action::RaiseLevel(level) => {
                 let before = self.txn.state.level;
                 self.txn.state.level = before.max(level);
+                self.txn.state.settings.upgrade_defaults(before, before.max(level));
                 if !before.evicts_waiters() {
                     self.record_earlier_waiters();
                 }
@@ -235,6 +264,9 @@ impl EntryContext<'_> {
                 state.incarnation.get_or_insert((incarnation, state.revision));
                 Ok(Outcome::None)
             }
+            Action::Versions(command) if self.txn.state.level.keeps_versions() => {
+                self.txn.apply_version_command(*command)
+            }
             // Below the action's feature level, reject it exactly as a version that does not know it would.
             Action::Claim(_)
             | Action::Etcd(_)
@@ -242,10 +274,13 @@ impl EntryContext<'_> {
             | Action::SetIncarnation(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
+            | Action::Versions(_)
+            | Action::WithComment(..)
             | Action::WithCredential(..) => Err(Rejection::Malformed),
             Action::Advance => {
                 self.mark_stalled();
                 self.program.advance(&mut self.txn);
+                self.txn.advance_versions();
                 Ok(Outcome::None)
             }
         }

@@ -13,6 +13,7 @@ mod rule;
 mod self_service;
 mod usage;
 mod waiters;
+mod write_rate;
 
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
@@ -28,6 +29,7 @@ pub use rights::Rights;
 pub use rule::{NameSet, Privilege, RequiredPermission, Rule, Verb, Verbs};
 pub use self_service::{MAX_OWN_TOKENS, own_token_name};
 pub(crate) use waiters::WaiterIndex;
+pub(crate) use write_rate::{WriteDebts, WriteRates};
 
 /// A 32-byte hash. A token's secret is stored only as its SHA-256.
 pub type Digest = ByteArray<32>;
@@ -56,6 +58,9 @@ pub struct RoleLimits {
     /// Total size of the data under the names that the role may write, regardless of who wrote it.
     #[n(4)]
     pub bytes: Option<u64>,
+    /// Bytes per second that all principals of the role together may add to the history. From level 7 on.
+    #[n(5)]
+    pub write_rate: Option<u64>,
 }
 
 /// A person or program that authenticates with a password, a certificate in its name, or a token issued for it.
@@ -191,6 +196,9 @@ pub enum Denial {
     /// The change would leave authentication enabled with no administrator who can log in.
     #[n(5)]
     LastAdmin,
+    /// A role is ahead of its write rate: the role, the rate, and the time until it may write again.
+    #[n(6)]
+    WriteRateExceeded(#[n(0)] Box<str>, #[n(1)] u64, #[n(2)] Millis),
 }
 
 const USER: &str = "user:";

@@ -4,21 +4,24 @@
 //! shared pointers. It encodes the rows outside the lock and writes them in one durable transaction with the applied
 //! log ID. A snapshot consists of all rows. [`crate::Loader`] rebuilds a store from them.
 
-mod chunk;
+pub mod chunk;
 mod head;
+mod key_rows;
 pub(crate) mod load;
+pub(crate) mod unsaved;
 
-use std::collections::{BTreeMap, VecDeque, btree_map};
+use std::collections::{BTreeMap, btree_map};
 use std::sync::Arc;
 
 use minicbor::{Decode, Encode};
 
+use crate::checkpoint::key_rows::KeyRows;
+use crate::checkpoint::unsaved::HistoryDelta;
 use crate::command::Principal;
 use crate::command::reply::Reply;
 use crate::idempotency::legacy::{LegacyReply, LegacyReplyChange};
 use crate::idempotency::{ReplyRow, ReplyRowValue};
 use crate::ids::{Key, Revision, Timestamp};
-use crate::mvcc::history::History;
 use crate::mvcc::record::{Change, Record};
 use crate::mvcc::tombstones::{self, Tombstone};
 use crate::store::State;
@@ -90,18 +93,12 @@ pub struct Delta {
     /// Earlier deltas that could not be written, oldest first.
     earlier: Vec<Delta>,
     head: Vec<u8>,
-    changes: Vec<Arc<Change>>,
+    history: HistoryDelta,
     /// Lease rows, which are not part of any change.
     leases: Vec<(Key, Option<Arc<Record>>)>,
     tombstones: Vec<(Key, Option<Tombstone>)>,
     legacy_replies: Vec<LegacyReplyChange>,
     replies: Vec<ReplyRow>,
-    /// The first revisions of the chunks that compaction has made obsolete.
-    obsolete_chunks: Vec<Revision>,
-    /// The number of `changes` in each new chunk.
-    chunks: Vec<usize>,
-    /// The compact revision when the delta was taken. Changes up to it are not written to chunks.
-    compacted: Revision,
     dirty: bool,
 }
 
@@ -127,21 +124,9 @@ impl Delta {
     /// Returns whether this delta has rows other than the head, not counting earlier deltas.
     fn has_rows(&self) -> bool {
         // List all fields, so that adding one causes a compile error here.
-        let Self {
-            changes,
-            leases,
-            tombstones,
-            legacy_replies,
-            replies,
-            obsolete_chunks: forgotten_chunks,
-            earlier: _,
-            head: _,
-            chunks: _,
-            compacted: _,
-            dirty: _,
-        } = self;
-        let history = changes.len() + forgotten_chunks.len() + tombstones.len();
-        history + leases.len() + legacy_replies.len() + replies.len() > 0
+        let Self { history, leases, tombstones, legacy_replies, replies, earlier: _, head: _, dirty: _ } =
+            self;
+        !history.is_empty() || tombstones.len() + leases.len() + legacy_replies.len() + replies.len() > 0
     }
 
     /// The parts in the order in which they were taken.
@@ -156,13 +141,17 @@ impl RowSource for Delta {
         Box::new(DeltaRows::new(self, yield_now))
     }
 
-    /// This frees the changes that have been compacted out of the history in the meantime.
+    /// This frees the changes that have left the tail in the meantime.
     fn discard(self: Box<Self>, yield_now: &mut dyn FnMut()) {
-        let Self { earlier, changes, legacy_replies, replies, .. } = *self;
+        let Self { earlier, history, legacy_replies, replies, .. } = *self;
         for part in earlier {
             Box::new(part).discard(yield_now);
         }
-        for change in changes {
+        for row in history.keys.into_entries() {
+            drop(row);
+            yield_now();
+        }
+        for change in history.chunks.into_iter().flatten() {
             drop(change);
             yield_now();
         }
@@ -180,7 +169,7 @@ impl RowSource for Delta {
 /// A cursor over the rows of a delta, with buffers for the current row.
 struct DeltaRows<'a> {
     head: Option<&'a [u8]>,
-    keys: btree_map::IntoIter<&'a Key, Option<&'a Arc<Record>>>,
+    keys: KeyRows<'a>,
     chunks: btree_map::IntoIter<Revision, Option<&'a [Arc<Change>]>>,
     tombstones: btree_map::IntoIter<&'a Key, Option<Tombstone>>,
     legacy_replies: btree_map::IntoIter<Vec<u8>, Option<&'a LegacyReply>>,
@@ -191,22 +180,11 @@ struct DeltaRows<'a> {
 
 impl<'a> DeltaRows<'a> {
     fn new(delta: &'a Delta, yield_now: &mut dyn FnMut()) -> Self {
-        let mut keys = BTreeMap::new();
-        for part in delta.parts() {
-            let changed =
-                part.changes.iter().flat_map(|change| &change.events).map(|it| (&it.key, &it.record));
-            for (key, record) in changed.chain(part.leases.iter().map(|(key, record)| (key, record))) {
-                keys.insert(key, record.as_ref());
-                yield_now();
-            }
-        }
+        let keys = KeyRows::new(delta, yield_now);
         let mut chunks = BTreeMap::new();
         for part in delta.parts() {
-            chunks.extend(part.obsolete_chunks.iter().map(|first| (*first, None)));
-            // Keep the chunk boundaries from when each part was taken, because the store tracks its chunks by them.
-            for chunk in split_chunks(&part.changes, &part.chunks, part.compacted) {
-                chunks.insert(chunk[0].revision, Some(chunk));
-            }
+            chunks.extend(part.history.obsolete_chunks.iter().map(|first| (*first, None)));
+            chunks.extend(part.history.chunks.iter().map(|chunk| (chunk[0].revision, Some(&chunk[..]))));
         }
         let mut tombstones = BTreeMap::new();
         for (key, tombstone) in delta.parts().flat_map(|part| &part.tombstones) {
@@ -222,7 +200,7 @@ impl<'a> DeltaRows<'a> {
         let replies: BTreeMap<_, _> = replies.map(|(key, saved)| (&key[..], saved.as_ref())).collect();
         Self {
             head: delta.dirty.then_some(&delta.head),
-            keys: keys.into_iter(),
+            keys,
             chunks: chunks.into_iter(),
             tombstones: tombstones.into_iter(),
             legacy_replies: legacy_replies.into_iter(),
@@ -247,7 +225,7 @@ impl RowCursor for DeltaRows<'_> {
         if let Some((first, changes)) = self.chunks.next() {
             *key_buffer = first.0.to_be_bytes().to_vec();
             let value = changes.map(|changes| {
-                chunk::encode(changes, buffer);
+                chunk::encode_changes(changes, buffer);
                 &buffer[..]
             });
             return Some((Table::Changes, key_buffer, value));
@@ -270,72 +248,7 @@ impl RowCursor for DeltaRows<'_> {
     }
 }
 
-/// Splits `changes` into chunks of the given lengths, leaving out compacted changes.
-fn split_chunks<'a>(
-    changes: &'a [Arc<Change>],
-    chunks: &'a [usize],
-    compacted: Revision,
-) -> impl Iterator<Item = &'a [Arc<Change>]> {
-    let forgotten = changes.partition_point(|change| change.revision <= compacted);
-    let mut end = 0;
-    chunks.iter().filter_map(move |count| {
-        let start = forgotten.max(end);
-        end += count;
-        (start < end).then(|| &changes[start..end])
-    })
-}
-
-/// Tracks the changes that the checkpoint lacks, and the chunks and head row that it has.
-#[derive(Default)]
-pub(crate) struct UnsavedHistory {
-    changes: Vec<Arc<Change>>,
-    splitter: chunk::ChunkSplitter,
-    /// First and last revision of the chunks written.
-    pub chunks: VecDeque<(Revision, Revision)>,
-    obsolete_chunks: Vec<Revision>,
-    /// The head last written.
-    pub head: Vec<u8>,
-}
-
-impl UnsavedHistory {
-    pub fn push(&mut self, change: Arc<Change>) {
-        self.splitter.push(&change);
-        self.changes.push(change);
-    }
-}
-
 impl State {
-    /// Compacts the history up to `target`, but not beyond the current revision. One call removes at most one batch.
-    pub(crate) fn compact(&mut self, target: Revision) {
-        let Self { history, tombstones, level, .. } = self;
-        history.compact(target.min(self.revision), |change| {
-            if level.tombstones() {
-                tombstones.record(change);
-            } else {
-                tombstones.since = change.revision;
-            }
-        });
-        let compacted = self.history.compacted();
-        while let Some((first, last)) = self.unsaved.chunks.front().copied()
-            && last <= compacted
-        {
-            self.unsaved.chunks.pop_front();
-            self.unsaved.obsolete_chunks.push(first);
-        }
-    }
-
-    /// Compacts the whole history.
-    pub(crate) fn clear_history(&mut self) {
-        while self.history.compacted() < self.revision {
-            self.compact(self.revision);
-        }
-    }
-
-    /// Continues at a later revision, with an empty history. Nothing is known about the revisions in between.
-    pub(crate) fn jump_to(&mut self, revision: Revision) {
-        (self.revision, self.history, self.tombstones.since) = (revision, History::after(revision), revision);
-    }
-
     pub(crate) fn take_delta(&mut self) -> Delta {
         let head = self.head_row();
         let legacy_replies = std::mem::take(&mut self.replies.legacy.unsaved);
@@ -344,27 +257,9 @@ impl State {
         let leases = self.leases.take_rows(&self.keys);
         let dirty = head != self.unsaved.head;
         self.unsaved.head.clone_from(&head);
-        let changes = std::mem::take(&mut self.unsaved.changes);
-        let compacted = self.history.compacted();
-        let chunks = self.unsaved.splitter.take();
-        for chunk in split_chunks(&changes, &chunks, compacted) {
-            self.unsaved.chunks.push_back((chunk[0].revision, chunk[chunk.len() - 1].revision));
-        }
-        let forgotten_chunks = std::mem::take(&mut self.unsaved.obsolete_chunks);
         let earlier = Vec::new();
-        let delta = Delta {
-            earlier,
-            head,
-            changes,
-            leases,
-            tombstones: self.tombstones.take_unsaved(),
-            legacy_replies,
-            replies,
-            obsolete_chunks: forgotten_chunks,
-            chunks,
-            compacted,
-            dirty,
-        };
+        let (history, tombstones) = (self.unsaved.take(&self.history), self.tombstones.take_unsaved());
+        let delta = Delta { earlier, head, history, leases, tombstones, legacy_replies, replies, dirty };
         Delta { dirty: dirty || delta.has_rows(), ..delta }
     }
 
@@ -376,15 +271,11 @@ impl State {
                 .iter()
                 .map(|(key, record)| row(Table::Keys, key.as_bytes().to_vec(), encoded(&**record))),
         );
-        let changes: Vec<Arc<Change>> =
-            self.history.changes_after(self.history.compacted()).cloned().collect();
         let mut splitter = chunk::ChunkSplitter::default();
-        for change in &changes {
-            splitter.push(change);
-        }
-        for chunk in split_chunks(&changes, &splitter.take(), Revision(0)) {
+        self.history.changes_after(self.history.start()).for_each(|change| splitter.push(change));
+        for chunk in splitter.split(&self.history) {
             let mut value = Vec::new();
-            chunk::encode(chunk, &mut value);
+            chunk::encode_changes(&chunk, &mut value);
             rows.push(row(Table::Changes, chunk[0].revision.0.to_be_bytes().to_vec(), value));
         }
         let tombstones = self.tombstones.iter();

@@ -3,6 +3,7 @@
 //! Fields are numbered (CBOR arrays with indices). Later versions add numbers and never reuse one, so an old entry
 //! always decodes. The first byte of an encoded command is [`FORMAT`].
 
+mod drains;
 pub mod reply;
 
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::mvcc::record::ContentType;
 use crate::restore::epoch::Epoch;
 use crate::session::claim::ClaimCommand;
 use crate::trace::Trace;
+use crate::versions::VersionCommand;
 
 /// Format version written before each encoded command.
 pub const FORMAT: u8 = 1;
@@ -124,6 +126,22 @@ pub enum Action {
     /// Proposed by the leader: begin the epoch of a restored state, unless it has begun. Requires feature level 7.
     #[n(15)]
     BeginEpoch(#[n(0)] Epoch),
+    /// A change to the versions of keys, or a rollback. Requires feature level 7.
+    #[n(16)]
+    Versions(#[n(0)] Box<VersionCommand>),
+    /// Run the action, and store this comment with the versions that it records. It goes inside
+    /// [`Self::WithCredential`]. Requires feature level 7.
+    #[n(17)]
+    WithComment(#[n(0)] Box<str>, #[n(1)] Box<Action>),
+}
+
+impl Action {
+    /// Returns the action without its credential and its comment.
+    #[must_use]
+    pub fn unwrapped(&self) -> &Self {
+        let action = if let Self::WithCredential(_, action) = self { action } else { self };
+        if let Self::WithComment(_, action) = action { action } else { action }
+    }
 }
 
 /// A session to expire or to mark as suspect, with the generation that the leader last saw.
@@ -150,17 +168,51 @@ pub struct Settings {
     /// The size in bytes above which the history may be compacted.
     #[n(3)]
     pub history_bytes: u64,
+    /// See [`Self::history_memory`]. `None` is the default, and the only value below level 7.
+    #[n(4)]
+    pub history_memory: Option<u64>,
 }
 
 impl Default for Settings {
-    /// A quota of 2 GiB, and a history of 10 minutes, 100,000 changes or 64 MiB.
+    /// The settings with which every log begins: a quota of 2 GiB, and a history of 10 minutes, 100,000 changes or 64 MiB.
     fn default() -> Self {
         Self {
             quota_bytes: 2 * 1024 * 1024 * 1024,
             history_age: Millis(600_000),
             history_count: 100_000,
             history_bytes: 64 * 1024 * 1024,
+            history_memory: None,
         }
+    }
+}
+
+impl Settings {
+    /// The default of [`Self::history_memory`].
+    pub const HISTORY_MEMORY: u64 = 4 * 1024 * 1024;
+
+    /// Returns the defaults at a feature level. With an archive, the history is 24 hours or 2 GiB.
+    #[must_use]
+    pub fn default_at(level: FeatureLevel) -> Self {
+        if !level.archives_history() {
+            return Self::default();
+        }
+        let (history_age, history_count, history_bytes) = (Millis(86_400_000), u64::MAX, 2 << 30);
+        Self { history_age, history_count, history_bytes, ..Self::default() }
+    }
+
+    /// Returns the size in bytes above which the oldest changes are evicted from memory to the archive.
+    #[must_use]
+    pub fn history_memory(&self) -> u64 {
+        self.history_memory.unwrap_or(Self::HISTORY_MEMORY)
+    }
+
+    /// Replaces the history limits that have the default of level `from` by the default of level `to`.
+    pub(crate) fn upgrade_defaults(&mut self, from: FeatureLevel, to: FeatureLevel) {
+        let (old, new) = (Self::default_at(from), Self::default_at(to));
+        let upgrade = |value: &mut u64, old, new| *value = if *value == old { new } else { *value };
+        upgrade(&mut self.history_age.0, old.history_age.0, new.history_age.0);
+        upgrade(&mut self.history_count, old.history_count, new.history_count);
+        upgrade(&mut self.history_bytes, old.history_bytes, new.history_bytes);
     }
 }
 

@@ -244,7 +244,7 @@ impl EntryContext<'_> {
                 if floor <= state.etcd_compact_revision && state.etcd_compact_revision.0 > 0 {
                     return Err(Rejection::Compacted(state.etcd_compact_revision));
                 }
-                query::view_at(state, Some(floor))?;
+                query::check_revision(state, floor)?;
                 state.etcd_compact_revision = floor;
             }
             EtcdCommand::BumpRevision(to) if to > max_bump_revision(self.txn.now()) => {
@@ -276,12 +276,12 @@ impl Store {
         self.state.etcd_compact_revision
     }
 
-    /// Returns the current state, or the state at revision `at` subject to etcd's compaction.
+    /// Checks that etcd clients can read revision `at`, from memory or from the archive.
     ///
     /// # Errors
-    /// [`Refusal::Compacted`], [`Refusal::FutureRevision`].
-    pub fn etcd_view(&self, at: Option<Revision>) -> Result<View<'_>, Rejection> {
-        query::view_at(&self.state, at)
+    /// [`Rejection::Compacted`], [`Rejection::FutureRevision`].
+    pub fn check_etcd_revision(&self, at: Revision) -> Result<(), Rejection> {
+        query::check_revision(&self.state, at)
     }
 
     /// Returns why a lease ended, if this process saw it end recently.

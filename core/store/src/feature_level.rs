@@ -214,7 +214,7 @@ rules! {
         /// A restored cluster begins its epoch with a log entry and sends it in the peer handshake. Below, the entry is
         /// rejected as malformed and the handshake has no epoch.
         logged_epochs,
-        /// Compaction keeps tombstones of deleted keys. Below, it keeps none.
+        /// A deletion that leaves the tail of the history leaves a tombstone. Below, there are none.
         tombstones,
         /// The state machine limits a transaction's response size and the keys that an etcd transaction scans. Below,
         /// the server checks both before it proposes the transaction.
@@ -225,8 +225,22 @@ rules! {
         receiver_owners,
         /// Dead letters can be redriven by ID. Below, the operation is rejected as malformed.
         redrive_by_id,
+        /// A service instance stores a note with its status, and whether it is unverified. Below, an operation with
+        /// either is rejected as malformed.
+        instance_health_details,
         /// A change records the user or token that made it, and the causes that recipes give for its events. Below, it
         /// records neither.
         annotates_changes,
+        /// Only a tail of the history stays in memory, and older changes are evicted to each node's archive. The
+        /// default retention is longer. Below, all history is in memory, and an oversized change clears it.
+        archives_history,
+        /// Keys under a versioned prefix keep their last versions, and a write can have a comment. Below, policies,
+        /// rollbacks and comments are rejected as malformed.
+        keeps_versions,
+        /// A role can have a write rate. Below, the role is stored without it.
+        limits_write_rates,
+        /// A follower's request for the read index carries its term, which can save the leader a quorum round. Below,
+        /// the leader may not know that request.
+        confirms_reads_by_request,
     }
 }

@@ -236,6 +236,7 @@ fn is_final(rejection: &Rejection) -> bool {
         | Rejection::FutureRevision(_)
         | Rejection::ResponseTooLarge(_)
         | Rejection::Denied(_)
+        | Rejection::Versions(_)
         | Rejection::Program(_) => false,
     }
 }

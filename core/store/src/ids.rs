@@ -1,6 +1,7 @@
 //! Defines the identifiers, units, keys and values that the store's interface uses.
 
 mod small_bytes;
+mod value_bytes;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -8,6 +9,7 @@ use std::hash::{Hash, Hasher};
 use minicbor::{Decode, Encode};
 
 use crate::ids::small_bytes::SmallBytes;
+use crate::ids::value_bytes::ValueBytes;
 
 /// The global change counter, with the rules of etcd v3. The empty store is at revision 0. Each entry that changes
 /// something increments it by one, and all changes of that entry share the revision. Other entries do not affect it.
@@ -120,6 +122,8 @@ impl ResourceType {
     pub const CLUSTER: ResourceType = ResourceType(b'z');
     /// Who requested each position in a wait queue. It is not a letter, so that no rule covers it.
     pub const WAITERS: ResourceType = ResourceType(b'~');
+    /// The kept versions of plain keys, and their policies. The rules for the plain keys apply to them.
+    pub const VERSIONS: ResourceType = ResourceType(b'#');
     /// A wildcard for every resource type. Used only in rules.
     pub const ANY: ResourceType = ResourceType(b'*');
 }
@@ -215,9 +219,9 @@ impl<'b, C> Decode<'b, C> for Key {
     }
 }
 
-/// An immutable value or payload that is cheap to clone. A short one, such as most recipe records, is stored inline.
+/// An immutable value or payload that is cheap to clone. A short one is stored inline.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Value(SmallBytes);
+pub struct Value(ValueBytes);
 
 impl Value {
     #[must_use]
@@ -241,7 +245,7 @@ impl AsRef<[u8]> for Value {
 
 impl From<&[u8]> for Value {
     fn from(bytes: &[u8]) -> Self {
-        Self(SmallBytes::new(bytes))
+        Self(ValueBytes::new(bytes))
     }
 }
 

@@ -28,6 +28,7 @@ pub mod testing;
 mod trace;
 pub mod txn;
 mod validation;
+pub mod versions;
 mod view;
 pub mod watch;
 
@@ -42,6 +43,7 @@ pub use mvcc::excerpt::Excerpt;
 pub use mvcc::history::HistorySize;
 pub use mvcc::history::backward::HistorySlice;
 pub use mvcc::record::{Cause, Change, ContentType, Event, Record};
+pub use mvcc::window;
 pub use program::Program;
 pub use restore::EndedSessions;
 pub use restore::epoch::Epoch;

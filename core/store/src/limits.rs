@@ -24,11 +24,14 @@ pub const TRANSACTION_RESPONSE_BYTES: usize = 32 * 1024 * 1024;
 pub const TRANSACTION_SCAN_KEYS: usize = 1_000_000;
 /// The maximum size of one snapshot row, in bytes.
 pub const ROW_BYTES: usize = 63 * 1024 * 1024;
-/// The maximum size of a change that the history keeps, in bytes, including the names of content types. A change must
-/// fit into one row with its new and previous values. A larger change clears the history.
+/// The maximum size of a change that the tail of the history keeps, in bytes, including the names of content types. A
+/// change must fit into one row with its new and previous values. A larger change is evicted at once. Below level 7, it
+/// clears the history.
 pub const CHANGE_BYTES: usize = 30 * 1024 * 1024;
-/// The maximum number of changes that one compaction entry removes.
+/// The maximum number of changes that one compaction entry removes from the tail of the history.
 pub const COMPACT_BATCH: usize = 10_000;
+/// The bytes that one compaction or settings entry evicts from a tail that exceeds its memory, rounded up to a change.
+pub const EVICT_BATCH_BYTES: usize = 1024 * 1024;
 /// The maximum number of sessions that one entry expires.
 pub const EXPIRE_BATCH: usize = 256;
 /// The maximum number of sessions that one entry marks as stalled.
@@ -70,3 +73,15 @@ pub const fn reserve_bytes(quota_bytes: u64) -> u64 {
 pub const KEY_OVERHEAD: usize = 192;
 /// The maximum length of a content type, in bytes.
 pub const CONTENT_TYPE_BYTES: usize = 255;
+/// The maximum number of versions that a key keeps.
+pub const KEY_VERSIONS: u64 = 1_000;
+/// The maximum number of versioned prefixes.
+pub const VERSIONED_PREFIXES: usize = 1_000;
+/// The minimum and maximum time for which a deleted key keeps its versions, in milliseconds.
+pub const KEEP_DELETED_MS: std::ops::RangeInclusive<u64> = 1_000..=365 * 86_400_000;
+/// The maximum length of a write's comment, in bytes.
+pub const COMMENT_BYTES: usize = 512;
+/// The maximum number of keys with versions under the prefix of one rollback.
+pub const ROLLBACK_KEYS: usize = 10_000;
+/// The maximum total size of the old values of the keys that have changed since a rollback's revision, in bytes.
+pub const ROLLBACK_BYTES: usize = 32 * 1024 * 1024;

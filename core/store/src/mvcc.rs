@@ -3,28 +3,37 @@
 //! Every write also updates the live bytes, the key count and the sum of the row hashes, so none of them needs a scan.
 
 pub(crate) mod annotations;
+pub(crate) mod detachments;
 pub mod excerpt;
 pub(crate) mod hash;
 pub(crate) mod history;
+pub(crate) mod packed;
 pub(crate) mod past;
+mod pieces;
 mod range;
 pub mod record;
+mod retention;
 pub(crate) mod tombstones;
+pub mod window;
 
-use std::collections::BTreeMap;
-use std::collections::btree_map;
 use std::ops::Bound;
 use std::sync::Arc;
 
 use crate::ids::{Key, ResourceType};
 use crate::limits::KEY_OVERHEAD;
+use crate::mvcc::packed::PackedMap;
 use crate::mvcc::record::Record;
 use crate::testing::work_counter::step;
+
+/// Records by key.
+pub(crate) type Records = PackedMap<Key, Arc<Record>>;
+/// An iterator over consecutive keys and their records.
+pub(crate) type RecordRange<'a> = packed::Range<'a, Key, Arc<Record>>;
 
 /// The current record of every key, with running totals.
 #[derive(Default)]
 pub(crate) struct KeyMap {
-    records: BTreeMap<Key, Arc<Record>>,
+    records: Records,
     /// Bytes counted against the quota.
     pub live_bytes: u64,
     /// Live bytes per resource type.
@@ -37,10 +46,10 @@ pub(crate) struct KeyMap {
 }
 
 impl KeyMap {
-    /// Builds the map from all keys at once. This is fastest if `rows` is sorted.
-    pub fn build(rows: Vec<(Key, Arc<Record>)>) -> Self {
-        let mut keys = Self { records: rows.into_iter().collect(), ..Self::default() };
-        for (key, record) in &keys.records {
+    /// Computes the totals of `records`.
+    pub fn build(records: Records) -> Self {
+        let mut keys = Self { records, ..Self::default() };
+        for (key, record) in keys.records.iter() {
             keys.sum = keys.sum.wrapping_add(hash::row(key, record, &mut keys.scratch));
             keys.live_bytes += quota_size(key, record.value.len());
             *keys.bytes_by_type.of(key) += quota_size(key, record.value.len());
@@ -61,7 +70,7 @@ impl KeyMap {
     }
 
     pub fn get(&self, key: &Key) -> Option<&Arc<Record>> {
-        let record = self.records.get(key);
+        let record = self.records.get(key).map(|(_, record)| record);
         step(record.map_or(0, |record| record.value.len()));
         record
     }
@@ -69,39 +78,37 @@ impl KeyMap {
     /// Returns the stored key with its record, so that the caller can share the key's bytes instead of copying them.
     pub fn stored(&self, key: &Key) -> Option<(&Key, &Arc<Record>)> {
         step(0);
-        self.records.get_key_value(key)
+        self.records.get(key)
     }
 
     /// Keys that start with `prefix`, from the first on.
     pub fn forward_from_prefix(&self, prefix: Key) -> impl Iterator<Item = (&Key, &Arc<Record>)> + use<'_> {
-        let from = self.records.range::<Key, _>((Bound::Included(&prefix), Bound::Unbounded));
+        let from = self.records.range(Bound::Included(&prefix), Bound::Unbounded);
         from.take_while(move |(key, _)| key.as_bytes().starts_with(prefix.as_bytes()))
     }
 
-    pub fn iter(&self) -> btree_map::Iter<'_, Key, Arc<Record>> {
+    /// The number of keys of all resource types.
+    pub fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    pub fn iter(&self) -> RecordRange<'_> {
         self.records.iter()
     }
 
     /// Keys of a range.
-    pub fn range(&self, bounds: KeyBounds) -> btree_map::Range<'_, Key, Arc<Record>> {
-        self.records.range(bounds)
+    pub fn range(&self, (start, end): KeyBounds) -> RecordRange<'_> {
+        self.records.range(start.as_ref(), end.as_ref())
     }
 
     /// Writes the record that `make` derives from the current one. Returns the stored key and both records.
     pub fn write(&mut self, key: Key, make: impl FnOnce(Option<&Record>) -> Record) -> KeyWrite {
-        let (key, previous, record) = match self.records.entry(key) {
-            btree_map::Entry::Vacant(place) => {
-                let record = Arc::new(make(None));
-                let key = place.key().clone();
-                place.insert(record.clone());
-                (key, None, record)
-            }
-            btree_map::Entry::Occupied(mut place) => {
-                let record = Arc::new(make(Some(place.get())));
-                let key = place.key().clone();
-                (key, Some(place.insert(record.clone())), record)
-            }
+        let mut written = None;
+        let make = |current: Option<&Arc<Record>>| {
+            written.insert(Arc::new(make(current.map(|current| &**current)))).clone()
         };
+        let (key, previous) = self.records.write(key, make);
+        let record = written.expect("a write always makes a record");
         self.update_totals(&key, previous.as_deref(), Some(&record));
         KeyWrite { key, previous, record }
     }

@@ -67,7 +67,10 @@ impl Store {
         let state = &mut self.state;
         operations.extend(state.lineage.pending.take().unwrap_or_default().operations);
         state.lineage = Lineage { predecessors, pending: Some(PendingRestore { earliest, operations }) };
+        state.settings.upgrade_defaults(state.level, FeatureLevel::NEWEST);
         state.level = FeatureLevel::NEWEST;
+        // A backup has no archive.
+        state.compact(state.history.start());
         // The first leader of the new cluster commits another one.
         state.incarnation = None;
     }
@@ -114,6 +117,7 @@ pub(crate) fn begin_pending(
         move_to_new_session(&mut entry.txn, session);
     }
     program.restored(&mut entry.txn);
+    entry.txn.record_versions();
     entry.txn.commit();
     claim::end_released_claims(state, program, None);
     state.compact(state.revision);

@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::auth::{CredentialId, Policy, WaiterIndex};
-use crate::checkpoint::{Delta, Row, UnsavedHistory};
+use crate::auth::{CredentialId, Policy, WaiterIndex, WriteRates};
+use crate::checkpoint::unsaved::UnsavedHistory;
+use crate::checkpoint::{Delta, Row};
 use crate::command::{Action, IdempotencyKey, Principal, Settings};
 use crate::etcd::LeaseEvents;
 use crate::feature_level::FeatureLevel;
 use crate::idempotency::ReplyCache;
 use crate::ids::{Incarnation, Key, ResourceType, Revision, SessionId, Timestamp};
 use crate::mvcc::annotations::{AnnotationPool, Annotations};
+use crate::mvcc::detachments::Detachments;
 use crate::mvcc::hash;
 use crate::mvcc::history::{History, HistorySize};
 use crate::mvcc::record::{Change, Event, Record};
@@ -21,6 +23,7 @@ use crate::restore::lineage::Lineage;
 use crate::session::claim::ClaimTable;
 use crate::session::{Session, SessionIndex};
 use crate::trace::Trace;
+use crate::versions::VersionPolicies;
 use crate::view::View;
 
 /// The largest event buffer, in events, that is kept for reuse by the next entry.
@@ -47,7 +50,15 @@ pub struct State {
     pub(crate) sessions: SessionIndex,
     pub(crate) policy: Policy,
     pub(crate) waiters: WaiterIndex,
+    pub(crate) write_rates: WriteRates,
+    pub(crate) version_policies: VersionPolicies,
+    /// See [`Store::compact_revision`].
+    pub(crate) compacted: Revision,
+    /// The tail of the history.
     pub(crate) history: History,
+    /// See [`Store::take_evicted`].
+    pub(crate) evicted: Vec<Arc<Change>>,
+    pub(crate) detachments: Detachments,
     pub(crate) tombstones: Tombstones,
     pub(crate) replies: ReplyCache,
     pub(crate) claims: ClaimTable,
@@ -62,6 +73,8 @@ pub struct State {
     pub(crate) trace: Option<Trace>,
     /// The token or password of the entry that is being applied, for [`crate::Txn::record_waiter`].
     pub(crate) credential: Option<CredentialId>,
+    /// The comment of the entry that is being applied, for the versions that it records.
+    pub(crate) comment: Option<Box<str>>,
 }
 
 impl State {
@@ -70,6 +83,7 @@ impl State {
         let previous = self.keys.replace(key, record);
         self.sessions.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
         self.waiters.on_key_changed(key, previous.as_deref(), record.map(|record| &**record));
+        self.version_policies.on_key_changed(key, record.map(|record| &**record));
         self.policy.on_key_changed(key, previous.as_deref(), record.map(|record| &**record), &self.keys);
         previous
     }
@@ -79,6 +93,7 @@ impl State {
         let written = self.keys.write(key, make);
         self.sessions.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
         self.waiters.on_key_changed(&written.key, written.previous.as_deref(), Some(&written.record));
+        self.version_policies.on_key_changed(&written.key, Some(&written.record));
         self.policy.on_key_changed(
             &written.key,
             written.previous.as_deref(),
@@ -93,7 +108,7 @@ impl State {
         self.revision = self.revision.next();
         let trace = self.trace.map(Box::new);
         let change = Arc::new(Change { revision: self.revision, time: self.now, events, trace, annotations });
-        self.unsaved.push(change.clone());
+        self.unsaved.on_entered_tail(&change);
         self.history.push(change);
     }
 
@@ -154,6 +169,11 @@ pub enum HistoryError {
     BeforeRestore(Epoch),
     /// This node has not reached the revision yet. This is its current one.
     Future(Revision),
+    /// The revision is retained, but older than [`Store::tail_start`]. Read it through the node, which has the archive.
+    Archived,
+    /// The cluster retains the revision, but this node cannot read it now: it has not fetched that part of the archive
+    /// yet, or the part is damaged.
+    Missing,
 }
 
 impl Store {
@@ -164,18 +184,13 @@ impl Store {
         Self { state: State { level, ..State::default() }, program }
     }
 
-    /// Returns whether an encoded recipe operation only frees resources. See [`Program::drains`].
-    #[must_use]
-    pub fn program_drains(&self, operation: &[u8]) -> bool {
-        self.program.drains(operation)
-    }
-
     /// Returns the log time at which the next [`crate::Action::Advance`] is needed: a session stalls, a waiter's token
-    /// expires, or a recipe's timer is due ([`Program::due`]).
+    /// expires, versions are to be removed, or a recipe's timer is due ([`Program::due`]).
     #[must_use]
     pub fn due(&self) -> Option<Timestamp> {
         let stall = self.state.sessions.next_stall().map(|(at, _)| at);
-        stall.into_iter().chain(self.state.next_waiter_expiry()).chain(self.program.due(self.view())).min()
+        let own = [stall, self.state.next_waiter_expiry(), self.state.next_version_removal()];
+        own.into_iter().flatten().chain(self.program.due(self.view())).min()
     }
 
     #[must_use]
@@ -185,7 +200,7 @@ impl Store {
     /// The state as it was at a revision.
     ///
     /// # Errors
-    /// If that revision is compacted or in the future.
+    /// If that revision is older than the tail or in the future.
     pub fn view_at(&self, at: Revision) -> Result<View<'_>, HistoryError> {
         View::at(&self.state, at)
     }
@@ -196,7 +211,7 @@ impl Store {
     /// Revisions below this one cannot be read; watches resume after a revision ≥ this one.
     #[must_use]
     pub fn compact_revision(&self) -> Revision {
-        self.state.history.compacted()
+        self.state.compacted
     }
     #[must_use]
     pub fn now(&self) -> Timestamp {
@@ -257,7 +272,7 @@ impl Store {
     pub fn is_full(&self) -> bool {
         self.live_bytes().saturating_add(self.state.rejected_bytes.max(1)) > self.state.settings.quota_bytes
     }
-    /// Returns the size of the history, for metrics and for the leader's compaction task.
+    /// Returns the size of the history's tail, for metrics and for the leader's compaction task.
     #[must_use]
     pub fn history(&self) -> HistorySize {
         self.state.history.size()
@@ -275,25 +290,25 @@ impl Store {
     /// The key as it was at `at`.
     ///
     /// # Errors
-    /// If that revision is compacted or in the future.
+    /// If that revision is older than the tail or in the future.
     pub fn get_at(&self, key: &Key, at: Revision) -> Result<Option<Arc<Record>>, HistoryError> {
         Ok(self.view_at(at)?.get(key).cloned())
     }
     /// A page of a range.
     ///
     /// # Errors
-    /// If `at` is compacted or in the future.
+    /// If `at` is older than the tail or in the future.
     pub fn range(&self, range: &RangeRead) -> Result<RangePage, HistoryError> {
         self.state.page(range)
     }
     /// Number of keys in a range, ignoring its limit.
     ///
     /// # Errors
-    /// If `at` is compacted or in the future.
+    /// If `at` is older than the tail or in the future.
     pub fn count(&self, range: &RangeRead) -> Result<usize, HistoryError> {
         self.state.count(range)
     }
-    /// Returns a key's events in the history, newest first, with their revision and time. Iterating costs one search
+    /// Returns a key's events in the tail, newest first, with their revision and time. Iterating costs one search
     /// per history block, so take only as many as needed.
     pub fn key_history(&self, key: &Key) -> impl Iterator<Item = (Revision, Timestamp, &Event)> + use<'_> {
         self.state.history.events_of(key).map(|(change, event)| (change.revision, change.time, event))
@@ -301,9 +316,9 @@ impl Store {
     /// The changes after a revision, oldest first, for a watch to resume.
     ///
     /// # Errors
-    /// If some of them are compacted. An `after` in the future is valid and yields no changes.
+    /// If some of them are not in the tail. An `after` in the future is valid and yields no changes.
     pub fn changes_after(&self, after: Revision) -> Result<impl Iterator<Item = &Arc<Change>>, HistoryError> {
-        if after < self.compact_revision() {
+        if after < self.tail_start() {
             return Err(self.state.compacted_error(after));
         }
         Ok(self.state.history.changes_after(after))
@@ -316,13 +331,6 @@ impl Store {
     #[must_use]
     pub fn session(&self, id: SessionId) -> Option<&Arc<Session>> {
         self.state.sessions.get(id)
-    }
-    /// Returns the keys that were detached from a live session after revision `after` and are not attached to it now.
-    /// For each, in key order, it yields the newest such event that the history still has.
-    pub fn detached_keys(&self, id: SessionId, after: Revision) -> impl Iterator<Item = (Revision, &Event)> {
-        let gone = move |key: &Key| self.get(key).is_none_or(|record| record.session != Some(id));
-        let left = self.state.history.detached(id, &[], after);
-        left.map(|(change, event)| (change.revision, event)).filter(move |(_, event)| gone(&event.key))
     }
     /// Returns whether a command with this idempotency key would be skipped because the key was already used.
     #[must_use]

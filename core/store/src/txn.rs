@@ -193,12 +193,35 @@ impl<'a> Txn<'a> {
         }
     }
 
+    /// The events of this entry so far.
+    pub(crate) fn events(&self) -> &[Event] {
+        &self.events
+    }
+
     /// Rejects a new session if the caller already has as many as its roles allow.
     pub(crate) fn check_session_limit(&self) -> Result<(), Rejection> {
         let max =
             self.state.policy.rights(self.principal, self.now()).and_then(|rights| rights.limits.sessions);
         let reached = max.filter(|max| self.state.sessions.count_owned_by(self.principal) >= *max);
         reached.map_or(Ok(()), |max| Err(Denial::LimitExceeded("sessions".into(), max).into()))
+    }
+
+    /// Subjects this entry to the caller's write rates, although its operation [drains](crate::Program::drains). Call it
+    /// if such an operation stores much data and can be repeated at will.
+    pub fn enforce_write_rates(&mut self) {
+        self.state.write_rates.end_exemption();
+    }
+
+    /// Charges the entry's events to the write rates of the caller's roles. An entry without events is always accepted.
+    pub(crate) fn charge_write_rates(&mut self) -> Result<(), Rejection> {
+        if !self.state.write_rates.is_charging() {
+            return Ok(());
+        }
+        let events = self.events.iter().filter(|event| event.record.is_some() || event.previous.is_some());
+        match events.map(mvcc::history::event_bytes).sum::<usize>() {
+            0 => Ok(()),
+            bytes => Ok(self.state.charge_write_rates(self.principal, bytes as u64)?),
+        }
     }
 
     /// Like [`Self::check_quota`], but allows a reserve beyond the quota. Use it for what a client needs in order to

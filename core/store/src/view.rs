@@ -11,6 +11,7 @@ use crate::ids::{Key, ResourceType, Revision, SessionId, Timestamp};
 use crate::mvcc;
 use crate::mvcc::past::{Either, PastRange};
 use crate::mvcc::record::Record;
+use crate::mvcc::window::Window;
 use crate::restore::epoch::Epoch;
 use crate::session::{self, Session};
 use crate::store::{HistoryError, State};
@@ -22,18 +23,49 @@ pub struct View<'a> {
     state: &'a State,
     /// A past revision, or `None` for the current one.
     at: Option<Revision>,
+    /// Supplies what the tail no longer has.
+    window: Option<&'a Window>,
 }
 
 impl<'a> View<'a> {
     pub(crate) fn of(state: &'a State) -> Self {
-        Self { state, at: None }
+        Self { state, at: None, window: None }
     }
 
     pub(crate) fn at(state: &'a State, at: Revision) -> Result<Self, HistoryError> {
         let at = state.check_readable(at)?;
-        Ok(Self { state, at: (at < state.revision).then_some(at) })
+        Ok(Self { state, at: (at < state.revision).then_some(at), window: None })
     }
 
+    /// Returns a view at the window's revision, which may be archived.
+    pub(crate) fn through(state: &'a State, window: &'a Window) -> Result<Self, HistoryError> {
+        match Self::at(state, window.revision()) {
+            Ok(view) => Ok(Self { window: Some(window), ..view }),
+            Err(HistoryError::Archived) => {
+                Ok(Self { state, at: Some(window.revision()), window: Some(window) })
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns whether the view shows a revision before the current one.
+    #[must_use]
+    pub fn is_past(self) -> bool {
+        self.at.is_some()
+    }
+    /// Returns whether a key exists now and has not changed since the view's revision.
+    #[must_use]
+    pub fn is_unchanged(self, key: &Key) -> bool {
+        self.state.keys.get(key).is_some_and(|record| record.mod_revision <= self.revision())
+    }
+    /// Returns whether the view's revision is older than the tail, so that its values may come from the disk.
+    #[must_use]
+    pub fn is_archived(self) -> bool {
+        self.archived().is_some()
+    }
+    fn archived(self) -> Option<&'a Window> {
+        self.window.filter(|window| window.revision() < self.state.history.start())
+    }
     /// The revision this view shows.
     #[must_use]
     pub fn revision(self) -> Revision {
@@ -67,14 +99,20 @@ impl<'a> View<'a> {
     pub fn now(self) -> Timestamp {
         let Some(at) = self.at else { return self.state.now };
         let history = &self.state.history;
+        if let Some(window) = self.window
+            && at.max(self.state.compacted.next()) <= history.start()
+        {
+            return window.time();
+        }
         let change = history.change(at).or_else(|| history.change(at.next()));
         change.map_or(self.state.now, |change| change.time)
     }
     #[must_use]
     pub fn get(self, key: &Key) -> Option<&'a Arc<Record>> {
-        match self.at {
-            None => self.state.keys.get(key),
-            Some(at) => self.state.get_at(key, at),
+        let Some(at) = self.at else { return self.state.keys.get(key) };
+        match self.archived() {
+            None => self.state.get_at(key, at),
+            Some(window) => window.get(self.state, key),
         }
     }
     /// Returns the keys of a resource type whose name starts with `prefix`, in order.
@@ -120,16 +158,21 @@ impl<'a> View<'a> {
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         self.range(mvcc::range_bounds(start, end))
     }
-    fn range(
+    pub(crate) fn range(
         self,
         bounds: mvcc::KeyBounds,
     ) -> impl DoubleEndedIterator<Item = (&'a Key, &'a Arc<Record>)> + use<'a> {
         let State { keys, history, .. } = self.state;
         match self.at {
             None => Either::Current(keys.range(bounds)),
-            Some(at) => {
-                Either::Past(PastRange::new(history, history.changed_keys(&bounds, at), keys.range(bounds)))
-            }
+            Some(at) => Either::Past(match self.archived() {
+                None => Either::Current(PastRange::new(
+                    history,
+                    history.changed_keys(&bounds, at),
+                    keys.range(bounds),
+                )),
+                Some(window) => Either::Past(window.range(bounds)),
+            }),
         }
         .inspect(|(_, record)| step(record.value.len()))
     }
@@ -160,7 +203,7 @@ impl<'a> View<'a> {
     pub fn attached(self, id: SessionId) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
             None => Either::Current(self.state.sessions.attached(id).iter()),
-            Some(at) => Either::Past(self.state.attached_at(id, &[], at).into_iter()),
+            Some(at) => Either::Past(self.attached_at(id, &[], at).into_iter()),
         }
         .inspect(|_| step(0))
     }
@@ -173,9 +216,15 @@ impl<'a> View<'a> {
     ) -> impl DoubleEndedIterator<Item = &'a Key> + use<'a> {
         match self.at {
             None => Either::Current(self.state.sessions.attached_under(id, prefix)),
-            Some(at) => Either::Past(self.state.attached_at(id, prefix, at).into_iter()),
+            Some(at) => Either::Past(self.attached_at(id, prefix, at).into_iter()),
         }
         .inspect(|_| step(0))
+    }
+    fn attached_at(self, id: SessionId, prefix: &[u8], at: Revision) -> Vec<&'a Key> {
+        match self.archived() {
+            None => self.state.attached_at(id, prefix, at),
+            Some(window) => window.attached(id, prefix),
+        }
     }
 }
 

@@ -20,6 +20,7 @@ mod queues;
 mod services;
 mod stored_data;
 mod topics;
+mod versions;
 mod watches;
 
 use meter::{Measurement, Meter};
@@ -41,6 +42,7 @@ const fn curve(of: &'static str, beside: &'static str, most: usize, at: fn(usize
 
 const CURVES: &[Curve] = &[
     curve("keys", "keys", 1_000_000, stored_data::keys),
+    curve("versions", "keys, and as many with versions", 100_000, versions::versions),
     curve("sessions", "sessions with a key each", 1_000_000, stored_data::sessions),
     curve("streams", "streams of each kind", 1_000_000, watches::streams),
     curve("locks", "waiters, 9 000 in a line", 100_000, claims::locks),

@@ -38,7 +38,8 @@ fn register(named: InstanceRef, number: usize, attach: Attach) -> Any {
         meta: [("owner".into(), "ann".into())].into(),
         ..InstanceDescription::default()
     };
-    let register = Register { named, description, status: Status::Passing, attach };
+    let register =
+        Register { named, description, status: Status::Passing, attach, note: None, unverified: None };
     Any::Service(Operation::Register(Box::new(register)))
 }
 

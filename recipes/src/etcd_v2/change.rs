@@ -9,6 +9,9 @@ use super::{
 };
 use crate::check_bounds;
 
+/// A refresh stores its value again. Up to this size it counts as a renewal, which a write rate never rejects.
+const RENEWAL_BYTES: usize = 4096;
+
 /// A change in progress.
 struct TreeChange<'a, 'b> {
     txn: &'a mut Txn<'b>,
@@ -123,6 +126,9 @@ impl TreeChange<'_, '_> {
 
     fn replace(self, write: Write, previous: Node, created: u64, is_directory: bool) -> Event {
         let value = if write.is_refresh { previous.value.clone() } else { Some(write.value) };
+        if value.as_ref().is_some_and(|value| value.len() > RENEWAL_BYTES) {
+            self.txn.enforce_write_rates();
+        }
         let node = Node {
             created,
             modified: if is_directory { created } else { self.index },

@@ -27,6 +27,14 @@ pub enum Status {
     Maintenance,
 }
 
+impl Status {
+    /// Returns whether an instance with this status can be called.
+    #[must_use]
+    pub fn is_up(self) -> bool {
+        matches!(self, Self::Passing | Self::Warning)
+    }
+}
+
 /// What keeps an instance alive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
 pub enum Liveness {
@@ -103,6 +111,13 @@ pub struct Instance {
     /// When the instance will be removed, because it is draining or lost.
     #[n(10)]
     pub remove_at: Option<Timestamp>,
+    /// The reason for `reported_status`. It changes only together with that status.
+    #[n(11)]
+    pub note: Option<Box<str>>,
+    /// `Some(true)` from a registration as unverified until the instance first reports that it is up, and otherwise
+    /// `None`.
+    #[n(12)]
+    pub unverified: Option<bool>,
 }
 
 impl Instance {
@@ -118,10 +133,16 @@ impl Instance {
         }
     }
 
+    /// Returns the note, unless a lost session or a drain has replaced the status that it explains.
+    #[must_use]
+    pub fn current_note(&self) -> Option<&str> {
+        self.note.as_deref().filter(|_| self.lost.is_none() && self.drain.is_none())
+    }
+
     /// Returns whether the instance can be called: it is passing or has a warning.
     #[must_use]
     pub fn is_up(&self) -> bool {
-        matches!(self.status(), Status::Passing | Status::Warning)
+        self.status().is_up()
     }
 
     /// Returns whether the instance should be called: it is up and not ejected.
@@ -130,10 +151,10 @@ impl Instance {
         self.is_up() && self.ejected.is_none()
     }
 
-    /// Returns whether the instance is expected to be up: it is neither draining nor in maintenance.
+    /// Returns whether the instance is expected to be up: it is not draining, in maintenance or unverified.
     #[must_use]
     pub fn is_expected_up(&self) -> bool {
-        !matches!(self.status(), Status::Draining | Status::Maintenance)
+        !matches!(self.status(), Status::Draining | Status::Maintenance) && self.unverified.is_none()
     }
 
     /// Returns the session that keeps the instance alive, or that did until it ended.

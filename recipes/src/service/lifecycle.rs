@@ -9,14 +9,15 @@ use crate::check_bounds;
 use super::keys::{self, ErrorReports, InstanceTimer, ServiceKeys};
 use super::{
     Instance, InstanceDescription, InstanceRef, InstanceUpdate, Liveness, MAX_DURATION_MS, MAX_INSTANCES,
-    Outcome, Register, Rejection, SCALE, Settings, Status,
+    MAX_NOTE_BYTES, Outcome, Register, Rejection, SCALE, Settings, Status,
 };
 
 /// Maximum length of an address, in bytes.
 const MAX_ADDRESS_BYTES: usize = 255;
 
 pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreRejection> {
-    let Register { named, mut description, status, attach } = register;
+    let Register { named, mut description, status, attach, note, unverified } = register;
+    check_health_details(txn, note.as_deref(), unverified)?;
     check(&named)?;
     check_description(&mut description)?;
     let keys = ServiceKeys::new(&named.service);
@@ -57,12 +58,15 @@ pub fn register(txn: &mut Txn<'_>, register: Register) -> Result<Outcome, StoreR
         lost: None,
         ejected: None,
         remove_at: None,
+        note,
+        unverified: unverified.filter(|unverified| *unverified && !status.is_up()),
     };
     update_up_since(&mut instance, now);
     if was.is_none() {
         txn.check_quota(keys.overhead(&named.id) + crate::encoded(&instance).len())?;
     } else {
-        txn.check_quota(crate::encoded(&instance.description).len())?;
+        let note_bytes = instance.note.as_deref().map_or(0, str::len);
+        txn.check_quota(crate::encoded(&instance.description).len() + note_bytes)?;
     }
     keys.set_error_reports(txn, &named.id, None);
     keys.write(txn, &named.id, was.as_ref(), Some(&instance), Cause::Command);
@@ -75,6 +79,7 @@ pub fn renew(
     named: &InstanceRef,
     update: &InstanceUpdate,
 ) -> Result<Outcome, StoreRejection> {
+    check_health_details(txn, update.note.as_deref(), None)?;
     check(named)?;
     check_bounds("weight", update.weight.unwrap_or(0).into(), 0, SCALE.into())?;
     check_bounds("load", update.load.unwrap_or(0).into(), 0, SCALE.into())?;
@@ -84,7 +89,11 @@ pub fn renew(
         return Err(Rejection::Lost(session).into());
     }
     let mut instance = was.clone();
-    instance.reported_status = update.status.unwrap_or(was.reported_status);
+    if let Some(status) = update.status.filter(|status| *status != was.reported_status) {
+        instance.reported_status = status;
+        instance.note.clone_from(&update.note);
+        instance.unverified = was.unverified.filter(|_| !status.is_up());
+    }
     instance.description.weight = update.weight.unwrap_or(was.description.weight);
     instance.load = update.load.or(was.load);
     update_up_since(&mut instance, txn.now());
@@ -268,6 +277,17 @@ fn check_duration(what: &str, length: Millis) -> Result<(), StoreRejection> {
 fn check(named: &InstanceRef) -> Result<(), StoreRejection> {
     check_bounds("service", named.service.len(), 1, NAME_BYTES)?;
     check_bounds("id", named.id.len(), 1, NAME_BYTES)
+}
+
+fn check_health_details(
+    txn: &Txn<'_>,
+    note: Option<&str>,
+    unverified: Option<bool>,
+) -> Result<(), StoreRejection> {
+    if (note.is_some() || unverified.is_some()) && !txn.level().instance_health_details() {
+        return Err(StoreRejection::Malformed);
+    }
+    note.map_or(Ok(()), |note| check_bounds("note", note.len(), 1, MAX_NOTE_BYTES))
 }
 
 fn check_description(description: &mut InstanceDescription) -> Result<(), StoreRejection> {

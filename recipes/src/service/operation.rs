@@ -55,6 +55,12 @@ pub struct Register {
     /// `None` makes the instance permanent. `Keep` leaves its liveness unchanged, or makes a new instance permanent.
     #[n(3)]
     pub attach: Attach,
+    /// The reason for `status`; 1..=256 bytes.
+    #[n(4)]
+    pub note: Option<Box<str>>,
+    /// `Some(true)` keeps the instance out of every pick, even below the protection threshold, until it is first up.
+    #[n(5)]
+    pub unverified: Option<bool>,
 }
 
 /// The fields that a renewal can change. `None` leaves a field unchanged.
@@ -68,6 +74,10 @@ pub struct InstanceUpdate {
     /// In thousandths, 0..=1000.
     #[n(2)]
     pub load: Option<u16>,
+    /// The reason for `status`; 1..=256 bytes. If `status` changes the instance's status, this replaces or removes its
+    /// note. Otherwise it is ignored, so that a check whose output varies does not wake the watchers.
+    #[n(3)]
+    pub note: Option<Box<str>>,
 }
 
 /// The settings of a service.

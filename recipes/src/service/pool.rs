@@ -81,7 +81,7 @@ enum PickScope {
     Healthy,
     /// Includes ejected instances, which are better than none.
     Up,
-    /// All instances that are neither draining nor in maintenance.
+    /// All instances that are not draining, in maintenance or unverified.
     ExpectedUp,
 }
 

@@ -19,6 +19,7 @@ use crate::cache::assignments::AssignmentCache;
 use crate::cache::pools::PoolCache;
 use crate::cluster::backup::Backups;
 use crate::cluster::summary::SummaryState;
+use crate::dns::DnsState;
 use crate::error::ApiError;
 use crate::etcd::EtcdState;
 use crate::etcd_v2::V2Counters;
@@ -57,6 +58,7 @@ pub struct AppState {
     pub body_budget: Arc<BodyBudget>,
     pub backups: Backups,
     pub etcd: EtcdState,
+    pub dns: DnsState,
     pub auth: AuthState,
     pub rejections: CapacityRejections,
     pub(crate) summary: SummaryState,
@@ -98,6 +100,7 @@ impl App {
             body_budget: BodyBudget::new(config.max_unsent.map_or(u64::MAX, |max| max.0)),
             backups: Backups::default(),
             etcd: EtcdState::default(),
+            dns: DnsState::default(),
             auth: AuthState::default(),
             rejections: CapacityRejections::default(),
             summary: SummaryState::default(),

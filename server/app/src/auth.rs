@@ -28,8 +28,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use coracle_api::Code;
 use coracle_host::audit::{AuditEntry, AuditLog, truncate};
 use coracle_raft::runtime;
-use coracle_store::Revision;
 use coracle_store::auth::{AuthKeyKind, Denial, RequiredPermission};
+use coracle_store::{Rejection, Reply, Revision};
 
 use crate::{ApiError, App};
 
@@ -46,12 +46,25 @@ pub struct AuthState {
     pub audit: AuditLog,
     /// Counts of denied requests: unauthenticated, missing a permission, and over a limit.
     pub denied: [AtomicU64; 3],
+    /// The number of this node's proposals that a role's write rate rejected.
+    pub write_rate_limited: AtomicU64,
     /// This node is about to enable authentication on its new cluster, and rejects all clients until then.
     pub is_enabling: AtomicBool,
     passwords: password::PasswordVerifier,
     usage: role_limits::UsageTracker,
     last_use: last_use::LastUse,
     pub dry_run: dry_run::DryRunFindings,
+}
+
+impl AuthState {
+    /// Counts the reply to a proposal if a write rate rejected it.
+    pub(crate) fn count_reply(&self, reply: &Reply) {
+        if let Err(Rejection::Denied(denial)) = &reply.result
+            && matches!(**denial, Denial::WriteRateExceeded(..))
+        {
+            self.write_rate_limited.fetch_add(1, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The result of an audited request.
@@ -134,6 +147,14 @@ pub fn denial_error(denial: &Denial) -> ApiError {
             ApiError::new(Code::LimitReached, detail).with("limit", limit).with("max", max)
         }
         Denial::LimitExceeded(limit, max) => role_limit_error(limit, *max),
+        Denial::WriteRateExceeded(role, max, wait) => {
+            let seconds = wait.0.div_ceil(1000);
+            let detail = format!(
+                "a role of the caller has written more bytes per second than it may; wait before you retry limit=write_rate role={role} max={max} retry_after={seconds}s"
+            );
+            let error = ApiError::new(Code::RateLimited, detail).with("limit", "write_rate");
+            error.with("role", role).with("max", max).with("retry_after", seconds)
+        }
         Denial::NotFound(kind, name) => {
             let code = match kind {
                 AuthKeyKind::Role => Code::RoleNotFound,

@@ -17,12 +17,12 @@ use std::time::Duration;
 
 use coracle_api::Span;
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Key, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Event, Selection, SessionId, Store, Timestamp};
 
 use crate::error::claim::ClaimConflict;
 use crate::{ApiError, App};
 
-pub use claim_watch::{ClaimWatch, change_at, claim_end_reason};
+pub use claim_watch::{ClaimWatch, claim_end_reason};
 pub use identity::ClaimedResources;
 pub(crate) use submit::SubmittedClaim;
 pub(crate) use wait_loop::{WaitLoop, leave_before_reporting};
@@ -37,6 +37,8 @@ pub trait Claim: Send + Sync + 'static {
     type Grant: Send + Sync + 'static;
     /// A position in the wait queue.
     type Position: Send + Sync + 'static;
+    /// Whether [`Claim::current_status`] needs to know how the key of a claim that is gone was removed.
+    const READS_REMOVAL: bool = false;
 
     /// The operation that makes the claim. If the same session repeats it, it refers to the same claim in its current
     /// state.
@@ -62,13 +64,13 @@ pub trait Claim: Send + Sync + 'static {
     /// What to watch while the claim waits. See [`wait_queue_selection`].
     fn watch_selections(&self, store: &Store, session: SessionId) -> Vec<Selection>;
 
-    /// Reads the status of the session's claim. `last` is the claim's first key at the previous read, and may no longer
-    /// exist.
+    /// Reads the status of the session's claim. `removal` is the event that removed the claim's first key: see
+    /// [`Claim::READS_REMOVAL`].
     fn current_status(
         &mut self,
         store: &Store,
         session: SessionId,
-        last: Option<&Key>,
+        removal: Option<&Event>,
     ) -> ClaimStatusOf<Self>;
 
     /// Whether a status has the terms of this request, such as its mode. The session may have lost this claim and made

@@ -6,7 +6,7 @@ pub mod health;
 pub mod member;
 pub mod summary;
 
-use coracle_api::{ByteSize, Code, Span};
+use coracle_api::{ByteSize, Code, HistoryStatus, Limit, Span};
 use coracle_raft::node::{NodeStatus, PartialSettings, SettingsChange, SettingsError};
 use coracle_store::{Action, FeatureLevel, HistoryError, Outcome, Revision, Settings, Store};
 
@@ -18,6 +18,20 @@ use crate::{ApiError, App, Caller};
 #[must_use]
 pub fn status(app: &App) -> NodeStatus {
     app.node.status()
+}
+
+/// The retained history on this node.
+#[must_use]
+pub fn history(app: &App) -> HistoryStatus {
+    let status = app.node.history_status();
+    let mut history = HistoryStatus::default();
+    history.oldest_at = status.oldest.map(|time| coracle_api::Instant::from_unix_ms(time.0));
+    history.changes = status.changes;
+    history.bytes = status.bytes;
+    history.memory_bytes = status.memory_bytes;
+    history.disk_bytes = status.disk_bytes;
+    history.missing_changes = status.missing_changes;
+    history
 }
 
 /// Formats a cluster ID as 32 hex digits.
@@ -41,12 +55,15 @@ pub fn level(app: &App) -> FeatureLevel {
 /// Changes cluster settings, and returns all settings.
 ///
 /// # Errors
-/// The settings are fixed by the voters' flags, or the leader is too old to change them.
+/// The settings are fixed by the voters' flags, or the leader or the feature level is too old to change them.
 pub async fn configure(
     app: &App,
     caller: Caller,
     requested: PartialSettings,
 ) -> Result<AppReply<Settings>, ApiError> {
+    if requested.history_memory.is_some() {
+        app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+    }
     if caller.basis.is_some() {
         // The leader builds the entry and gets only the principal, so a no-op entry verifies the credentials first.
         AppReply::of(app.propose(caller.unconditional(), Action::Noop).await?)?;
@@ -126,13 +143,15 @@ impl From<SettingsError> for ApiError {
 
 /// Formats settings as flags of `coracle serve`.
 fn flags(requested: &PartialSettings) -> String {
-    let size = |flag: &str, size: Option<u64>| size.map(|size| format!("--{flag} {}", ByteSize(size)));
-    let age = requested.history_age.map(|age| Span::from_millis_saturating(age.0));
+    let size =
+        |flag: &str, size: Option<u64>| size.map(|size| format!("--{flag} {}", Limit::from(ByteSize(size))));
+    let age = requested.history_age.map(|age| Limit::from(Span::from_millis_saturating(age.0)));
     let flags = [
         size("quota", requested.quota_bytes),
         age.map(|age| format!("--history-age {age}")),
-        requested.history_count.map(|count| format!("--history-count {count}")),
+        requested.history_count.map(|count| format!("--history-count {}", Limit::from(count))),
         size("history-bytes", requested.history_bytes),
+        size("history-memory", requested.history_memory),
     ];
     flags.into_iter().flatten().collect::<Vec<_>>().join(" ")
 }

@@ -15,6 +15,7 @@ pub mod rejection;
 pub(crate) mod semaphore;
 pub(crate) mod service;
 pub(crate) mod topic;
+mod versions;
 
 use std::ops::Deref;
 

@@ -7,6 +7,7 @@
 
 pub mod concurrency;
 pub mod dump;
+mod gap;
 pub mod kv;
 pub mod lease;
 pub mod watch;

@@ -6,7 +6,7 @@ mod waiter;
 use std::time::Duration;
 
 use coracle_recipes::etcd_v2::{self, Event, Operation, Path, Rejection, Tree};
-use coracle_store::{Action, Key, Rejection as StoreRejection, Selection, Store, Timestamp};
+use coracle_store::{Action, Key, Rejection as StoreRejection, Selection, Timestamp, View};
 use tokio::time::Instant;
 
 use crate::request::objects::aside;
@@ -81,7 +81,7 @@ pub async fn change(app: &App, caller: Caller, operation: Operation) -> Result<E
 /// Reads a v2 node and its children, in batches.
 ///
 /// # Errors
-/// The node does not exist, no leader responds to a quorum read, or the revision was compacted before the read
+/// The node does not exist, no leader responds to a quorum read, or the revision became unreadable before the read
 /// finished.
 pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2ReadResult, V2RequestError> {
     let V2ReadRequest { path, recursive, quorum } = read;
@@ -91,17 +91,14 @@ pub async fn read(app: &App, caller: &Caller, read: V2ReadRequest) -> Result<V2R
         .read(|store| (etcd_v2::find(store.view(), &path), etcd_v2::index(store.view()), store.revision()));
     app.v2.count_read(found.is_ok());
     let node = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?;
-    let mut rows = Vec::new();
+    let (mut rows, mut reader) = (Vec::new(), app.node.pinned_reader(Some(revision)));
     let mut more = node.value.is_none();
     while more {
         let after: Option<Key> = rows.last().map(|(key, _)| Key::clone(key));
-        let slice = |store: &Store| {
-            let view = store.view_at(revision);
-            view.map(|view| {
-                etcd_v2::descendants(view, &path, recursive, after.as_ref()).take(ROWS).collect::<Vec<_>>()
-            })
+        let slice = |view: View<'_>| {
+            etcd_v2::descendants(view, &path, recursive, after.as_ref()).take(ROWS).collect::<Vec<_>>()
         };
-        let slice = app.node.read(slice)?;
+        let slice = reader.read(slice).await?;
         more = slice.len() == ROWS;
         rows.extend(slice);
         if more {

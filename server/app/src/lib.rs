@@ -16,6 +16,7 @@ pub mod claim;
 
 pub mod auth;
 pub mod cluster;
+pub mod dns;
 pub mod etcd;
 pub mod etcd_v2;
 

@@ -8,6 +8,7 @@ mod delete_prefix;
 pub(crate) mod delivery;
 mod feature_level;
 pub mod legacy_aliases;
+pub(crate) mod lookback;
 mod name_resolution;
 pub mod objects;
 pub mod read;

@@ -16,3 +16,4 @@ pub mod service;
 pub mod session;
 pub mod topic;
 pub mod txn;
+pub mod versions;

@@ -144,6 +144,9 @@ fn to_etcd_status(error: &ApiError) -> Status {
         Code::CommitTimeout => etcd(Grpc::Unavailable, "request timed out"),
         Code::NoLeader if error.effect == Effect::Unknown => etcd(Grpc::Unavailable, "request timed out"),
         Code::NoLeader => no_leader(),
+        Code::NotReady if has("reason", "history_unavailable") => {
+            Status::unavailable(format!("coracle: {}", error.detail))
+        }
         Code::NotReady => {
             etcd(Grpc::Unavailable, "request timed out, waiting for the applied index took too long")
         }

@@ -5,7 +5,7 @@ use std::error::Error;
 use bytes::Bytes;
 use coracle_api::Code;
 use coracle_app::request::body_budget::Packed;
-use coracle_app::{ApiError, App};
+use coracle_app::{ApiError, App, ErrorField};
 use futures::{Stream, StreamExt};
 use http::{HeaderValue, StatusCode, header};
 use http_body::Frame;
@@ -48,8 +48,12 @@ pub fn packed_response(app: &App, content_type: &'static str, json: Packed) -> R
 
 /// Adds `Retry-After` if the error was caused by one of the caller's limits.
 pub fn with_retry_after(mut response: Response, cause: Option<&ApiError>) -> Response {
-    if cause.is_some_and(|error| matches!(error.code, Code::RateLimited | Code::LimitReached)) {
-        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+    if let Some(error) = cause.filter(|error| matches!(error.code, Code::RateLimited | Code::LimitReached)) {
+        let seconds = error.fields.iter().find_map(|field| match field {
+            ("retry_after", ErrorField::Number(seconds)) => Some(*seconds),
+            _ => None,
+        });
+        response.headers_mut().insert(header::RETRY_AFTER, HeaderValue::from(seconds.unwrap_or(1)));
     }
     response
 }

@@ -5,6 +5,7 @@
 //! setting needs only a row in the table below.
 
 mod address_syntax;
+pub mod dns;
 mod file;
 pub mod hosts;
 mod initial_cluster;
@@ -22,7 +23,7 @@ use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use coracle_api::{ByteSize, Ratio, Span};
+use coracle_api::{ByteSize, Limit, Ratio, Span};
 
 pub use initial_cluster::{InitialMember, InitialMembers};
 use layers::Layers;
@@ -215,9 +216,10 @@ settings! {
     }
     "Storage and history" {
         quota: ByteSize = "2GiB" "SIZE" "Size limit for live data. Above it, writes that add data are rejected. If unset, a new cluster uses a quarter of the available memory when that is less than the default" => validation::positive;
-        history_age: Span = "10m" "DURATION" "Minimum time for which old revisions are kept, unless --history-count or --history-bytes is exceeded";
-        history_count: u64 = "100000" "N" "Maximum number of changes kept in history";
-        history_bytes: ByteSize = "64MiB" "SIZE" "Maximum total size of the changes kept in history";
+        history_age: Limit<Span> = "24h" "DURATION" "Minimum time for which old revisions are kept, unless --history-count or --history-bytes is exceeded or a disk runs low on space. It can be unlimited";
+        history_count: Limit<u64> = "unlimited" "N" "Maximum number of changes kept in history";
+        history_bytes: Limit<ByteSize> = "2GiB" "SIZE" "Maximum total size of the changes kept in history, or unlimited. If unset, history also uses at most an eighth of the smallest member's disk";
+        history_memory: ByteSize = "4MiB" "SIZE" "Size of the newest history that each node keeps in memory, and that snapshots and backups carry. Older history is on disk";
         checkpoint_interval: Span = "30s" "DURATION" "Time between checkpoints while there are changes";
         checkpoint_bytes: ByteSize = "64MiB" "SIZE" "Approximate amount of new log after which a checkpoint is written";
         segment_bytes: Option<ByteSize> = "" "SIZE" "Size of each write-ahead log file: a multiple of 4KiB, at least 8KiB and below 4GiB [default: 1/32 of the disk, from 4MiB to 64MiB]" => validation::segment;
@@ -241,7 +243,7 @@ settings! {
         heartbeat_interval: Span = "100ms" "DURATION" "Time between the Raft leader's heartbeats, from 10ms to 5s. Above 150ms of round-trip time between nodes, use at least that time. Use the same value on all nodes" => timing::heartbeat_interval;
         election_timeout: Span = "500ms" "DURATION" "Raft election timeout, from 50ms to 30s and at least 3 heartbeat intervals (5 recommended). Replacing a failed leader takes about 3 times this long" => timing::election_timeout;
         request_timeout: Span = "5s" "DURATION" "Time limit for processing a request. After it, the request fails with 503 or 504" => validation::positive;
-        header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request" => validation::positive;
+        header_timeout: Span = "10s" "DURATION" "Time limit for a client to send the headers of a request, and for a DNS client to send its next query over TCP" => validation::positive;
         body_timeout: Span = "30s" "DURATION" "Time limit for a client to send the body of a request" => validation::positive;
         idle_timeout: Span = "2m" "DURATION" "Time after which a connection without requests is closed. If unset, idle HTTP/2 connections stay open while there is capacity for them" => validation::positive;
         shutdown_delay: Span = "0s" "DURATION" "Time for which a stopping node keeps serving while /readyz returns 503, so that load balancers can remove it";
@@ -249,8 +251,14 @@ settings! {
     }
     "etcd compatibility" {
         etcd_listen: Option<SocketAddr> = "" "ADDR" "Listen address of an additional client port, such as etcd's 127.0.0.1:2379. Every client port serves all protocols. Same syntax as --listen [default: none]";
-        etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This lifts --history-age and --history-count and sets --history-bytes to 512MiB, except for those that you set yourself";
+        etcd_history: bool = "false" "" "Keep old revisions until a client compacts them, as etcd does. This sets --history-age, --history-count and --history-bytes to unlimited, except for those that you set yourself. History still gives way when a disk runs low on space";
         etcd_progress_interval: Span = "5s" "DURATION" "Time between progress notifications on an idle etcd watch that requests them" => validation::positive;
+    }
+    "DNS" {
+        dns_listen: Option<SocketAddr> = "" "ADDR" "Listen address for DNS queries about services and election leaders, on UDP and TCP, such as 127.0.0.1:8600. Same syntax as --listen [default: none]";
+        dns_domain: String = "coracle" "DOMAIN" "Domain that --dns-listen serves, as in web.service.coracle" => dns::domain;
+        dns_role: Option<String> = "" "ROLE" "Role whose rules decide which services and elections DNS clients may read. With authentication enabled, lookups fail without it [default: none]";
+        dns_max_connections: usize = "256" "N" "Maximum number of open TCP connections of DNS clients" => validation::positive;
     }
     "Upgrades and recovery" {
         hold_level: bool = "false" "" "Keep the cluster at its current feature level during an upgrade, so that every member can be rolled back to the previous version";
@@ -313,6 +321,7 @@ impl Config {
             layers.warnings,
             validation::warnings(&config),
             timing::warnings(&config),
+            dns::warnings(&config),
         ]
         .concat();
         Ok(config)
@@ -399,7 +408,7 @@ impl Config {
         } else if self.name.is_empty() || self.name.len() > 64 {
             "name must be 1 to 64 bytes long".to_owned()
         } else {
-            return timing::check(self).map_err(ConfigError::Contradiction);
+            return timing::check(self).and_then(|()| dns::check(self)).map_err(ConfigError::Contradiction);
         };
         Err(ConfigError::Contradiction(wrong))
     }

@@ -14,12 +14,24 @@ pub const MAX_METRICS_CONNECTIONS: usize = 32;
 /// The limit that macOS grants. It reports the hard limit as unlimited, but rejects that value.
 const OPEN_MAX: u64 = 10240;
 
-/// Raises the open file limit as far as the system allows, and lowers `max_connections` to fit within it.
+/// Raises the open file limit as far as the system allows, and lowers the connection limits to fit within it.
 pub fn raise_and_cap_connections(mut config: Config) -> Config {
     let files = raise();
-    let capacity = for_clients(
+    let mut capacity = for_clients(
         files.saturating_sub(config.metrics_listen.map_or(0, |_| MAX_METRICS_CONNECTIONS as u64)),
     );
+    if config.dns_listen.is_some() {
+        if capacity / 2 < config.dns_max_connections {
+            tracing::warn!(
+                files,
+                connections = capacity / 2,
+                wanted = config.dns_max_connections,
+                "the open file limit allows fewer DNS connections than --dns-max-connections; raise it with `ulimit -n` or LimitNOFILE"
+            );
+            config.dns_max_connections = capacity / 2;
+        }
+        capacity -= config.dns_max_connections;
+    }
     if capacity < config.max_connections {
         tracing::warn!(
             files,

@@ -22,3 +22,4 @@ pub(crate) mod snapshot;
 pub(crate) mod summary;
 pub(crate) mod topics;
 pub(crate) mod txn;
+pub(crate) mod versions;

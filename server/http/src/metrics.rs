@@ -3,6 +3,7 @@
 
 mod collector;
 mod contents;
+mod dns;
 mod node;
 mod process;
 mod prometheus_text;

@@ -17,6 +17,8 @@ pub enum RunError {
     MetricsListen { address: SocketAddr, reason: std::io::Error },
     #[error("cannot listen for etcd clients on {address}: {reason}: see --etcd-listen")]
     EtcdListen { address: SocketAddr, reason: std::io::Error },
+    #[error("cannot listen for DNS queries on {address}: {reason}: see --dns-listen")]
+    DnsListen { address: SocketAddr, reason: std::io::Error },
     #[error("{0}")]
     Tls(#[from] coracle_raft::transport::tls::TlsError),
     #[error("{0}")]

@@ -18,6 +18,7 @@ pub use auth::{is_admin_token_pending, request_admin_token};
 pub use bootstrap::restore::{
     Replacement, RestoreParameters, RestoreReport, RestoreSummary, recover, restore,
 };
+pub use coracle_app::dns::IP_META_KEY as DNS_IP_META_KEY;
 pub use coracle_host::{Config, config, logging};
 pub use coracle_http::{JsonBody, document as openapi};
 pub use error::RunError;

@@ -5,8 +5,10 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
+use coracle_api::{ByteSize, Span};
 use coracle_app::App;
 use coracle_app::cluster::summary::samples;
+use coracle_dns::DnsListener;
 use coracle_host::addresses::AdvertisedAddresses;
 use coracle_host::audit;
 use coracle_host::config::Config;
@@ -112,6 +114,7 @@ pub struct Server {
     tasks: JoinSet<()>,
     /// The metrics port, which stays open until the node is closed.
     _probes: Option<ProbeListener>,
+    dns: Option<DnsListener>,
 }
 
 impl Server {
@@ -130,6 +133,7 @@ impl Server {
         );
         let acceptor = Acceptor::new(clients.keyring.clone());
         let probes = probes(&config).await?;
+        let mut dns = dns_listener(&config).await?;
         let collector = OtlpCollector::from_config(&config)?;
         let audit = config.audit_log.clone();
         let audit = audit
@@ -186,8 +190,11 @@ impl Server {
         if let Some(probes) = &probes {
             probes.attach(edge.clone());
         }
+        if let Some(dns) = &mut dns {
+            dns.attach(&edge.app);
+        }
         let export = collector.map(|collector| collector.export(&edge));
-        Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes })
+        Ok(Self { node, edge, address, listening, export, reload, tasks, _probes: probes, dns })
     }
 
     /// Handles SIGHUP by reloading the credential files.
@@ -199,6 +206,12 @@ impl Server {
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// The address of the DNS port, if there is one.
+    #[must_use]
+    pub fn dns_address(&self) -> Option<SocketAddr> {
+        self.dns.as_ref().map(DnsListener::address)
     }
 
     /// The server's Raft node.
@@ -245,6 +258,9 @@ impl Server {
             }
         };
         self.tasks.shutdown().await;
+        if let Some(dns) = self.dns {
+            dns.close().await;
+        }
         let app = self.edge.app.clone();
         let _ = timeout_at(end, tokio::task::spawn_blocking(move || app.auth.audit.flush())).await;
         let (closed, ()) =
@@ -259,6 +275,7 @@ impl Server {
 
     /// Drains clients and flushes spans after the node has already stopped.
     async fn drain_after_stop(self) {
+        drop(self.dns);
         self.edge.drain();
         self.listening.close(Duration::from_secs(1)).await;
         SpanExporter::finish(self.export, Instant::now() + Duration::from_secs(1)).await;
@@ -290,6 +307,14 @@ async fn etcd_listener(config: &Config) -> Result<Option<TcpListener>, RunError>
     Ok(Some(listener))
 }
 
+async fn dns_listener(config: &Config) -> Result<Option<DnsListener>, RunError> {
+    let Some(address) = config.dns_listen else { return Ok(None) };
+    let listener =
+        DnsListener::bind(address, config).await.map_err(|reason| RunError::DnsListen { address, reason })?;
+    tracing::info!(listen = %listener.address(), domain = config.dns_domain, "serving DNS");
+    Ok(Some(listener))
+}
+
 /// Hands a request to the etcd APIs if it is for one of them. They share the HTTP server's connections.
 fn route_to_etcd(request: &coracle_http::Request) -> Option<DelegatedRequest> {
     let route = coracle_etcd::route(request)?;
@@ -307,9 +332,14 @@ fn options(config: &Config, member: Member, start: StartMode) -> Options {
     options.bootstrap_quota = memory::default_quota(memory::available());
     options.settings_flags = PartialSettings {
         quota_bytes: config.is_given("quota").then_some(config.quota.0),
-        history_age: config.is_given("history_age").then(|| Millis(config.history_age.as_millis())),
-        history_count: config.is_given("history_count").then_some(config.history_count),
-        history_bytes: config.is_given("history_bytes").then_some(config.history_bytes.0),
+        history_age: config
+            .is_given("history_age")
+            .then(|| Millis(config.history_age.unwrap_or(Span::MAX).as_millis())),
+        history_count: config.is_given("history_count").then(|| config.history_count.unwrap_or(u64::MAX)),
+        history_bytes: config
+            .is_given("history_bytes")
+            .then(|| config.history_bytes.unwrap_or(ByteSize(u64::MAX)).0),
+        history_memory: config.is_given("history_memory").then_some(config.history_memory.0),
     };
     options.checkpoint_bytes = config.checkpoint_bytes.0;
     options.checkpoint_interval = config.checkpoint_interval.as_duration();

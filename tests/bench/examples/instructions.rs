@@ -7,7 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "it ends with its work")]
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::{Child, Command};
 use std::time::Duration;
 
@@ -61,7 +61,10 @@ fn main() {
         std::process::exit(2);
     };
     let data = tempfile::tempdir().expect("a directory");
-    let address = TcpListener::bind("127.0.0.1:0").and_then(|free| free.local_addr()).expect("a port");
+    // Valgrind takes seconds to start. On 127.0.0.1, another program could take the free port meanwhile.
+    let [_, high, middle, low] = std::process::id().to_be_bytes();
+    let own_address = Ipv4Addr::new(127, 128 | high, middle, low);
+    let address = TcpListener::bind((own_address, 0)).and_then(|free| free.local_addr()).expect("a port");
     let mut command = Command::new(program);
     command.args(arguments).args([
         "serve",

@@ -130,12 +130,22 @@ pub async fn offer<S: Service>(service: &S, plan: Plan, mut at_edge: impl FnMut(
 
 /// Creates the data that a workload needs, using all clients.
 pub async fn prepare<S: Service>(service: &S, found: InitialData, shape: Shape) -> Result<()> {
+    prepare_from(service, found, shape, 0).await
+}
+
+/// As [`prepare`], for the items from number `first` on.
+pub async fn prepare_from<S: Service>(
+    service: &S,
+    found: InitialData,
+    shape: Shape,
+    first: u32,
+) -> Result<()> {
     let mut writers = JoinSet::new();
     let stride = u32::try_from(shape.clients)?;
     for number in 0..shape.clients {
         let mut client = service.client(found.maker(), number).await?;
         writers.spawn_local(async move {
-            for key in (u32::try_from(number)?..shape.keys).step_by(stride as usize) {
+            for key in (first + u32::try_from(number)?..shape.keys).step_by(stride as usize) {
                 client.prepare(key).await?;
             }
             anyhow::Ok(())

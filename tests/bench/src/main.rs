@@ -1,11 +1,11 @@
 //! Coracle's load generator: one service under load, or two of them in turn.
 
 mod access;
-mod as_etcd;
 mod cluster;
 mod compare;
 mod coracle;
 mod delivery;
+mod dns;
 mod etcd;
 mod flood;
 mod gateway;
@@ -24,6 +24,7 @@ mod service;
 mod steady;
 mod table;
 mod tail;
+mod targets;
 #[cfg(test)]
 mod tests;
 mod workload;
@@ -62,14 +63,18 @@ enum Command {
     Run(Run),
     /// Start clusters on this machine and measure them in turn, A B A B
     Compare(Compare),
-    /// Compare Coracle's etcd API with etcd, using the same gRPC calls, and check the performance targets
-    AsEtcd(as_etcd::AsEtcd),
+    /// Measure throughput, latency and memory beside etcd, and compare them with the performance targets
+    Targets(targets::Targets),
+    /// Print the results of `targets` as a Markdown table, and draw their chart
+    Report(targets::report::Report),
     /// Measure tail latency at half of peak throughput during checkpoints, snapshots, compaction and a paused follower
     Tail(tail::Tail),
     /// Offer ten times the peak throughput, and measure goodput, rejections and session renewals
     Overload(overload::Overload),
     /// Measure other clients' throughput while one principal sends ten times its rate limit
     Flood(flood::Flood),
+    /// Compare DNS queries per second with coredns on etcd
+    Dns(dns::Dns),
     /// Run a mixed load at half of peak throughput and report whether memory usage stays flat
     Steady(SteadyRun),
     /// Print records (JSON lines) as a Markdown table
@@ -272,9 +277,11 @@ async fn dispatch(command: Command) -> Result<()> {
             programs.insert(0, ours);
             run_clusters(&programs, &compare.load, &compare.programs, compare.pairs).await
         }
-        Command::AsEtcd(options) => as_etcd::run(options).await,
+        Command::Targets(options) => targets::run(options).await,
+        Command::Report(options) => targets::report::run(&options),
         Command::Tail(options) => tail::run(options).await,
         Command::Flood(options) => flood::run(options).await,
+        Command::Dns(options) => dns::run(options).await,
         Command::Overload(options) => overload::run(options).await,
         Command::Steady(run) => run_steadily(&run).await,
         Command::Table { file, into } => print_table(&file, into.as_deref()),
@@ -286,16 +293,8 @@ async fn dispatch(command: Command) -> Result<()> {
 }
 
 fn print_table(file: &Path, into: Option<&Path>) -> Result<()> {
-    let read =
-        |path: &Path| std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()));
-    let report = table::render(&table::parse(&read(file)?)?);
-    let Some(document) = into else {
-        print!("{report}");
-        return Ok(());
-    };
-    let text = table::replace_in(&read(document)?, &report);
-    let text = text.with_context(|| format!("put the table into {}", document.display()))?;
-    std::fs::write(document, text).with_context(|| format!("write {}", document.display()))
+    let lines = std::fs::read_to_string(file).with_context(|| format!("read {}", file.display()))?;
+    table::print_or_insert(&table::render(&table::parse(&lines)?), into, "bench")
 }
 
 async fn run_clusters(

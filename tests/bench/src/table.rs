@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
+use std::path::Path;
 
 use anyhow::{Context, Result};
 
@@ -22,14 +23,24 @@ struct Row {
     rate: Option<u64>,
 }
 
-const BEGIN: &str = "<!-- bench:begin -->";
-const END: &str = "<!-- bench:end -->";
+/// Prints `report`, or writes it between the markers called `name` in the document `into`.
+pub fn print_or_insert(report: &str, into: Option<&Path>, name: &str) -> Result<()> {
+    let Some(path) = into else {
+        print!("{report}");
+        return Ok(());
+    };
+    let document = std::fs::read_to_string(path).with_context(|| format!("read {}", path.display()))?;
+    let text = replace_in(&document, name, report);
+    let text = text.with_context(|| format!("put the table into {}", path.display()))?;
+    std::fs::write(path, text).with_context(|| format!("write {}", path.display()))
+}
 
-/// Returns the document with `report` in place of the text between its two markers.
-pub fn replace_in(document: &str, report: &str) -> Result<String> {
-    let (before, rest) = document.split_once(BEGIN).with_context(|| format!("no line {BEGIN}"))?;
-    let (_, after) = rest.split_once(END).with_context(|| format!("no line {END} after {BEGIN}"))?;
-    Ok(format!("{before}{BEGIN}\n{report}{END}{after}"))
+/// Returns the document with `report` in place of the text between `<!-- NAME:begin -->` and `<!-- NAME:end -->`.
+pub fn replace_in(document: &str, name: &str, report: &str) -> Result<String> {
+    let (begin, end) = (format!("<!-- {name}:begin -->"), format!("<!-- {name}:end -->"));
+    let (before, rest) = document.split_once(&begin).with_context(|| format!("no line {begin}"))?;
+    let (_, after) = rest.split_once(&end).with_context(|| format!("no line {end} after {begin}"))?;
+    Ok(format!("{before}{begin}\n{report}{end}{after}"))
 }
 
 pub fn parse(lines: &str) -> Result<Vec<Record>> {

@@ -42,6 +42,16 @@ async fn roles_users_and_tokens() {
                 "",
             ),
             (role, "role a allow read kv/b waits 3\n"),
+            ("quiet admin role set a --write-rate 16KiB; quiet admin role set a --waits 2", ""),
+            (role, "role a allow read kv/b waits 2 write_rate 16KiB\n"),
+            ("quiet admin role set a --reset --allow 'read kv/b' --waits 3", ""),
+            (role, "role a allow read kv/b waits 3\n"),
+            (
+                "command -v jq >out || exit 0; admin role set a --write-rate 9 --curl | sh >out; grep -q 'write_rate\":9' out",
+                "",
+            ),
+            ("quiet admin role set a --write-rate none", ""),
+            (role, "role a allow read kv/b waits 3\n"),
             ("fails admin role set a --remove 'read kv/c'", "3\n…the role does not have it…"),
             ("fails admin role set a --add 'raed kv/c'", "1\n…raed…"),
             (

@@ -154,3 +154,24 @@ async fn a_node_without_a_leader_does_not_reject_a_token_that_it_may_not_know_ye
         by(UNKNOWN, request).expect(503).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_rate_holds_on_every_node_and_across_restarts() {
+    let (mut cluster, https, _) = authenticated_cluster().await;
+    let role = json!({ "allow": ["write kv/team/*"], "write_rate": 10 }).to_string();
+    by(ADMIN, https[0].put("/v1/auth/roles/team", role)).expect(200).await;
+    by(TEAM, https[0].put("/v1/kv/team/large", "v".repeat(100_000))).expect(200).await;
+    for node in &mut cluster.nodes {
+        node.kill9();
+        node.restart().await;
+    }
+    for http in &https {
+        let reply = until("the cluster decides on the write", TIMEOUT, || async {
+            let reply = by(TEAM, http.put("/v1/kv/team/small", "v")).send().await?;
+            ensure!(reply.status < 500, "{}", reply.text());
+            Ok(reply)
+        })
+        .await;
+        assert!(reply.status == 429 && reply.text().contains("limit=write_rate"), "{}", reply.text());
+    }
+}

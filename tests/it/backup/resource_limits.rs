@@ -91,6 +91,9 @@ async fn low_disk_space_aborts_a_backup_and_a_full_disk_rejects_it() {
         "1h",
         "--request-timeout",
         "1m",
+        // History on disk would be compacted to make space for the checkpoint.
+        "--history-memory",
+        "64MiB",
     ]);
     cluster.nodes[0].restart().await;
     let (folder, node) = (cluster.folder(), &cluster.nodes[0]);

@@ -3,3 +3,4 @@
 mod bench;
 mod cli;
 mod rust;
+mod versions;

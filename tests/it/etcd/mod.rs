@@ -3,6 +3,7 @@
 mod auth;
 mod edge_cases;
 mod faults;
+mod history;
 mod limits;
 mod migration;
 mod protocol;

@@ -68,7 +68,7 @@ async fn ranges_and_leases_of_thousands_of_keys_are_one_revision() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_begins_at_the_compacted_revision_and_not_before() {
-    let cluster = Cluster::start_with(1, &["--etcd-history"]).await;
+    let cluster = Cluster::start(1).await;
     let http = cluster.nodes[0].http();
     for value in ["2", "3", "4"] {
         put(http, "k", value, 0).await;

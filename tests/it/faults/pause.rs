@@ -94,3 +94,18 @@ async fn paused_follower_does_not_affect_clients() {
     assert_eq!(reply.number("count"), 50);
     cluster.converged().await;
 }
+
+/// With three voters, a follower's request is enough to confirm the leader. With five, it is not.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_serves_reads_only_if_it_and_the_leader_are_a_majority() {
+    for (voters, status) in [(3, 200), (5, 503)] {
+        let mut cluster = Cluster::start(voters).await;
+        let leader = cluster.leader().await;
+        let follower = cluster.nodes[(leader + 1) % voters].http().clone();
+        follower.put("/v1/kv/register", "value").expect(201).await;
+        for offset in 2..voters {
+            cluster.nodes[(leader + offset) % voters].pause();
+        }
+        follower.get("/v1/kv/register").timeout(wait::TIMEOUT).expect(status).await;
+    }
+}

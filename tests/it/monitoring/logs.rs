@@ -46,7 +46,7 @@ async fn log_reports_membership_changes_and_why_there_is_no_leader() {
     wait_for_log(first, &["member n2", &second.peer_address(), "has joined"]).await;
     wait::until("the new member is a voter", TIMEOUT, || async {
         let output = objects(&first.log_since_start());
-        let votes = |line: &Value| has(line, &["n2 votes"]) || line["fields"]["voter"] == true;
+        let votes = |line: &Value| has(line, &["n2 is now a voter"]) || line["fields"]["voter"] == true;
         output.iter().any(votes).then_some(()).ok_or("not yet")
     })
     .await;

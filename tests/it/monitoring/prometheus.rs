@@ -67,7 +67,7 @@ async fn in_use(count: usize) -> (Cluster, Vec<String>) {
             node.add_args(&[format!("--peer-tls-{flag}={}", file.display())]);
         }
         node.add_args(&[format!("--peer-tls-crl={}", list.display())]);
-        node.add_args(&["--checkpoint-interval", "1s"]);
+        node.add_args(&["--checkpoint-interval", "1s", "--dns-listen", "0"]);
         node.add_args(&[format!("--snapshot-dir={}-backups", node.data().display())]);
         addresses.push(open_port(node));
         node.start();

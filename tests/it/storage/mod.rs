@@ -1,7 +1,8 @@
-//! Tests of the data directory: formats of earlier releases, corruption, full disks and file permissions.
+//! Tests of the data directory: formats of earlier releases, corruption, full disks, history and file permissions.
 
 mod corruption;
 mod disk_full;
 mod disk_reclaim;
 mod file_permissions;
 pub(crate) mod formats;
+pub(crate) mod history;

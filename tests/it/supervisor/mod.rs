@@ -3,7 +3,9 @@
 
 mod child_processes;
 mod containers;
+mod file_watchers;
 pub mod fixture;
+mod health_checks;
 mod kill;
 mod lost_claims;
 mod services;

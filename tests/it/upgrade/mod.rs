@@ -22,6 +22,7 @@ macro_rules! for_each_release {
 }
 
 mod golden_requests;
+mod history;
 mod stored;
 mod transfer;
 mod workload;

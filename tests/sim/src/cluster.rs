@@ -1,7 +1,9 @@
 //! The simulated machines of one run, and the cluster-wide checks on them.
 
+mod archive;
 mod checks;
 mod conditions;
+mod history;
 mod machine;
 
 use std::cell::{Cell, RefCell};
@@ -35,6 +37,8 @@ pub struct Cluster {
     addresses: Cell<u8>,
     /// The leader of each term, as far as it was observed.
     leaders: RefCell<BTreeMap<u64, NodeId>>,
+    /// See [`Self::allow_history_loss`].
+    may_lose_history: Cell<bool>,
 }
 
 impl Cluster {
@@ -48,9 +52,18 @@ impl Cluster {
             flaw: plan.flaw,
         });
         let weather = Conditions::new(rng.derive("callers"));
-        let (operator, machines, addresses, leaders) = Default::default();
-        let cluster =
-            Rc::new(Self { plan, world, conditions: weather, operator, rng, machines, addresses, leaders });
+        let (operator, machines, addresses, leaders, may_lose_history) = Default::default();
+        let cluster = Rc::new(Self {
+            plan,
+            world,
+            conditions: weather,
+            operator,
+            rng,
+            machines,
+            addresses,
+            leaders,
+            may_lose_history,
+        });
         let hosts: Vec<_> =
             (0..cluster.plan.initial_members).map(|_| cluster.host(cluster.plan.build)).collect();
         let members = hosts.iter().map(|host| machine::member(&host.name, host.address.get())).collect();
@@ -92,6 +105,7 @@ impl Cluster {
     /// Shuts a machine down permanently.
     pub fn switch_off(&self, machine: &Rc<Machine>) {
         machine.hold_down();
+        self.allow_history_loss();
         self.machines.borrow_mut().retain(|other| !Rc::ptr_eq(other, machine));
     }
 

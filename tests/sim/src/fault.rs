@@ -62,6 +62,7 @@ pub const ALL: &[FaultKind] = kinds! {
     disk::torn_write,
     disk::io_error,
     disk::full_disk,
+    disk::damaged_history,
     disk::stalled_disk,
     disk::slow_followers,
     election::slow_takeover,

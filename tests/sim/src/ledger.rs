@@ -3,6 +3,7 @@
 //! Every later application of an entry, on another node or after a restart, must have an identical result (C2).
 
 mod past;
+mod retention;
 
 use std::sync::Arc;
 
@@ -25,6 +26,8 @@ pub struct Ledger {
     pub entries: Vec<Entry>,
     /// The latest membership.
     pub membership: Membership,
+    /// See [`Self::allow_early_compaction`].
+    may_compact_early: bool,
 }
 
 /// An entry of the log, and what it did.
@@ -37,11 +40,13 @@ pub struct Entry {
     pub command: Option<Command>,
     pub reply: Reply,
     pub change: Option<Arc<Change>>,
-    /// The log time after the entry. The next three fields also describe the state after the entry.
+    /// The log time after the entry. The next four fields also describe the state after the entry.
     pub time: Timestamp,
     pub level: FeatureLevel,
     pub revision: Revision,
     pub compacted: Revision,
+    /// Each node has the changes after this revision in memory.
+    tail_start: Revision,
     /// The live leases, which appear in neither the changes nor the state hash.
     pub leases: Vec<SessionId>,
     hash: u128,
@@ -95,6 +100,14 @@ impl Ledger {
                 "",
                 "entry {index} produced a different state on {node} than it did at {at:?}: {command:?}"
             );
+            let (ours, theirs) =
+                ((store.compact_revision(), store.tail_start()), (first.compacted, first.tail_start));
+            ensure!(
+                ours == theirs,
+                "C2",
+                "",
+                "after entry {index}, the compact revision and tail start are {ours:?} on {node}, but were {theirs:?} at {at:?}"
+            );
             return Ok(());
         }
         ensure!(
@@ -117,16 +130,17 @@ impl Ledger {
             term,
             command,
             reply: reply.clone(),
-            change: store.changes_after(self.revision()).ok().and_then(|mut changes| changes.next().cloned()),
+            change: new_change(store, self.revision()),
             time: store.now(),
             level: store.level(),
             revision: store.revision(),
             compacted: store.compact_revision(),
+            tail_start: store.tail_start(),
             leases: leases(store),
             hash: store.hash(),
             payload: entry.payload.clone(),
         });
-        Ok(())
+        self.check_compaction(store)
     }
 
     pub fn revision(&self) -> Revision {
@@ -142,6 +156,12 @@ impl Ledger {
     pub fn changes(&self) -> impl Iterator<Item = (&Entry, &Change)> {
         self.entries.iter().filter_map(|entry| Some((entry, entry.change.as_deref()?)))
     }
+}
+
+/// The change that follows `after`, which the entry may already have evicted from memory.
+fn new_change(store: &Store, after: Revision) -> Option<Arc<Change>> {
+    let evicted = || store.evicted().iter().rfind(|change| change.revision == after.next());
+    store.change(after.next()).or_else(evicted).cloned()
 }
 
 fn leases(store: &Store) -> Vec<SessionId> {

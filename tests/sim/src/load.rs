@@ -10,6 +10,7 @@ mod counters;
 mod elections;
 mod etcd;
 mod groups;
+mod history;
 mod keys;
 mod latches;
 mod locks;
@@ -20,6 +21,7 @@ mod semaphores;
 mod services;
 mod sessions;
 mod topics;
+mod versions;
 mod wait_queues;
 mod watches;
 
@@ -47,6 +49,8 @@ pub const ALL: &[Load] = loads! {
     keys,
     counters,
     watches,
+    history,
+    versions,
     sessions,
     services,
     etcd,

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use futures::future::join_all;
 
 use crate::client::Client;
-use crate::cluster::{Cluster, until};
+use crate::cluster::{Cluster, Machine, until};
 use crate::ledger::Ledger;
 use crate::rng::SeededRng;
 use crate::trace::{self, Time};
@@ -27,6 +27,11 @@ impl LoadContext {
     /// Creates a client. The name must be unique within the workload.
     pub fn client(&self, name: &str) -> Client {
         Client::new(self.cluster.clone(), name, self.rng.derive(name))
+    }
+
+    /// Picks a machine, for a check that needs more than the service layer offers. It may be down.
+    pub fn any_machine(&self, rng: &SeededRng) -> Rc<Machine> {
+        rng.pick(&self.cluster.machines())
     }
 
     /// Runs clients concurrently, named `role1`, `role2` and so on. A minimized run uses the lowest count.

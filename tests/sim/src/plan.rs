@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use coracle_raft::Options;
-use coracle_store::{FeatureLevel, InjectedBug};
+use coracle_store::{FeatureLevel, InjectedBug, Millis};
 
 use crate::fault::{self, FaultKind};
 use crate::load::{self, Load};
@@ -71,6 +71,9 @@ pub struct Setup {
     segment_bytes: u64,
     keep_entries: u64,
     history_count: Option<u64>,
+    history_bytes: Option<u64>,
+    history_age: Option<Millis>,
+    history_memory: Option<u64>,
 }
 
 impl Setup {
@@ -79,6 +82,9 @@ impl Setup {
         options.segment_bytes = Some(self.segment_bytes);
         options.keep_entries = self.keep_entries;
         options.settings_flags.history_count = self.history_count;
+        options.settings_flags.history_bytes = self.history_bytes;
+        options.settings_flags.history_age = self.history_age;
+        options.settings_flags.history_memory = self.history_memory;
         options
     }
 }
@@ -125,7 +131,10 @@ impl Plan {
                 checkpoint_interval: Duration::from_millis(rng.pick(&[400, 1000, 1500, 4000, 30_000])),
                 segment_bytes: rng.pick(&[8 << 10, 32 << 10, 256 << 10]),
                 keep_entries: rng.pick(&[1, 1, 10, 50, 100_000]),
-                history_count: rng.pick(&[Some(10), Some(100), None]),
+                history_count: rng.pick(&[Some(10), Some(100), None, None]),
+                history_bytes: rng.chance(0.15).then_some(32 << 10),
+                history_age: rng.chance(0.15).then_some(Millis(5000)),
+                history_memory: rng.pick(&[Some(0), Some(0), Some(2 << 10), Some(16 << 10), None]),
             },
             loads: some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads),
             has_few_callers: false,

@@ -1,5 +1,5 @@
 //! Executes one run: bootstraps a cluster, runs the faults and workloads, waits for recovery, cuts the power of all
-//! machines, and compares their state.
+//! machines, and compares their state and history.
 
 use std::fmt::Write as _;
 use std::rc::Rc;
@@ -74,6 +74,8 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     };
     let watched = cluster.clone();
     let _leaders = beside(async move { watched.check_one_leader_per_term().await }.boxed_local());
+    let watched = cluster.clone();
+    let _archives = beside(async move { watched.check_archives().await }.boxed_local());
     let loads = cluster
         .plan
         .loads
@@ -113,6 +115,7 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     cluster.recovers().await?;
     cluster.conditions.end_faults();
     timeout(PHASE_TIMEOUT, loads).await.map_err(|_| cluster.stuck("C14", "the clients did not finish"))?;
+    cluster.check_retained_history().await?;
     cluster.check_identical_state().await?;
 
     trace::record("FAULT", "", "finally, all machines lose power");
@@ -122,6 +125,7 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
         machine.allow_start();
     }
     cluster.recovers().await?;
+    cluster.check_retained_history().await?;
     cluster.check_identical_state().await
 }
 

@@ -15,10 +15,11 @@ fn sim(arguments: &str) -> (Option<i32>, String) {
 
 #[test]
 fn first_seeds_violate_no_rule() {
-    let search = Search { seeds: 1..5, overrides: PlanOverrides::default(), threads: 2, is_twice: false };
+    let search = Search { seeds: 3..7, overrides: PlanOverrides::default(), threads: 2, is_twice: false };
     let totals = search.run(|_, _| ControlFlow::Continue(()));
     assert!(totals.violations.is_empty(), "`cargo sim tell SEED` prints the trace: {:#?}", totals.violations);
     assert!(totals.runs == 4 && totals.counts["entries"] > 300, "{totals:?}");
+    assert!(totals.counts["archive: blocks read"] > 0, "{totals:?}");
 }
 
 #[test]

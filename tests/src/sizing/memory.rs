@@ -1,4 +1,7 @@
 //! Measures the quota and memory per object, by creating many objects of one kind on a fresh node.
+//!
+//! A node's caches and the history in memory have a fixed size, and fill during the first writes. So the objects are
+//! created in two halves, and the cost of one is taken from the second half.
 
 use std::fmt::Write as _;
 
@@ -38,7 +41,7 @@ impl MemoryUsage {
     }
 }
 
-/// Creates `count` objects of each kind, and returns one line per kind.
+/// Creates twice `count` objects of each kind, and returns one line per kind.
 ///
 /// # Errors
 /// If a request fails, or this process may not open enough files.
@@ -53,12 +56,19 @@ pub async fn measure(count: u32) -> Result<String> {
         if lines.is_empty() {
             writeln!(lines, "an empty node: {} MiB resident", empty.1 >> 20)?;
         }
-        repeat(node, count, |n| request.replace('#', &format!("{n:06}")), &"x".repeat(bytes)).await?;
-        let MemoryUsage(quota, written) = empty.since(node, count).await?;
+        let (numbered, body) = (|n: u32| request.replace('#', &format!("{n:06}")), "x".repeat(bytes));
+        repeat(node, count, numbered, &body).await?;
+        let half = MemoryUsage::by(node).await?;
+        repeat(node, count, |n| numbered(count + n), &body).await?;
+        let MemoryUsage(quota, written) = half.since(node, count).await?;
+        let total = node.resident_bytes() >> 20;
         node.terminate().await;
         node.restart().await;
-        let MemoryUsage(_, restarted) = empty.since(node, count).await?;
-        writeln!(lines, "{name}: {quota} B of quota, {written} B resident, {restarted} B after a restart")?;
+        let MemoryUsage(_, restarted) = empty.since(node, 2 * count).await?;
+        writeln!(
+            lines,
+            "{name}: {quota} B of quota, {written} B resident, {restarted} B after a restart, {total} MiB in total"
+        )?;
     }
     for kind in [ConnectionKind::Idle, ConnectionKind::Watch, ConnectionKind::Waiter] {
         let MemoryUsage(quota, resident) = kind.measure(count / FEWER).await?;

@@ -32,6 +32,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server/host", &["coracle-api", "coracle-store", "coracle-raft"]),
     ("server/app", &["coracle-api", "coracle-store", "coracle-raft", "coracle-recipes", "coracle-host"]),
     ("server/http", BELOW_A_PROTOCOL),
+    ("server/dns", &["coracle-host", "coracle-app"]),
     (
         "server/etcd",
         &[
@@ -56,6 +57,7 @@ const ARROWS: &[(&str, &[&str])] = &[
             "coracle-app",
             "coracle-http",
             "coracle-etcd",
+            "coracle-dns",
         ],
     ),
     ("clients/rust", &["coracle-api", "coracle-tls"]),

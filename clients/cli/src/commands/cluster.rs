@@ -11,12 +11,13 @@ pub(crate) mod summary;
 use std::time::Duration;
 
 use clap::Subcommand;
-use coracle_client::api::MemberAdd;
+use coracle_client::api::{ClusterV2, HistoryStatus, MemberAdd};
 use serde_json::json;
 
 use self::members::resolve_id;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
+use crate::support::progress::human_bytes;
 use crate::support::script;
 
 #[derive(Debug, Subcommand)]
@@ -122,7 +123,7 @@ pub async fn run(connection: &Connection, cluster: ClusterCommand) -> Result<(),
 }
 
 async fn status(connection: &Connection) -> Result<(), Failure> {
-    let status = connection.client()?.cluster().status().await?;
+    let status = connection.client()?.cluster().status_v2().await?;
     let mut fields = vec![
         ("cluster", status.cluster_id.clone()),
         (
@@ -139,12 +140,27 @@ async fn status(connection: &Connection) -> Result<(), Failure> {
         ("version", status.version.clone()),
         ("level", describe_feature_level(&status)),
     ];
+    fields.extend(status.history.iter().flat_map(describe_history));
     fields.extend(status.settings.iter().flat_map(settings::fields));
     connection.output().item(&status, &fields)
 }
 
+/// Formats the responding node's history as table rows.
+fn describe_history(history: &HistoryStatus) -> Vec<(&'static str, String)> {
+    let [all, memory, disk] = [history.bytes, history.memory_bytes, history.disk_bytes].map(human_bytes);
+    let mut fields = vec![
+        ("oldest change", history.oldest_at.map_or_else(|| "none".to_owned(), |at| at.to_string())),
+        ("history size", format!("{} changes, {all} ({memory} in memory, {disk} of files)", history.changes)),
+    ];
+    if history.missing_changes > 0 {
+        fields
+            .push(("history missing", format!("{} changes, not on this node yet", history.missing_changes)));
+    }
+    fields
+}
+
 /// Describes the current feature level, and what prevents it from increasing.
-fn describe_feature_level(status: &coracle_client::api::Cluster) -> String {
+fn describe_feature_level(status: &ClusterV2) -> String {
     let level = status.feature_level;
     match (status.newest_level.filter(|newest| *newest > level), status.hold_level == Some(true)) {
         (Some(newest), true) => format!("{level} (held by this member, which knows {newest})"),

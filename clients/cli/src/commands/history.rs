@@ -1,6 +1,6 @@
 //! The `history` command, which lists past events.
 
-use coracle_client::api::HistoryEvent;
+use coracle_client::api::{HistoryEvent, Instant};
 
 use crate::commands::events::{ObjectFilterArgs, event_details, event_subject};
 use crate::commands::kv::list::truncate_value;
@@ -9,10 +9,12 @@ use crate::support::exit::Failure;
 
 const EXAMPLES: &str = "Examples:
   coracle history --family locks --name deploy               who held this lock
+  coracle history --family locks --name deploy --until 2026-11-22T03:12Z
+                                                             who held it at that time
   coracle history --family queues --name mail --item 812-0   what happened to this message
   coracle history --principal user:ann --op put,delete
 
-The history covers at most 10 minutes by default; see --history-age of `coracle serve`.";
+The history covers 24 hours or 2GiB by default, whichever is less; see --history-age of `coracle serve`.";
 
 /// List past events, newest first
 #[derive(Debug, clap::Args)]
@@ -29,6 +31,9 @@ pub struct HistoryArgs {
     /// User or token whose changes to include, such as user:ann or token:ci
     #[arg(long, value_name = "PRINCIPAL")]
     principal: Option<String>,
+    /// Time of the newest events to include, such as 2026-11-22T03:12Z or '2026-11-22 04:12 +01:00' [default: now]
+    #[arg(long, value_name = "TIME", value_parser = Instant::parse_input)]
+    until: Option<Instant>,
     /// Maximum number of events
     #[arg(long, value_name = "N", default_value = "100")]
     limit: std::num::NonZeroUsize,
@@ -48,6 +53,9 @@ pub async fn run(connection: &Connection, args: HistoryArgs) -> Result<(), Failu
     }
     if let Some(principal) = &args.principal {
         search = search.principal(principal);
+    }
+    if let Some(until) = args.until {
+        search = search.until(until);
     }
     let history = search.limit(args.limit.get()).await?;
     connection.output().list(&history.items, &["REVISION", "TIME", "OP", "OBJECT", "DETAILS"], row)?;

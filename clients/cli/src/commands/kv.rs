@@ -4,10 +4,14 @@ mod content_types;
 mod edit;
 mod exclude;
 mod export;
+mod export_manifest;
 mod file_tree;
 mod import;
 mod import_write;
 pub(crate) mod list;
+mod unified_diff;
+mod versioning;
+mod versions;
 pub(crate) mod watch;
 mod watch_exec;
 
@@ -17,6 +21,7 @@ use clap::Subcommand;
 use coracle_client::api::{Entry, SessionId, Span};
 
 use crate::support::bytes_arg::{bytes, readable};
+use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
 use crate::support::exit::{Failure, NOT_FOUND};
 use crate::support::output::{self, OutputFormat};
@@ -52,9 +57,18 @@ pub enum KvCommand {
     /// Watch a key or a prefix, and optionally run a command on each change
     #[command(after_help = watch::EXAMPLES)]
     Watch(watch::KvWatchArgs),
-    /// Show the retained versions of a key
-    #[command(after_help = "Example:\n  coracle kv history app/color")]
-    History(list::KvHistoryArgs),
+    /// Show the versions of a key or a prefix
+    #[command(after_help = versions::HISTORY_EXAMPLES)]
+    History(versions::KvHistoryArgs),
+    /// Show how a key or a prefix differs between two revisions
+    #[command(after_help = versions::DIFF_EXAMPLES)]
+    Diff(versions::KvDiffArgs),
+    /// Restore a key or a prefix to its state at a revision, atomically
+    #[command(after_help = versions::ROLLBACK_EXAMPLES)]
+    Rollback(versions::KvRollbackArgs),
+    /// Manage the prefixes whose keys keep versions
+    #[command(subcommand)]
+    Versioning(versioning::VersioningCommand),
     /// Edit a value in your editor; fails if another client changes the key in the meantime
     #[command(after_help = "Example:\n  EDITOR=vim coracle kv edit app/config")]
     Edit(edit::KvEditArgs),
@@ -93,6 +107,8 @@ pub struct KvPutArgs {
     /// Existing session to attach the key to
     #[arg(long, value_name = "ID")]
     session: Option<SessionId>,
+    #[command(flatten)]
+    comment: CommentArg,
 }
 
 #[derive(Debug, clap::Args)]
@@ -106,6 +122,8 @@ pub struct KvDeleteArgs {
     /// Expected revision: delete only if the key was last changed at this revision
     #[arg(long, value_name = "REVISION", requires = "key")]
     if_match: Option<u64>,
+    #[command(flatten)]
+    comment: CommentArg,
 }
 
 pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> {
@@ -115,7 +133,10 @@ pub async fn run(connection: &Connection, kv: KvCommand) -> Result<(), Failure> 
         KvCommand::Delete(args) => delete(connection, args).await,
         KvCommand::Ls(args) => list::ls(connection, args).await,
         KvCommand::Tree(args) => list::tree(connection, args).await,
-        KvCommand::History(args) => list::history(connection, args).await,
+        KvCommand::History(args) => versions::history(connection, args).await,
+        KvCommand::Diff(args) => versions::diff(connection, args).await,
+        KvCommand::Rollback(args) => versions::rollback(connection, args).await,
+        KvCommand::Versioning(command) => versioning::run(connection, command).await,
         KvCommand::Watch(args) => watch::run(connection, args).await,
         KvCommand::Edit(args) => edit::run(connection, args).await,
         KvCommand::Import(args) => import::run(connection, args).await,
@@ -157,7 +178,8 @@ fn fields(entry: &Entry) -> Vec<(&'static str, String)> {
 }
 
 async fn put(connection: &Connection, args: KvPutArgs) -> Result<(), Failure> {
-    let mut put = connection.client()?.kv().put(bytes(&args.key), args.value.read()?);
+    let mut put =
+        connection.client()?.kv().put(bytes(&args.key), args.value.read()?).comment(args.comment.text());
     if let Some(revision) = args.if_match {
         put = put.if_match(revision);
     }
@@ -184,7 +206,7 @@ async fn delete(connection: &Connection, args: KvDeleteArgs) -> Result<(), Failu
     let kv = connection.client()?.kv();
     let done = match (args.key, args.prefix) {
         (Some(key), _) => {
-            let mut delete = kv.delete(bytes(&key));
+            let mut delete = kv.delete(bytes(&key)).comment(args.comment.text());
             if let Some(revision) = args.if_match {
                 delete = delete.if_match(revision);
             }
@@ -194,7 +216,7 @@ async fn delete(connection: &Connection, args: KvDeleteArgs) -> Result<(), Failu
             }
             done
         }
-        (None, prefix) => kv.delete_prefix(prefix.unwrap_or_default()).await?,
+        (None, prefix) => kv.delete_prefix(prefix.unwrap_or_default()).comment(args.comment.text()).await?,
     };
     let fields = [("deleted", done.deleted.to_string()), ("revision", done.revision.to_string())];
     connection.output().item(&done, &fields)

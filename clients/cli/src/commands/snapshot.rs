@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use clap::builder::{PathBufValueParser, TypedValueParser};
-use coracle_client::api::{ClusterSettings, Instant, Span};
+use coracle_client::api::{ClusterSettingsV2, Instant, Span, UNLIMITED};
 use coracle_server::backup::{self, SnapshotSummary};
 use coracle_server::config;
 use serde_json::{Map, Value, json};
@@ -72,12 +72,12 @@ pub fn describe(file: &Path, contents: &SnapshotSummary) -> (Value, Vec<(&'stati
     let file = file.display().to_string();
     let (cluster, hash) = (format!("{:032x}", position.cluster), format!("{:032x}", head.hash()));
     let written = Instant::from_unix_ms(head.time.0).to_string();
-    let settings = ClusterSettings {
-        quota_bytes: head.settings.quota_bytes,
-        history_age: Span::from_millis_saturating(head.settings.history_age.0),
-        history_count: head.settings.history_count,
-        history_bytes: head.settings.history_bytes,
-    };
+    let mut settings = ClusterSettingsV2::default();
+    settings.quota_bytes = head.settings.quota_bytes;
+    settings.history_age = Span::from_millis_saturating(head.settings.history_age.0);
+    settings.history_count = head.settings.history_count.min(UNLIMITED);
+    settings.history_bytes = head.settings.history_bytes.min(UNLIMITED);
+    settings.history_memory_bytes = level.archives_history().then(|| head.settings.history_memory());
     let incarnation = head.incarnation.map(|(id, _)| id.to_string());
     let mut fields = vec![
         ("file", file.clone()),

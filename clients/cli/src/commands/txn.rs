@@ -4,6 +4,7 @@ use std::path::PathBuf;
 
 use coracle_client::api::{self, OperationResult};
 
+use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, Failure};
 use crate::support::input;
@@ -21,6 +22,8 @@ If a condition is false, the "else" operations are applied, and the exit code is
 pub struct TxnArgs {
     /// File that contains the transaction as JSON; reads standard input if omitted or `-`
     file: Option<PathBuf>,
+    #[command(flatten)]
+    comment: CommentArg,
 }
 
 pub async fn run(connection: &Connection, args: TxnArgs) -> Result<(), Failure> {
@@ -29,7 +32,7 @@ pub async fn run(connection: &Connection, args: TxnArgs) -> Result<(), Failure> 
     if txn.compares.is_empty() && txn.then.is_empty() && txn.otherwise.is_empty() {
         report!("coracle: warning: the transaction is empty, and succeeds without doing anything");
     }
-    let result = connection.client()?.txn().whole(txn).await?;
+    let result = connection.client()?.txn().whole(txn).comment(args.comment.text()).await?;
     let mut fields =
         vec![("succeeded", result.succeeded.to_string()), ("revision", result.revision.to_string())];
     fields.extend(result.results.iter().map(|result| ("result", describe(result))));

@@ -59,6 +59,11 @@ impl<'a> SupervisedCommand<'a> {
     /// Lets the command run only for as long as `lease` is valid.
     pub fn lease(mut self, lease: RunLease<'a>) -> Self {
         self.rules.lease = Some(lease);
+        self.mark_descendants()
+    }
+
+    /// Makes a kill also reach the descendants that leave the command's process group.
+    pub fn mark_descendants(mut self) -> Self {
         self.process.env(self.rules.mark.variable(), "1");
         self
     }

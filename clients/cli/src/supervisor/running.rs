@@ -31,7 +31,7 @@ pub struct StopPolicy<'a> {
     pub lease: Option<RunLease<'a>>,
     /// The time between SIGTERM and SIGKILL.
     pub grace: Duration,
-    /// Identifies the command's descendants. It is set in the environment only for a command with a lease.
+    /// Identifies the command's descendants. It is in the environment only for a leased command or a health check.
     pub mark: ProcessMarker,
 }
 

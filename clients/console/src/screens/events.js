@@ -7,6 +7,7 @@ import { href, setParams } from '../router.js';
 import { empty } from '../ui/command.js';
 import { pager, searchBox, toolbar } from '../ui/controls.js';
 import { h } from '../ui/dom.js';
+import { parseClockTime } from '../ui/format.js';
 import { PAGE_SIZE } from '../ui/listing.js';
 import { answer, heading, hint, objectLink, relativeTime } from '../ui/text.js';
 import { eventTable, historyStart, loadHistory } from '../ui/timeline.js';
@@ -29,22 +30,29 @@ const FAMILIES = [
   'groups',
   'fences',
 ];
-const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'cursor'];
+const FILTERS = ['family', 'name', 'item', 'prefix', 'op', 'principal', 'until', 'cursor'];
+const REJECTIONS = new Map([
+  [400, 'This filter is not valid.'],
+  [403, 'You may not read these events.'],
+  [410, 'The history does not reach back to that time.'],
+]);
 
 const feed = defineScreen({
   /** @type {(reader: import('../api/reader.js').Reader, route: Route) => Promise<import('../ui/timeline.js').History & { rejection?: ApiError }>} */
   async load(reader, { params }) {
     try {
-      return await loadHistory(reader, Object.fromEntries(FILTERS.map((it) => [it, params.get(it)])), PAGE_SIZE);
+      const filter = Object.fromEntries(FILTERS.map((it) => [it, params.get(it)]));
+      const until = params.get('until');
+      return await loadHistory(reader, { ...filter, until: until && parseClockTime(until) }, PAGE_SIZE);
     } catch (error) {
       // A half-typed filter is often rejected, and its field has to stay on the page.
-      if (!(error instanceof ApiError) || ![400, 403].includes(error.status) || params.has('cursor')) throw error;
+      if (!(error instanceof ApiError) || !REJECTIONS.has(error.status) || params.has('cursor')) throw error;
       return { items: [], rejection: error };
     }
   },
 
   dependsOn(family, changed, { params }, { rejection }) {
-    if (rejection) return false;
+    if (rejection || params.has('until')) return false;
     if (params.has('cursor') || !(params.get('family')?.split(',').includes(family) ?? true)) return false;
     return (
       changed === null ||
@@ -59,15 +67,14 @@ const feed = defineScreen({
       object === null
         ? heading('Events')
         : heading(`Timeline of ${object}`, { parents: [['Events', href(['events'])]] }),
-      history.rejection
-        ? answer(history.rejection.status === 403 ? 'You may not read these events.' : 'This filter is not valid.')
-        : summary(history, route),
+      history.rejection ? answer(REJECTIONS.get(history.rejection.status)) : summary(history, route),
       toolbar(
         familyMenu(route),
         object === null
           ? searchBox(route, 'prefix', 'Name starts with')
           : searchBox(route, 'item', 'Message or instance ID'),
         searchBox(route, 'op', 'Event, such as broken'),
+        searchBox(route, 'until', 'Until, such as 03:12'),
         (account.me?.closed || route.params.has('principal')) &&
           searchBox(route, 'principal', 'Author, such as user:ann'),
       ),
@@ -98,7 +105,7 @@ function summary({ items: [latest], next_cursor: next }, { params }) {
   const object = latest.name ?? latest.key ?? '';
   const link = objectLink(latest.family, object, (latest.family === 'sessions' && latest.owner) || object);
   return answer(
-    params.has('cursor') ? 'This page starts with ' : 'The latest event is ',
+    params.has('cursor') || params.has('until') ? 'This page starts with ' : 'The latest event is ',
     h('strong', null, latest.op.replaceAll('_', ' ')),
     ' on ',
     link,

@@ -4,9 +4,11 @@ import { browseScreen } from './keys/browse.js';
 import { createScreen } from './keys/create.js';
 import { binaryKeyScreen, keyScreen } from './keys/key.js';
 import { versionScreen } from './keys/version.js';
+import { versionsScreen } from './keys/versions.js';
 
 /** @type {(route: import('../router.js').Route) => import('../live/visit.js').AnyScreen} */
 export function screenFor({ path, params }) {
+  if (params.has('versions')) return versionsScreen;
   if (path.length === 0) return params.has('new') ? createScreen : browseScreen;
   if (params.has('revision')) return versionScreen;
   return params.has('base64') ? binaryKeyScreen : keyScreen;

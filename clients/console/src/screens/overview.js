@@ -143,15 +143,26 @@ function expiry(time) {
   return [elapsed(time) > 0 ? 'expired ' : 'expires ', relativeTime(time)];
 }
 
+/** @type {(history: NonNullable<Summary['history']>) => View} */
+function historySize({ oldest_at: oldest, bytes: size, missing_changes: missing }) {
+  return [
+    bytes(size),
+    oldest && [', oldest change ', relativeTime(oldest)],
+    missing > 0 && [' ', badge('warn', `${plural(missing, 'change')} missing`)],
+  ];
+}
+
 /** @type {(summary: Summary) => View} */
 function storageFacts({
   storage: { used_bytes: used, quota_bytes: quota },
+  history,
   revision,
   token_expiry: token,
   cluster_id: id,
 }) {
   return facts([
     ['Storage quota', [usage(used / quota), `${bytes(used)} of ${bytes(quota)}`]],
+    ['History on this node', history && historySize(history)],
     ['Next token to expire', token && [name(token.name), ' ', expiry(token.expires)]],
     ['Revision', revision],
     ['Cluster ID', h('code', null, id)],

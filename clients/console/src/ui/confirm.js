@@ -14,7 +14,7 @@ import { notice } from './text.js';
  * @property {View} detail What will happen.
  * @property {string} label The text of the button that confirms.
  * @property {boolean} [isDestructive]
- * @property {{ label: string, maxLength: number }} [input] A required text field, such as a reason.
+ * @property {{ label: string, maxLength: number, isOptional?: boolean }} [input] A text field, such as a reason.
  * @property {(input: string) => Request[]} requests These are sent in order, up to the first failure.
  * @property {string[]} [handles] Error codes that close the dialog, because the caller deals with them.
  */
@@ -77,7 +77,9 @@ export function confirmAction(action) {
   /** @type {() => void} */
   function draw() {
     const requests = action.requests(input.trim());
-    const field = { required: true, pattern: '.*\\S.*', maxlength: action.input?.maxLength, autofocus: true, oninput };
+    const required = action.input &&
+      !action.input.isOptional && { required: true, pattern: '.*\\S.*', autofocus: true };
+    const field = { ...required, maxlength: action.input?.maxLength, oninput };
     const form = h(
       'form',
       { onsubmit: submit },
@@ -92,7 +94,7 @@ export function confirmAction(action) {
         null,
         h(
           'button',
-          { key: 'cancel', type: 'button', autofocus: !action.input, disabled: isBusy, onclick: () => dialog.close() },
+          { key: 'cancel', type: 'button', autofocus: !required, disabled: isBusy, onclick: () => dialog.close() },
           'Cancel',
         ),
         h(

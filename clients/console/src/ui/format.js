@@ -78,6 +78,25 @@ export function clockTime(time) {
 }
 
 /**
+ * Converts a local time, typed as `clockTime` prints it, to RFC 3339. A time without a date is the latest one that has
+ * passed. Any other text is returned unchanged, for the server to parse or reject.
+ * @type {(text: string) => string}
+ */
+export function parseClockTime(text) {
+  const match = /^(?:(\d{4})-(\d\d)-(\d\d)[ T])?([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d))?$/.exec(text);
+  if (!match) return text;
+  const [, year, month, day, hours, minutes, seconds] = match;
+  const date = new Date(serverNow());
+  if (year) date.setFullYear(Number(year), Number(month) - 1, Number(day));
+  // `Date` turns a day that does not exist into one of another month.
+  if (year && date.getMonth() !== Number(month) - 1) return text;
+  // An event that is displayed with this second is included.
+  date.setHours(Number(hours), Number(minutes), Number(seconds ?? 0), 999);
+  if (!year && date.getTime() > serverNow() + 999) date.setDate(date.getDate() - 1);
+  return date.toISOString();
+}
+
+/**
  * Shortens text to `limit` UTF-16 units, without splitting a surrogate pair.
  * @type {(text: string, limit: number) => string}
  */

@@ -20,3 +20,10 @@ export function go(page, address) {
 export function answer(page) {
   return page.locator('.answer');
 }
+
+/** Returns the removed and added lines of the diffs within a page or locator. */
+export async function changedLines(target) {
+  await target.locator('.diff').first().waitFor();
+  const lines = await target.locator('.diff :is(.removed, .added)').all();
+  return Promise.all(lines.map(async (line) => (await line.locator('.sign, .text').allTextContents()).join('')));
+}

@@ -79,11 +79,16 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 	case "register":
 		var registration *coracle.Registration
 		instance := coracle.Instance{ID: c.Instance, Address: "127.0.0.1", Port: c.Port}
+		if c.Check != nil {
+			instance.Check = &coracle.HealthCheck{Probe: c.probe, Interval: milliseconds(c.Check), Timeout: 10 * milliseconds(c.Check)}
+		}
 		registration, err = d.client.Service(c.Service).Register(ctx, instance, options...)
 		c.handle.Store(registration)
 	case "update":
-		err = handle[*coracle.Registration](d, c.Target).SetStatus(api.InstanceStatus(c.Status))
+		err = handle[*coracle.Registration](d, c.Target).SetStatusWithNote(api.InstanceStatus(c.Status), c.Note)
 		handle[*coracle.Registration](d, c.Target).SetWeight(c.Weight)
+	case "health":
+		d.command(c.Target).health.Store(c)
 	case "deregister":
 		err = handle[*coracle.Registration](d, c.Target).Deregister(ctx)
 	case "pick":

@@ -23,7 +23,7 @@ type command struct {
 	Fence, Session                             *int
 
 	Op, Key, Prefix, Name, Kind, Queue, Topic, Subscription string
-	Service, Instance, Status, Traceparent                  string
+	Service, Instance, Status, Note, Result, Traceparent    string
 
 	Value       []byte
 	ContentType string `json:"content_type"`
@@ -36,10 +36,13 @@ type command struct {
 	Wait       *int64 `json:"wait_ms"`
 	Visibility *int64 `json:"visibility_ms"`
 	Heartbeat  *int64 `json:"heartbeat_ms"`
+	Check      *int64 `json:"check_ms"`
 
 	cancel context.CancelFunc
 	// handle is the command's claim, session or registration.
 	handle atomic.Value
+	// health is the latest health command for this registration.
+	health atomic.Pointer[command]
 	// finishes has a channel per job number, and one for a hold under 0.
 	finishes sync.Map
 }
@@ -57,7 +60,7 @@ type driver struct {
 
 func main() {
 	d := &driver{output: json.NewEncoder(os.Stdout)}
-	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror"}})
+	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check"}})
 	for input := json.NewDecoder(os.Stdin); ; {
 		c := &command{}
 		if err := input.Decode(c); err == io.EOF {
@@ -104,6 +107,21 @@ func handle[T any](d *driver, id int) T {
 func (c *command) finish(job int) chan error {
 	finish, _ := c.finishes.LoadOrStore(job, make(chan error, 1))
 	return finish.(chan error)
+}
+
+func (c *command) probe(ctx context.Context) error {
+	switch health := c.health.Load(); {
+	case health == nil:
+		return errors.New("not yet")
+	case health.Result == "hang":
+		<-ctx.Done()
+		return ctx.Err()
+	case health.Result == "warning":
+		return coracle.HealthWarning(health.Note)
+	case health.Result == "critical":
+		return errors.New(health.Note)
+	}
+	return nil
 }
 
 func describe(err error) object {

@@ -33,6 +33,7 @@ from .queue.handle import AsyncQueue, Queue
 from .queue.job import AsyncJob, Job
 from .semaphore import AsyncSemaphore, Semaphore
 from .service.handle import AsyncService, Service
+from .service.health import HealthWarning
 from .service.registration import AsyncRegistration, Registration
 from .service.resolver import AsyncResolver, Resolver
 from .session import AsyncSession, Session
@@ -40,6 +41,7 @@ from .stream import AsyncStream, Stream
 from .topic import AsyncSubscription, AsyncTopic, Subscription, Topic
 from .txn import AsyncTxn, Txn
 from .value import Value
+from .versions import AsyncVersions, Versions
 from .watch import Change, Gap, Snapshot, Update
 
 __all__ = [
@@ -69,6 +71,7 @@ __all__ = [
     "AsyncSubscription",
     "AsyncTopic",
     "AsyncTxn",
+    "AsyncVersions",
     "Barrier",
     "Change",
     "Changed",
@@ -84,6 +87,7 @@ __all__ = [
     "FencingToken",
     "Gap",
     "Group",
+    "HealthWarning",
     "Held",
     "InvalidError",
     "Job",
@@ -116,6 +120,7 @@ __all__ = [
     "UnreachableError",
     "Update",
     "Value",
+    "Versions",
     "bodies",
     "codes",
     "models",

@@ -11,7 +11,16 @@ from .duration import Duration, milliseconds
 from .errors import InvalidError, ProblemError, ProtocolError
 from .fence import Fencing, fenced
 from .generated import codes
-from .generated.models import Deleted, Entry, KvHistory, KvList, KvVersion, Put
+from .generated.models import (
+    Deleted,
+    Entry,
+    KvHistory,
+    KvList,
+    KvVersion,
+    Put,
+    VersionPolicies,
+    VersionPolicy,
+)
 from .mirror import AsyncMirror, KeyCopy, Mirror
 from .runtime.blocking import blocking, blocking_as
 from .runtime.engine import Core
@@ -20,6 +29,7 @@ from .session import BaseSession, session_id
 from .stream import AsyncStream, Reader, Stream
 from .transport.request import read, utf8, with_query, write
 from .value import ValueLike
+from .versions import AsyncVersions, Versions
 from .watch import Update, open_watch
 
 Key = str | bytes
@@ -28,6 +38,7 @@ Consistency = Literal["linearizable", "stale"]
 P = TypeVar("P", KvList, KvHistory)
 
 _PAGE_SIZE = 1000
+_POLICIES = "/v1/versions/policies"
 
 
 def key_target(key: Key) -> str:
@@ -94,11 +105,13 @@ class AsyncKv(_Kv):
         session: BaseSession | None = None,
         ttl: Duration | None = None,
         keep_session: bool = False,
+        comment: str | None = None,
     ) -> Put:
         """Writes a key.
 
         `if_match` requires that `mod_revision`, and `if_absent` requires a new key. The key is
         deleted when `session` ends, or after `ttl`, which the client does not renew.
+        `comment` is stored with the version that the write creates under a versioned prefix.
         """
         query = {
             "if_match": if_match,
@@ -106,6 +119,7 @@ class AsyncKv(_Kv):
             "session": session_id(session),
             "ttl": milliseconds(ttl, "ttl"),
             "keep_session": keep_session or None,
+            "comment": comment,
         }
         request = write("PUT", key_target(key), query).with_value(value)
         return (await self._core.send(fenced(request, fence))).decode(Put)
@@ -118,17 +132,27 @@ class AsyncKv(_Kv):
         fence: Fencing | None = None,
         session: BaseSession | None = None,
         ttl: Duration | None = None,
+        comment: str | None = None,
     ) -> Put:
         """Writes a new key under a prefix that ends with `/`. Such keys sort in write order."""
-        query = {"session": session_id(session), "ttl": milliseconds(ttl, "ttl")}
+        query = {
+            "session": session_id(session),
+            "ttl": milliseconds(ttl, "ttl"),
+            "comment": comment,
+        }
         request = write("POST", key_target(prefix), query).with_value(value)
         return (await self._core.send(fenced(request, fence))).decode(Put)
 
     async def delete(
-        self, key: Key, *, if_match: int | None = None, fence: Fencing | None = None
+        self,
+        key: Key,
+        *,
+        if_match: int | None = None,
+        fence: Fencing | None = None,
+        comment: str | None = None,
     ) -> bool:
         """Deletes a key, and returns whether it existed."""
-        request = write("DELETE", key_target(key), {"if_match": if_match})
+        request = write("DELETE", key_target(key), {"if_match": if_match, "comment": comment})
         return (await self._core.send(fenced(request, fence))).decode(Deleted).deleted > 0
 
     async def delete_range(
@@ -139,9 +163,11 @@ class AsyncKv(_Kv):
         end: Key | None = None,
         all: bool = False,
         fence: Fencing | None = None,
+        comment: str | None = None,
     ) -> int:
         """Deletes many keys, not atomically, and returns how many. All keys need `all=True`."""
-        request = write("DELETE", "/v1/kv", {**_range(prefix, start, end), "all": all or None})
+        query = {**_range(prefix, start, end), "all": all or None, "comment": comment}
+        request = write("DELETE", "/v1/kv", query)
         return (await self._core.send(fenced(request, fence))).decode(Deleted).deleted
 
     async def list(
@@ -178,9 +204,33 @@ class AsyncKv(_Kv):
         return sum(filter(None, counts))
 
     async def history(self, key: Key) -> builtins.list[KvVersion]:
-        """Returns the versions of a key that have not been compacted, oldest first."""
+        """Returns a key's changes that have not been compacted, oldest first. See `versions`."""
         pages = await self._pages(key_target(key), KvHistory, {"history": True})
         return [version for page in reversed(pages) for version in page.items]
+
+    def versions(self, key: Key | None = None, *, prefix: Key | None = None) -> AsyncVersions:
+        """Returns a handle to the versions of a key or a prefix under a versioned prefix."""
+        return AsyncVersions(self._core, key, prefix)
+
+    async def set_version_policy(
+        self, prefix: Key, *, keep: int | None = None, keep_deleted: Duration | None = None
+    ) -> VersionPolicy:
+        """Makes each key under a prefix keep its last versions, or replaces the prefix's policy.
+
+        An omitted setting is reset: `keep` to 20 versions, and `keep_deleted` to 30 days.
+        """
+        query = {"keep": keep, "keep_deleted": milliseconds(keep_deleted, "keep_deleted")}
+        request = write("PUT", _POLICIES, {"prefix": utf8(prefix, "the prefix"), **query})
+        return (await self._core.send(request)).decode(VersionPolicy)
+
+    async def version_policies(self) -> builtins.list[VersionPolicy]:
+        """Returns the versioned prefixes that the caller may read."""
+        return (await self._core.send(read(_POLICIES))).decode(VersionPolicies).items
+
+    async def delete_version_policy(self, prefix: Key) -> bool:
+        """Removes a prefix's policy and versions, but not its keys. Returns whether it existed."""
+        request = write("DELETE", _POLICIES, {"prefix": utf8(prefix, "the prefix")})
+        return (await self._core.send(request)).decode(Deleted).deleted > 0
 
     @opening
     async def mirror(self, prefix: Key) -> AsyncMirror:
@@ -213,7 +263,14 @@ class Kv(_Kv):
     keys = blocking(AsyncKv.keys)
     count = blocking(AsyncKv.count)
     history = blocking(AsyncKv.history)
+    set_version_policy = blocking(AsyncKv.set_version_policy)
+    version_policies = blocking(AsyncKv.version_policies)
+    delete_version_policy = blocking(AsyncKv.delete_version_policy)
     mirror = blocking_as(AsyncKv.mirror, lambda mirror: Mirror(mirror._copy))
+
+    def versions(self, key: Key | None = None, *, prefix: Key | None = None) -> Versions:
+        """Returns a handle to the versions of a key or a prefix under a versioned prefix."""
+        return Versions(self._core, key, prefix)
 
     def watch(
         self,

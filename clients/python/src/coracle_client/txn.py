@@ -147,9 +147,13 @@ class BaseTxn:
 class AsyncTxn(BaseTxn):
     """A builder. Add conditions with `when_…`, then operations, and finish with `commit()`."""
 
-    async def commit(self, *, fence: Fencing | None = None) -> TxnResult:
+    async def commit(
+        self, *, fence: Fencing | None = None, comment: str | None = None
+    ) -> TxnResult:
         """Runs the transaction. False conditions are not an error, so check `succeeded`."""
-        request = fenced(write("POST", "/v1/txn").with_json(self._body), fence)
+        request = fenced(
+            write("POST", "/v1/txn", {"comment": comment}).with_json(self._body), fence
+        )
         # A renewal that overtakes the response must not take the stale receipt for a loss.
         for _, delivery in self._acked:
             delivery.is_settling = True

@@ -8,8 +8,8 @@ use anyhow::{Context as _, Result, bail};
 use coracle_client::api::queue::Send as Outgoing;
 use coracle_client::api::{self, Value};
 use coracle_client::{
-    ClaimGuard, Coracle, Error, Fence, Instance, MessageUpdate, Registration, Resolver, Session,
-    SessionState, Update,
+    ClaimGuard, Coracle, Error, Fence, Health, HealthCheck, Instance, MessageUpdate, Registration, Resolver,
+    Session, SessionState, Update,
 };
 use futures::TryStreamExt as _;
 use serde_json::{Value as Json, json};
@@ -35,10 +35,22 @@ struct Target {
     fence: OnceLock<Fence>,
     claim: Mutex<Option<Arc<ClaimGuard>>>,
     registration: Mutex<Option<Registration>>,
+    /// The `result` and `note` of the latest `health` command.
+    health: Arc<Mutex<(String, String)>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn probe(health: Arc<Mutex<(String, String)>>) -> Health {
+    let (result, note) = lock(&health).clone();
+    match result.as_str() {
+        "passing" => Health::Passing,
+        "warning" => Health::Warning(note),
+        "hang" => std::future::pending().await,
+        _ => Health::Critical(note),
+    }
 }
 
 impl Driver {
@@ -102,17 +114,23 @@ impl Driver {
                 queue.send_all(vec![message]).await?;
             }
             "register" => {
-                let instance =
+                let mut instance =
                     Instance::new("127.0.0.1", command.port).id(&command.instance).ttl(ttl(command)?);
+                if let Some(interval) = command.check_ms.map(Duration::from_millis) {
+                    let health = Arc::clone(&own.health);
+                    let check = HealthCheck::new(move || probe(Arc::clone(&health)));
+                    instance = instance.check(check.interval(interval).timeout(interval * 10));
+                }
                 let registration = self.client()?.service(&command.service).register(instance).await?;
                 *lock(&own.registration) = Some(registration);
             }
             "update" => {
                 let registration = lock(&target.registration);
                 let registration = registration.as_ref().context("the target is not registered")?;
-                registration.set_status(command.status);
+                registration.set_status_with_note(command.status, &command.note);
                 registration.set_weight(command.weight);
             }
+            "health" => *lock(&target.health) = (command.result.clone(), command.note.clone()),
             "deregister" => {
                 let registration =
                     lock(&target.registration).take().context("the target is not registered")?;

@@ -41,6 +41,9 @@ pub struct Command {
     pub port: u16,
     pub status: Status,
     pub weight: u16,
+    pub note: String,
+    pub check_ms: Option<u64>,
+    pub result: String,
     pub heartbeat_ms: Option<u64>,
     pub after: Option<u64>,
 }

@@ -5,27 +5,31 @@
 //! drained, or when a successor registers the same ID. Rejected credentials end it only if they cannot be replaced (see
 //! [`Instance::give_up_after`]).
 
+mod health;
 mod instance;
+mod probes;
+mod renewal;
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use coracle_api::{Code, InstanceRenewed, Liveness, Ratio, Registration as RegistrationBody, Span, Status};
-use futures::Stream;
+use coracle_api::{Code, Liveness, Ratio, RegistrationV2, Span, Status};
+use futures::{Stream, StreamExt};
 use reqwest::Method;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, watch};
-use tokio::task::JoinHandle;
+use tokio::task::{JoinHandle, JoinSet};
 
-use crate::backoff::Backoff;
 use crate::call::ApiCall;
 use crate::cleanup::{CleanupTask, LINGER, RetryLimit, send_or_undo, wait_for_pending_cleanups};
-use crate::clock::{self, BootInstant, TICK};
+use crate::clock::BootInstant;
 use crate::recipes::rejections::RejectionTracker;
 use crate::recipes::service::instance_path;
-use crate::transport::{ApiResponse, ROTATION_POLL};
+use crate::transport::ApiResponse;
 use crate::{Coracle, Error, LossReason};
 
+use health::CheckState;
+pub use health::{Health, HealthCheck};
 pub use instance::Instance;
 
 /// The state of a registration.
@@ -72,7 +76,9 @@ struct RegistrationShared {
     id: String,
     ttl: Duration,
     /// The body with which to register again, including later updates.
-    body: Mutex<RegistrationBody>,
+    body: Mutex<RegistrationV2>,
+    /// `None` if the instance has no health check.
+    check: Option<watch::Receiver<CheckState>>,
     updates: Mutex<InstanceUpdates>,
     updated: Notify,
     state: watch::Sender<RegistrationState>,
@@ -81,9 +87,10 @@ struct RegistrationShared {
 }
 
 /// Updates that have not been sent yet.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct InstanceUpdates {
     status: Option<Status>,
+    note: Option<String>,
     weight: Option<u16>,
     load: Option<Ratio>,
 }
@@ -101,13 +108,16 @@ impl RegisterRequest {
     }
 
     pub async fn send(self) -> Result<Registration, Error> {
-        let Instance { id, ttl, body, give_up_after } = self.instance;
+        let Instance { id, ttl, body, check, give_up_after } = self.instance;
+        check.as_ref().map_or(Ok(()), HealthCheck::validate)?;
+        let check = check.map(|check| (check, watch::Sender::new(CheckState::default())));
         let shared = Arc::new(RegistrationShared {
             client: self.client,
             service: self.service,
             id: id.unwrap_or_else(|| uuid::Uuid::new_v4().simple().to_string()),
             ttl,
             body: Mutex::new(body),
+            check: check.as_ref().map(|(_, state)| state.subscribe()),
             updates: Mutex::new(InstanceUpdates::default()),
             updated: Notify::new(),
             state: watch::Sender::new(RegistrationState::Registered),
@@ -118,13 +128,19 @@ impl RegisterRequest {
         let rejections = RejectionTracker::new(&shared.client, give_up_after);
         let (kept, guard) = (Arc::clone(&shared), shared.client.lifecycle.guard());
         let keeper = tokio::spawn(async move {
+            // Dropping the set stops the check.
+            let mut checks = JoinSet::new();
+            if let Some((check, state)) = check {
+                let shared = Arc::clone(&kept);
+                checks.spawn(check.run(state, move || shared.updated.notify_one()));
+            }
             tokio::select! {
                 biased;
                 () = kept.client.lifecycle.closing() => {
                     kept.end(RegistrationEnd::Deregistered);
                     drop(kept.deregister_task(*lock(&kept.generation)));
                 }
-                () = renew_loop(Arc::clone(&kept), due, rejections) => {}
+                () = renewal::renew_loop(Arc::clone(&kept), due, rejections) => {}
             }
             drop(guard);
         });
@@ -180,10 +196,32 @@ impl Registration {
         }
     }
 
+    /// Returns a stream of the results that change the status of the instance's [`HealthCheck`], starting with the
+    /// latest one. It ends with the registration, and is empty without a check.
+    pub fn health_changes(&self) -> impl Stream<Item = Health> + Send + use<> {
+        let changes = futures::stream::unfold(self.shared.check.clone(), |check| async move {
+            let mut check = check?;
+            check.changed().await.ok()?;
+            let health = check.borrow_and_update().health.clone();
+            Some((health, Some(check)))
+        });
+        changes.filter_map(std::future::ready)
+    }
+
     /// Sets the instance's health status. It triggers an immediate renewal.
+    ///
+    /// With a [`HealthCheck`], `maintenance` and `draining` override the check, and any other status returns control to
+    /// it.
     pub fn set_status(&self, status: Status) {
-        lock(&self.shared.body).status = Some(status);
-        lock(&self.shared.updates).status = Some(status);
+        self.set_status_with_note(status, "");
+    }
+
+    /// Like [`Self::set_status`], with a reason that is stored if the status changes. It is shortened to 256 bytes, and
+    /// control characters become spaces. The cluster ignores the note below feature level 7.
+    pub fn set_status_with_note(&self, status: Status, note: &str) {
+        let (mut body, mut updates) = (lock(&self.shared.body), lock(&self.shared.updates));
+        (body.status, body.note) = (Some(status), health::to_note(note));
+        (updates.status, updates.note) = (body.status, body.note.clone());
         self.shared.updated.notify_one();
     }
 
@@ -242,7 +280,13 @@ impl RegistrationShared {
 
     /// Registers the instance, and returns when the first renewal is due.
     async fn register(self: &Arc<Self>) -> Result<BootInstant, Error> {
-        let body = lock(&self.body).clone();
+        let mut body = lock(&self.body).clone();
+        if self.check.as_ref().is_some_and(|check| !check.borrow().has_succeeded) {
+            body.unverified = Some(true);
+        }
+        self.apply_check(&mut body.status, &mut body.note);
+        body.unverified =
+            body.unverified.filter(|_| !matches!(body.status, Some(Status::Passing | Status::Warning)));
         let call = ApiCall::write(Method::PUT, self.path()).json(&body)?;
         let call = call.query("ttl", Span::from(self.ttl).to_string());
         // A cancelled earlier registration must not arrive later and replace this one.
@@ -260,17 +304,32 @@ impl RegistrationShared {
         Ok(response.applied_at().map_or(response.sent, |since| since + self.ttl / 3))
     }
 
+    /// Replaces a status and its note with those of the health check, unless there is none or the status overrides it.
+    fn apply_check(&self, status: &mut Option<Status>, note: &mut Option<String>) {
+        if let Some(check) = self.check.as_ref().filter(|_| !status.is_some_and(overrides_check)) {
+            let check = check.borrow();
+            (*status, *note) = (Some(check.status()), check.health.as_ref().and_then(Health::note));
+        }
+    }
+
+    /// Returns the health check's status, if it should replace the status that the cluster has.
+    fn correction(&self, recorded: Status) -> Option<Status> {
+        let status = self.check.as_ref()?.borrow().status();
+        (status != recorded && !overrides_check(recorded)).then_some(status)
+    }
+
     fn deregister_task(&self, generation: u64) -> CleanupTask {
         let call = ApiCall::write(Method::DELETE, self.path()).query("generation", generation.to_string());
         CleanupTask::new(&self.client, call, RetryLimit::For(self.ttl))
     }
 
-    fn renew_call(&self, updates: InstanceUpdates) -> ApiCall {
+    fn renew_call(&self, updates: &InstanceUpdates) -> ApiCall {
         let generation = *lock(&self.generation);
         // Renewals are idempotent. A new idempotency key for each would fill the server's store of results.
         ApiCall::new(Method::POST, self.path() + "/renew")
             .query("generation", generation.to_string())
             .query_some("status", updates.status.map(Status::as_str))
+            .query_some("note", updates.note.as_deref())
             .query_some("weight", updates.weight)
             .query_some("load", updates.load)
     }
@@ -290,124 +349,14 @@ impl RegistrationShared {
     }
 }
 
+fn overrides_check(status: Status) -> bool {
+    matches!(status, Status::Maintenance | Status::Draining)
+}
+
 fn is_gone(code: Option<Code>) -> bool {
     matches!(code, Some(Code::InstanceNotFound | Code::InstanceReplaced))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Renews every third of the TTL and registers again after a loss, until the registration ends permanently.
-async fn renew_loop(shared: Arc<RegistrationShared>, mut due: BootInstant, mut rejections: RejectionTracker) {
-    let third = shared.ttl / 3;
-    let mut backoff = Backoff::default();
-    let transport = &shared.client.transport;
-    loop {
-        clock::timeout_at(due, shared.updated.notified()).await;
-        let started = Instant::now();
-        let updates = *lock(&shared.updates);
-        let timeout = transport.attempt_timeout.min(third);
-        let sent = BootInstant::now();
-        // The attempt has its own timeout. This one matters only if the machine is suspended meanwhile.
-        let renewal = clock::timeout_at(sent + timeout + TICK, renew(&shared, updates, timeout)).await;
-        let is_draining = *shared.state.borrow() == RegistrationState::Draining;
-        let renewal = match renewal.unwrap_or(Err(FAILED)) {
-            // The instance's session may belong to the principal of earlier credentials. Registering again takes it
-            // over.
-            Err(InstanceRenewalError::Rejected(LossReason::Forbidden))
-                if transport.may_change_principal() && !is_draining =>
-            {
-                Err(InstanceRenewalError::Gone)
-            }
-            renewal => renewal,
-        };
-        let (rejection, pause) = match renewal {
-            Ok(renewed) => {
-                backoff.reset();
-                rejections.reset();
-                *lock(&shared.refusal) = None;
-                due = sent + third;
-                let mut left = lock(&shared.updates);
-                if *left == updates {
-                    *left = InstanceUpdates::default();
-                }
-                let draining = renewed.status == Status::Draining && renewed.leaves.is_some();
-                drop(left);
-                shared.set_state(if draining {
-                    RegistrationState::Draining
-                } else {
-                    RegistrationState::Registered
-                });
-                continue;
-            }
-            Err(InstanceRenewalError::Ended(end)) => return shared.end(end),
-            Err(InstanceRenewalError::Gone) => match shared.register().await {
-                Ok(first) => {
-                    backoff.reset();
-                    rejections.reset();
-                    due = first;
-                    continue;
-                }
-                Err(error) => (error.auth_rejection(), error.retry_delay(backoff.next())),
-            },
-            Err(InstanceRenewalError::Rejected(reason)) => {
-                (Some(reason), third.min(ROTATION_POLL).max(backoff.next().min(third)))
-            }
-            Err(InstanceRenewalError::Failed { pause }) => (None, backoff.next().min(third / 2).max(pause)),
-        };
-        *lock(&shared.refusal) = rejection;
-        if let Err(reason) = rejections.check(rejection, started) {
-            return shared.end(RegistrationEnd::Refused(reason));
-        }
-        if !is_draining {
-            shared.set_state(RegistrationState::Suspended);
-        }
-        due = BootInstant::now() + pause;
-    }
-}
-
-enum InstanceRenewalError {
-    /// Rejected with 401 or 403.
-    Rejected(LossReason),
-    /// The instance is missing or expired, but was not removed on purpose.
-    Gone,
-    /// The instance was removed or replaced on purpose.
-    Ended(RegistrationEnd),
-    Failed {
-        pause: Duration,
-    },
-}
-
-const FAILED: InstanceRenewalError = InstanceRenewalError::Failed { pause: Duration::ZERO };
-
-async fn renew(
-    shared: &RegistrationShared,
-    updates: InstanceUpdates,
-    timeout: Duration,
-) -> Result<InstanceRenewed, InstanceRenewalError> {
-    let error =
-        match shared.client.transport.send_hedged(&shared.renew_call(updates), shared.ttl, timeout).await {
-            Ok(Ok(response)) => return response.json().map_err(|_| FAILED),
-            Ok(Err(failure)) => failure.into_error(coracle_api::Effect::None),
-            Err(error) => error,
-        };
-    if let Some(reason) = error.auth_rejection() {
-        return Err(InstanceRenewalError::Rejected(reason));
-    }
-    let problem = error.problem().ok_or(FAILED)?;
-    Err(match problem.code {
-        Code::InstanceReplaced => InstanceRenewalError::Ended(RegistrationEnd::Replaced),
-        Code::InstanceNotFound => match problem.extra.get("ended").and_then(|ended| ended.as_str()) {
-            Some("drained") => InstanceRenewalError::Ended(RegistrationEnd::Drained),
-            Some("deregistered") => InstanceRenewalError::Ended(RegistrationEnd::Deregistered),
-            // The server no longer knows why the instance is gone.
-            _ if *shared.state.borrow() == RegistrationState::Draining => {
-                InstanceRenewalError::Ended(RegistrationEnd::Drained)
-            }
-            _ => InstanceRenewalError::Gone,
-        },
-        Code::SessionExpired | Code::EpochChanged => InstanceRenewalError::Gone,
-        _ => InstanceRenewalError::Failed { pause: error.retry_delay(Duration::ZERO) },
-    })
 }

@@ -1,8 +1,9 @@
 //! Service discovery: registering, listing, picking and watching instances.
 
 mod resolver;
+mod seen;
+mod v2;
 
-use std::collections::BTreeMap;
 use std::future::IntoFuture;
 use std::time::Duration;
 
@@ -17,11 +18,14 @@ use crate::escape::escape;
 use crate::kv::RequestFuture;
 use crate::recipes::registration::{RegisterRequest, Registration};
 use crate::session::all_pages;
-use crate::{Coracle, Error, ListQuery, Update, WatchBuilder};
+use crate::{Coracle, Error, ListQuery, WatchBuilder};
 
 pub use resolver::{ResolvedInstance, Resolver};
+pub use seen::{Seen, SeenV2};
 
 /// A handle to one service. All requests can fail with an [`Error`].
+///
+/// The methods that return instances have counterparts, such as [`Self::show_v2`], that also return their notes.
 #[derive(Debug, Clone)]
 pub struct Service {
     client: Coracle,
@@ -47,12 +51,15 @@ impl Service {
         body: &RegistrationBody,
         ttl: Option<Duration>,
     ) -> Result<Instance, Error> {
-        let call = ApiCall::write(Method::PUT, instance_path(&self.name, id)).json(body)?;
-        let call = match ttl {
+        self.client.request_json(self.put_call(id, ttl).json(body)?).await
+    }
+
+    fn put_call(&self, id: &str, ttl: Option<Duration>) -> ApiCall {
+        let call = ApiCall::write(Method::PUT, instance_path(&self.name, id));
+        match ttl {
             Some(ttl) => call.query("ttl", Span::from(ttl).to_string()),
             None => call.flag("permanent", true),
-        };
-        self.client.request_json(call).await
+        }
     }
 
     /// Picks an instance to call: `c.service("web").pick().await?`.
@@ -62,8 +69,12 @@ impl Service {
 
     /// Reports whether a call to an instance succeeded. Consecutive errors eject the instance for all callers.
     pub async fn report(&self, id: &str, succeeded: bool) -> Result<Instance, Error> {
+        self.client.request_json(self.report_call(id, succeeded)).await
+    }
+
+    fn report_call(&self, id: &str, succeeded: bool) -> ApiCall {
         let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/report");
-        self.client.request_json(call.query("result", if succeeded { "ok" } else { "error" })).await
+        call.query("result", if succeeded { "ok" } else { "error" })
     }
 
     /// Returns all instances, regardless of their status.
@@ -88,8 +99,12 @@ impl Service {
 
     /// Stops picking an instance, and removes it after `deadline`.
     pub async fn drain(&self, id: &str, deadline: Duration) -> Result<Instance, Error> {
+        self.client.request_json(self.drain_call(id, deadline)).await
+    }
+
+    fn drain_call(&self, id: &str, deadline: Duration) -> ApiCall {
         let call = ApiCall::write(Method::POST, instance_path(&self.name, id) + "/drain");
-        self.client.request_json(call.query("deadline", Span::from(deadline).to_string())).await
+        call.query("deadline", Span::from(deadline).to_string())
     }
 
     pub async fn deregister(&self, id: &str) -> Result<Deleted, Error> {
@@ -237,69 +252,6 @@ impl IntoFuture for Pick {
                 .next()
                 .ok_or_else(|| Error::Protocol("the pick has no instance".to_owned()))
         })
-    }
-}
-
-/// The current instances of a service, maintained from the updates of a watch.
-#[derive(Debug, Clone, Default, PartialEq)]
-#[doc(alias = "instance cache")]
-pub struct Seen {
-    instances: BTreeMap<String, Instance>,
-    /// The instances of a snapshot whose last chunk has not arrived.
-    arriving: Option<BTreeMap<String, Instance>>,
-}
-
-impl Seen {
-    /// Returns the instances, sorted by ID.
-    pub fn instances(&self) -> impl Iterator<Item = &Instance> + use<'_> {
-        self.instances.values()
-    }
-
-    /// Applies an update from the watch. Returns true if the instances changed.
-    ///
-    /// # Errors
-    /// [`Error::Protocol`] if an event's value is not an instance.
-    pub fn update(&mut self, update: &Update<Instance>) -> Result<bool, Error> {
-        match update {
-            Update::Snapshot { items, first, more, .. } => {
-                let mut all = self.arriving.take().filter(|_| !first).unwrap_or_default();
-                all.extend(items.iter().map(|instance| (instance.id.clone(), instance.clone())));
-                if *more {
-                    self.arriving = Some(all);
-                    return Ok(false);
-                }
-                let changed = all != self.instances;
-                self.instances = all;
-                Ok(changed)
-            }
-            Update::Change { events, .. } => {
-                let mut changed = false;
-                for event in events {
-                    let Some(id) = &event.item else { continue };
-                    let now = match &event.value {
-                        Some(value) => {
-                            let instance: Instance = serde_json::from_slice(&value.bytes)
-                                .map_err(|error| Error::Protocol(format!("{error} instance={id}")))?;
-                            Some(instance)
-                        }
-                        None => None,
-                    };
-                    changed |= match now {
-                        Some(instance) => {
-                            self.instances.insert(id.clone(), instance.clone()) != Some(instance)
-                        }
-                        None => self.instances.remove(id).is_some(),
-                    };
-                }
-                Ok(changed)
-            }
-            Update::Synced { .. }
-            | Update::Progress { .. }
-            | Update::Gap { .. }
-            | Update::Lagged { .. }
-            | Update::Bye { .. }
-            | Update::Reconnecting { .. } => Ok(false),
-        }
     }
 }
 

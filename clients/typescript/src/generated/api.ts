@@ -309,22 +309,22 @@ export class Api extends ApiBase {
   }
 
   /** List past events, newest first. */
-  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.History> {
+  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; until?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.History> {
     return this.call('GET /v1/history', params, options);
   }
 
   /** Create a sequential key under a folder. */
-  kvAppend(params: { key: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvAppend(params: { key: string; comment?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('POST /v1/kv', params, options, { body: 'value' });
   }
 
   /** Delete a key. */
-  kvDelete(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none' }, options?: WriteOptions): Promise<api.Deleted> {
+  kvDelete(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; comment?: string }, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/kv', params, options);
   }
 
   /** Delete a range of keys. */
-  kvDeleteRange(params: { prefix?: string; start?: string; end?: string; all?: boolean } = {}, options?: WriteOptions): Promise<api.Deleted> {
+  kvDeleteRange(params: { prefix?: string; start?: string; end?: string; all?: boolean; comment?: string } = {}, options?: WriteOptions): Promise<api.Deleted> {
     return this.call('DELETE /v1/kv', params, options);
   }
 
@@ -344,7 +344,7 @@ export class Api extends ApiBase {
   }
 
   /** Write a key. */
-  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; comment?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('PUT /v1/kv', params, options, { body: 'value' });
   }
 
@@ -654,7 +654,7 @@ export class Api extends ApiBase {
   }
 
   /** Renew an instance, and optionally update its status, weight or load. */
-  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; weight?: number; load?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
+  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; note?: string; weight?: number; load?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
     return this.call('POST /v1/services/{name}/instances/{id}/renew', params, options, { kind: 'renewal' });
   }
 
@@ -809,12 +809,47 @@ export class Api extends ApiBase {
   }
 
   /** Change several keys atomically if all comparisons succeed. */
-  txn(params: { body: api.Txn }, options?: WriteOptions): Promise<api.TxnResult> {
+  txn(params: { comment?: string; body: api.Txn }, options?: WriteOptions): Promise<api.TxnResult> {
     return this.call('POST /v1/txn', params, options, { body: 'json' });
   }
 
   /** Get the server and API versions. */
   version(options?: CallOptions): Promise<api.ServerVersion> {
     return this.call('GET /version', {}, options);
+  }
+
+  /** Stop keeping versions under a prefix, and remove them. */
+  versionsDeletePolicy(params: { prefix: string }, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/versions/policies', params, options);
+  }
+
+  /** List the keys that differ between two revisions. */
+  versionsDiff(params: { from: number; key?: string; prefix?: string; to?: number; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number }, options?: CallOptions): Promise<api.KeyDiff> {
+    return this.call('GET /v1/versions/diff', params, options);
+  }
+
+  /** List the versions of a key or a prefix, newest first. */
+  versionsList(params: { key?: string; prefix?: string; revision?: number; keys_only?: boolean; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.KeyVersions> {
+    return this.call('GET /v1/versions', params, options);
+  }
+
+  /** List the versioned prefixes. */
+  versionsPolicies(params: { consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.VersionPolicies> {
+    return this.call('GET /v1/versions/policies', params, options);
+  }
+
+  /** Remove all versions of a key or a prefix except the current ones. */
+  versionsPurge(params: { key?: string; prefix?: string } = {}, options?: WriteOptions): Promise<api.Deleted> {
+    return this.call('DELETE /v1/versions', params, options);
+  }
+
+  /** Restore a key or a prefix to its state at a revision, atomically. */
+  versionsRollback(params: { revision: number; key?: string; prefix?: string; if_unchanged_since?: number; comment?: string }, options?: WriteOptions): Promise<api.RolledBack> {
+    return this.call('POST /v1/versions/rollback', params, options);
+  }
+
+  /** Keep the last versions of each key under a prefix. */
+  versionsSetPolicy(params: { prefix: string; keep?: number; keep_deleted?: Duration }, options?: WriteOptions): Promise<api.VersionPolicy> {
+    return this.call('PUT /v1/versions/policies', params, options);
   }
 }

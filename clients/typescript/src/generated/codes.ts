@@ -23,7 +23,7 @@ export type ErrorCode = (typeof ERROR_CODES)[number] | (string & {});
 
 /** The parameters and fields of requests that are durations. */
 export const DURATION_FIELDS: ReadonlySet<string> = new Set([
-  'deadline', 'dedup_window', 'delay', 'deregister_after', 'eject_for', 'history_age', 'lock_delay', 'max_age',
-  'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention', 'retry.max', 'retry.min', 'slow_start', 'stall_after',
-  'timeout', 'ttl', 'visibility', 'wait',
+  'deadline', 'dedup_window', 'delay', 'deregister_after', 'eject_for', 'history_age', 'keep_deleted', 'lock_delay',
+  'max_age', 'max_hold', 'max_stale', 'min_hold', 'overlap', 'retention', 'retry.max', 'retry.min', 'slow_start',
+  'stall_after', 'timeout', 'ttl', 'visibility', 'wait',
 ]);

@@ -191,6 +191,8 @@ export interface AuthRole {
   bytes?: number;
   /** Explanations of rules that are valid, but probably mistyped. */
   warnings?: string[];
+  /** Maximum bytes per second that all principals of this role together may write. Absent if there is no limit. */
+  write_rate?: number;
 }
 
 /** One page of a list, at one revision. */
@@ -367,6 +369,8 @@ export interface Cluster {
   term: number;
   /** The software version of the responding node. */
   version: string;
+  /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
+  history?: HistoryStatus;
   /** Whether the responding node was started with `--hold-level`. */
   hold_level?: boolean;
   /** The member ID of the Raft leader, or null if there is none. */
@@ -384,14 +388,22 @@ export interface Cluster {
 
 /** Settings that apply to the whole cluster. */
 export interface ClusterSettings {
-  /** The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded. */
+  /**
+   * The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded.
+   * `876000h` means unlimited.
+   */
   history_age: string;
-  /** The maximum size of the retained history, in bytes. */
+  /** The maximum size of the retained history, in bytes. 9007199254740991 means unlimited. */
   history_bytes: number;
-  /** The maximum number of changes retained in history. */
+  /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
   history_count: number;
   /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
   quota_bytes: number;
+  /**
+   * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent below
+   * feature level 7, where all history is in memory.
+   */
+  history_memory_bytes?: number;
 }
 
 /** One comparison in a transaction. It checks a `key`, a `held` claim, a `session` or a `counter`. */
@@ -830,6 +842,22 @@ export interface HistoryEvent {
   version?: number;
 }
 
+/** The retained history on one node. */
+export interface HistoryStatus {
+  /** The size of those changes in bytes, as the setting `history_bytes` counts it. */
+  bytes: number;
+  /** The number of changes that the node has, in memory and on disk. */
+  changes: number;
+  /** The size of the node's history files, in bytes. */
+  disk_bytes: number;
+  /** The part of `bytes` that is in memory. */
+  memory_bytes: number;
+  /** The number of retained changes that the node still has to fetch from other members. */
+  missing_changes: number;
+  /** The time of the oldest change that the node has. Absent if it has none. */
+  oldest_at?: string;
+}
+
 /** A current holder of a lock. */
 export interface Holder {
   /** The number of times that the session has acquired the lock without releasing it. */
@@ -880,6 +908,8 @@ export interface Instance {
   lost?: string;
   /** Application-defined metadata. */
   meta?: Record<string, string>;
+  /** The reason that the instance gave when it changed to its status. Absent after a drain or an expiry. */
+  note?: string;
   /** The main port. */
   port?: number;
   /** Additional ports, by name. */
@@ -892,6 +922,11 @@ export interface Instance {
   tags?: string[];
   /** The instance's time to live, if it has one. */
   ttl?: string;
+  /**
+   * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
+   * absent.
+   */
+  unverified?: boolean;
   /** Since when the instance has been available for calls. */
   up_since?: string;
   /** Time until the instance expires, if that was requested. Count it from when the request was sent. */
@@ -943,6 +978,64 @@ export interface Joined {
    * view.
    */
   view: number;
+}
+
+/** One page of the differences between two revisions of a key or a prefix. */
+export interface KeyDiff {
+  /** The revision of each `before`. */
+  from: number;
+  /** The keys that differ, in key order. A page can be short or empty even if it is not the last one. */
+  items: KeyDifference[];
+  /** The revision at which the request was applied or read. */
+  revision: number;
+  /** The revision of each `after`. */
+  to: number;
+  /** An opaque cursor for the next page, or null on the last page. */
+  next_cursor?: string;
+}
+
+/** A key whose value or content type differs between two revisions. */
+export interface KeyDifference {
+  /** The key at revision `to`, or null if it did not exist. */
+  after?: Entry;
+  /** The key at revision `from`, or null if it did not exist. */
+  before?: Entry;
+  /** The key, if it is valid UTF-8. */
+  key?: string;
+  /** The key in base64, instead of `key`, if it is not valid UTF-8. */
+  key_base64?: string;
+}
+
+/** The state of a key after one change. */
+export interface KeyVersion {
+  /** The revision of the change. */
+  revision: number;
+  /** `session_expired` or `session_closed`, if the end of a session made the change. */
+  cause?: string;
+  /** The `comment` of the write. */
+  comment?: string;
+  /** The key after the change, or null if the change deleted it. */
+  entry?: Entry;
+  /** The key, if it is valid UTF-8. */
+  key?: string;
+  /** The key in base64, instead of `key`, if it is not valid UTF-8. */
+  key_base64?: string;
+  /** The user or token that made the change, such as `user:ann`. Absent if the client was anonymous. */
+  principal?: string;
+  /** The time of the change. Absent if it was made before the prefix was versioned. */
+  time?: string;
+}
+
+/** One page of the versions of a key or a prefix. */
+export interface KeyVersions {
+  /** The versions, newest first. Those of one revision are in key order. */
+  items: KeyVersion[];
+  /** The policy under which they are kept. */
+  policy: VersionPolicy;
+  /** The revision at which the request was applied or read. */
+  revision: number;
+  /** An opaque cursor for the older versions, or null on the last page. */
+  next_cursor?: string;
 }
 
 /** Response of `GET /v1/kv?key=K&history=true`: the retained versions of one key. */
@@ -1183,8 +1276,18 @@ export interface Limits {
    * one.
    */
   body_items_max?: number;
+  /** Maximum size of a write's comment. */
+  comment_bytes_max?: number;
+  /** Maximum size of the `note` of a service instance. */
+  instance_note_bytes_max?: number;
+  /** Maximum time for which a deleted key keeps its versions. */
+  keep_deleted_max?: string;
   /** A page of a list ends with the item that takes it past this size, and has a `next_cursor` if there are more. */
   page_bytes_max?: number;
+  /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
+  rollback_bytes_max?: number;
+  /** Maximum number of keys with versions under the prefix of one rollback. */
+  rollback_keys_max?: number;
   /**
    * Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
    * bytes for each key.
@@ -1195,6 +1298,10 @@ export interface Limits {
    * keys.
    */
   transaction_scan_keys_max?: number;
+  /** Maximum number of versioned prefixes. */
+  versioned_prefixes_max?: number;
+  /** Maximum number of versions that a key keeps. */
+  versions_per_key_max?: number;
 }
 
 /** Response of `GET /v1/locks/{name}`: the current state of a lock. */
@@ -2256,6 +2363,8 @@ export interface Registration {
   address?: string | undefined;
   /** Application-defined metadata. */
   meta?: Record<string, string> | undefined;
+  /** The reason for `status`, such as `connection refused`: at most 256 bytes, without control characters. */
+  note?: string | undefined;
   /** The main port. */
   port?: number | undefined;
   /** Additional ports, by name. */
@@ -2266,6 +2375,11 @@ export interface Registration {
   status?: InstanceStatus | undefined;
   /** Application-defined tags. */
   tags?: readonly string[] | undefined;
+  /**
+   * If true, the instance is never picked, not even under `protect`, until it first reports `passing` or `warning`.
+   * `status` then defaults to `starting`.
+   */
+  unverified?: boolean | undefined;
   /** The instance's application-defined version. */
   version?: string | undefined;
   /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
@@ -2316,6 +2430,11 @@ export interface RoleConfig {
   allow?: readonly string[] | undefined;
   /** Resource limits for the principals that have this role. */
   limits?: RoleLimitsRequest | undefined;
+  /**
+   * Maximum bytes per second that all principals of this role together may write, across all nodes. 0 removes the
+   * limit. If the field is absent, the role keeps its current write rate.
+   */
+  write_rate?: number | undefined;
 }
 
 /** Response of `DELETE /v1/auth/roles/{name}`. */
@@ -2360,6 +2479,18 @@ export interface RoleLimitsRequest {
   streams?: number | undefined;
   /** Maximum concurrently waiting requests, per node. */
   waits?: number | undefined;
+}
+
+/** Response to a rollback. */
+export interface RolledBack {
+  /** The number of keys that were deleted because they did not exist then. */
+  deleted: number;
+  /** The revision at which the request was applied or read. */
+  revision: number;
+  /** The number of keys that differ, but were left alone because they are or were attached to a session. */
+  skipped: number;
+  /** The number of keys that got their old value back. */
+  written: number;
 }
 
 /** Response of `GET /v1/semaphores/{name}`: the current state of a semaphore. */
@@ -2488,6 +2619,11 @@ export interface ServiceInstances {
   revision: number;
   /** The service's configuration, if one was set. */
   config?: ServiceConfig;
+  /**
+   * The service's name in DNS, such as `web.service.coracle`. Absent if the responding node does not serve DNS, or
+   * if DNS cannot serve the name.
+   */
+  dns_name?: string;
   /** A human-readable warning, present if some instances are permanent. */
   warning?: string;
 }
@@ -2734,12 +2870,17 @@ export interface SessionWait {
 
 /** Body of `POST /v1/settings`. Absent fields keep their current values. */
 export interface SettingsChange {
-  /** The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded. */
+  /**
+   * The minimum time for which history is retained, unless `history_count` or `history_bytes` is exceeded.
+   * `876000h` means unlimited.
+   */
   history_age?: Duration | undefined;
-  /** The maximum size of the retained history, in bytes. */
+  /** The maximum size of the retained history, in bytes. 9007199254740991 means unlimited. */
   history_bytes?: number | undefined;
-  /** The maximum number of changes retained in history. */
+  /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
   history_count?: number | undefined;
+  /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
+  history_memory_bytes?: number | undefined;
   /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
   quota_bytes?: number | undefined;
 }
@@ -2895,6 +3036,8 @@ export interface Summary {
   voters: number;
   /** When the oldest of the counts was taken. Absent while a resource type is missing from `counts`. */
   counted_at?: string;
+  /** The retained history on the responding node. */
+  history?: HistoryStatus;
   /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
   leader?: string;
   /**
@@ -3234,6 +3377,28 @@ export interface UserPage {
   revision: number;
   /** An opaque cursor for the next page, or null on the last page. All pages are read at the first page's revision. */
   next_cursor?: string;
+}
+
+/** The versioned prefixes that the caller may read. */
+export interface VersionPolicies {
+  /** The policies, in the order of their prefixes. */
+  items: VersionPolicy[];
+  /** The revision at which the request was applied or read. */
+  revision: number;
+}
+
+/** How many versions the keys under a prefix keep. */
+export interface VersionPolicy {
+  /** A prefix cannot be compared with, or rolled back to, a revision before this one. A single key can. */
+  complete_since: number;
+  /** The number of versions per key, including the current one. */
+  keep: number;
+  /** How long a deleted key keeps its versions. */
+  keep_deleted: string;
+  /** The versioned prefix, if it is valid UTF-8. */
+  prefix?: string;
+  /** The versioned prefix in base64, instead of `prefix`, if it is not valid UTF-8. */
+  prefix_base64?: string;
 }
 
 /** A claim in a lock's wait queue. */

@@ -19,8 +19,10 @@ import { reasonOf } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
 import type { Call, Failure } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
+import { HealthCheck, overridesCheck, toNote } from './health.js';
+import type { HealthCheckOptions } from './health.js';
 
-export interface RegisterOptions extends api.Registration, CallOptions {
+export interface RegisterOptions extends api.Registration, HealthCheckOptions, CallOptions {
   /** The host name or IP address that callers use. */
   address: string;
   /** Registering an existing ID replaces that instance. Default: `address:port`. */
@@ -30,7 +32,10 @@ export interface RegisterOptions extends api.Registration, CallOptions {
 }
 
 export interface InstanceChanges {
+  /** With a health check, `maintenance` and `draining` override it, and any other status returns control to it. */
   status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance' | undefined;
+  /** The reason for `status`. It is shortened to 256 bytes, and stored only if the status changes. */
+  note?: string | undefined;
   /** 0 to 1000. An instance with weight 0 is never picked. */
   weight?: number | undefined;
   /** 0 to 1, for the `least` strategy. */
@@ -40,7 +45,9 @@ export interface InstanceChanges {
 /** `suspended` means that renewals are failing or the instance is being registered again. `ended` is final. */
 export type RegistrationState = 'registered' | 'suspended' | 'draining' | 'ended';
 
-const INSTANCE = ['address', 'port', 'ports', 'scheme', 'status', 'tags', 'meta', 'version', 'weight', 'zone'] as const;
+const INSTANCE = ['address', 'port', 'ports', 'scheme', 'tags', 'meta', 'version', 'weight', 'zone'] as const;
+const HEALTH = ['status', 'note', 'unverified'] as const;
+const CHECK = ['check', 'checkInterval', 'checkTimeout'] as const;
 const DEREGISTERED: Loss = { reason: 'released', detail: 'this process deregistered it' };
 
 export class Registration implements AsyncDisposable {
@@ -50,6 +57,10 @@ export class Registration implements AsyncDisposable {
   readonly #path: string;
   readonly #ttl: number;
   readonly #ender = new AbortController();
+  readonly #check: HealthCheck | undefined;
+  /** The renewals that deliver the check's status. They never overlap an `update`, whose status they could undo. */
+  #correcting: Promise<void> | undefined;
+  #runningUpdates = 0;
   #instance: api.Registration;
   #generation: number | undefined;
   #state: RegistrationState = 'suspended';
@@ -69,6 +80,9 @@ export class Registration implements AsyncDisposable {
       await inForeground(
         abortable(registration.#register(keepAlive, options), [core.closing, options.signal], 'unknown'),
       );
+      void registration.#check?.run(registration.signal, () => {
+        registration.#correct();
+      });
       return registration;
     } catch (error) {
       await settlesWithin(registration.#deregister(DEREGISTERED), CLEANUP_GRACE);
@@ -77,14 +91,15 @@ export class Registration implements AsyncDisposable {
   }
 
   private constructor(core: Core, service: string, options: RegisterOptions) {
-    checkOptions(options, [...CALL, ...INSTANCE, 'id', 'ttl']);
+    checkOptions(options, [...CALL, ...INSTANCE, ...HEALTH, ...CHECK, 'id', 'ttl']);
     const address = text(options.address, 'address');
     this.id = options.id ?? (options.port === undefined ? address : `${address}:${integer(options.port, 'port')}`);
     this.#core = core;
     this.#claim = `services/${service}/${this.id}`;
     this.#path = `/v1/services/${segment(service)}/instances/${segment(this.id, 'id')}`;
     this.#ttl = milliseconds(options.ttl ?? DEFAULT_TTL, 'ttl');
-    this.#instance = Object.fromEntries(INSTANCE.map((name) => [name, options[name]]));
+    this.#instance = Object.fromEntries([...INSTANCE, ...HEALTH].map((name) => [name, options[name]]));
+    this.#check = options.check === undefined ? undefined : new HealthCheck(options.check, options);
   }
 
   get state(): RegistrationState {
@@ -103,16 +118,29 @@ export class Registration implements AsyncDisposable {
 
   /** Changes the status, weight or load. The status and weight also apply if the instance registers again. */
   async update(changes: InstanceChanges, options: CallOptions = {}): Promise<void> {
-    checkOptions(changes, ['status', 'weight', 'load']);
+    checkOptions(changes, ['status', 'note', 'weight', 'load']);
     checkOptions(options, CALL);
+    const note = changes.note === undefined ? undefined : toNote(text(changes.note, 'note'));
+    this.#runningUpdates++;
+    try {
+      if (this.#correcting) await inForeground(abortable(this.#correcting, [options.signal]));
+      await this.#update({ ...changes, note }, options);
+    } finally {
+      this.#runningUpdates--;
+      this.#correct();
+    }
+  }
+
+  async #update(changes: InstanceChanges, options: CallOptions): Promise<void> {
     const deadline = now() + this.#core.timeoutOf(options);
     for (const backoff = new Backoff(); ;) {
       this.signal.throwIfAborted();
       const generation = this.#generation;
       try {
-        await this.#core.send(this.#renewalCall(changes), options);
-        const { status = this.#instance.status, weight = this.#instance.weight } = changes;
-        this.#instance = { ...this.#instance, status, weight };
+        await this.#core.send(this.#renewalCall(changes.status ? this.#withCheck(changes) : changes), options);
+        const { status, note, weight = this.#instance.weight } = changes;
+        const unverified = status === 'passing' || status === 'warning' ? undefined : this.#instance.unverified;
+        this.#instance = { ...this.#instance, ...(status && { status, note }), weight, unverified };
         return;
       } catch (error) {
         const isOutdated = isProblem(error, 'instance_not_found', 'instance_replaced', ...SESSION_GONE);
@@ -148,7 +176,8 @@ export class Registration implements AsyncDisposable {
 
   #register(keepAlive: KeepAlive, options: CallOptions = {}): Promise<void> {
     const target = withQuery(this.#path, { ttl: formatDuration(this.#ttl, 'ttl') });
-    const call = this.#core.prepare({ method: 'PUT', target, background: true, ...jsonBody(this.#instance) }, options);
+    const body = { ...this.#withCheck(this.#instance), ...(this.#check && { unverified: !this.#check.hasSucceeded }) };
+    const call = this.#core.prepare({ method: 'PUT', target, background: true, ...jsonBody(body) }, options);
     const timeout = this.#core.timeoutOf(options);
     const registered = this.#core.cleanUp<Partial<api.Instance> | undefined>(call, [], timeout).then((reply) => {
       this.#generation = reply.data?.generation;
@@ -164,6 +193,35 @@ export class Registration implements AsyncDisposable {
     return registered;
   }
 
+  /** Replaces the status and note with those of the health check, unless the status overrides it. */
+  #withCheck<T extends { status?: string | undefined }>(fields: T): T {
+    return this.#check && !overridesCheck(fields.status) ? { ...fields, ...this.#check.health } : fields;
+  }
+
+  /** Brings the cluster's status in line with the health check, in the background. */
+  #correct(): void {
+    if (this.#check && this.#runningUpdates === 0) this.#correcting ??= this.#sendHealth(this.#check);
+  }
+
+  async #sendHealth(check: HealthCheck): Promise<void> {
+    const options = { signal: this.signal, timeout: this.#ttl / 3 };
+    const renew = async (changes?: InstanceChanges): Promise<string> =>
+      (await this.#core.fetch<api.InstanceRenewed>({ ...this.#renewalCall(changes), background: true }, options))
+        .status;
+    try {
+      // The first renewal has no status, because it may reveal a maintenance that an operator has started.
+      let [recorded, sent] = [await renew(), ''];
+      while (check.contradicts(recorded) && sent !== check.health.status) {
+        sent = check.health.status;
+        recorded = await renew(check.health);
+      }
+    } catch {
+      // The next regular renewal finds the same difference.
+    } finally {
+      this.#correcting = undefined;
+    }
+  }
+
   #renewalCall(changes?: InstanceChanges): Call {
     const target = withQuery(`${this.#path}/renew`, { generation: this.#generation, ...changes });
     return { method: 'POST', target, kind: 'renewal' };
@@ -172,8 +230,10 @@ export class Registration implements AsyncDisposable {
   #onRenewal(keepAlive: KeepAlive, { outcome }: RenewalResult): void {
     if (outcome.ok) {
       // Only registering again cancels a drain, but a response from before the drain can arrive after it.
-      this.#isDraining ||= (outcome.data as Partial<api.InstanceRenewed> | undefined)?.leaves !== undefined;
+      const renewed = outcome.data as Partial<api.InstanceRenewed> | undefined;
+      this.#isDraining ||= renewed?.leaves !== undefined;
       this.#state = this.#isDraining ? 'draining' : 'registered';
+      if (this.#check?.contradicts(renewed?.status)) this.#correct();
       return;
     }
     this.#state = 'suspended';

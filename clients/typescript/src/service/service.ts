@@ -56,8 +56,8 @@ export class Service {
   }
 
   /**
-   * Registers an instance, renews it, and registers it again if it expires. Call it once the port is listening,
-   * and close the registration before the port. `signal` cancels only this call.
+   * Registers an instance, renews it, and registers it again if it expires. Without a `check`, call it once the port
+   * is listening. Close the registration before the port. `signal` cancels only this call.
    */
   register(options: RegisterOptions): Promise<Registration> {
     return Registration.start(this.#core, this.name, options);

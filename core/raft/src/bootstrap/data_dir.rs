@@ -5,17 +5,18 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use coracle_store::Program;
+use coracle_store::{Program, Store};
 
 use crate::errors::StartError;
 use crate::options::{Options, StartMode};
 use crate::runtime::{self, files};
 use crate::state::shared::AppliedState;
+use crate::storage::archive::{self, Archive, ArchiveOptions};
 use crate::storage::data_dir::{
     REPLACED, RESTORING, create_private, default_segment_bytes, remove_node_files,
 };
 use crate::storage::identity::{self, NodeIdentity};
-use crate::storage::member_key;
+use crate::storage::member_key::{self, MemberKey};
 use crate::storage::state_storage::StateStorage;
 use crate::storage::wal::{self, Wal};
 use crate::types::{LogId, MAX_INITIAL_MEMBERS, Member, Membership, NodeId};
@@ -198,8 +199,25 @@ pub fn bootstrap_identity(members: &[Member], token: &str, own: &Member) -> Resu
     })
 }
 
+/// Opens the log, the checkpoint and the history archive, on a thread that may block.
+pub async fn open(
+    options: &Options,
+    identity: &NodeIdentity,
+    key: &MemberKey,
+    program: fn() -> Box<dyn Program>,
+) -> Result<(Wal, Arc<StateStorage>, AppliedState, Archive), StartError> {
+    let (data, identity, segment_bytes) = (options.data.clone(), identity.clone(), options.segment_bytes);
+    let owner = archive_owner(&identity, key);
+    let open = move || {
+        let (wal, disk, applied) = open_storage(&data, &identity, segment_bytes, program)?;
+        let archive = open_archive(&data, owner, segment_bytes, &applied.store)?;
+        Ok((wal, disk, applied, archive))
+    };
+    runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))?
+}
+
 /// Opens the log and the checkpoint, and checks that they belong together.
-pub fn open_storage(
+fn open_storage(
     data: &Path,
     identity: &NodeIdentity,
     wanted_segment_bytes: Option<u64>,
@@ -240,6 +258,34 @@ pub fn open_storage(
     let applied =
         AppliedState { store, position: position.applied, membership: position.membership, unsaved: 0 };
     Ok((wal, disk, applied))
+}
+
+/// Opens the history archive that belongs to the checkpoint's `store`, and starts its thread. Blocks.
+fn open_archive(
+    data: &Path,
+    owner: u64,
+    wanted_segment_bytes: Option<u64>,
+    store: &Store,
+) -> Result<Archive, StartError> {
+    let directory = data.join(archive::FOLDER);
+    let options = ArchiveOptions {
+        directory: directory.clone(),
+        owner,
+        segment_bytes: archive::default_segment_bytes(data).min(wanted_segment_bytes.unwrap_or(u64::MAX)),
+        compacted: store.compact_revision(),
+        tail_start: store.tail_start(),
+    };
+    let failed = |error| data_error(&directory, &error);
+    let (mut archive, writer) = Archive::open(files::current(), options).map_err(failed)?;
+    archive.start(writer).map_err(failed)?;
+    Ok(archive)
+}
+
+/// Returns the number that ties archive files to this data directory. It includes the member's key, because a cluster
+/// that is bootstrapped again with the same flags has the same IDs, but another history.
+fn archive_owner(identity: &NodeIdentity, key: &MemberKey) -> u64 {
+    let (cluster, node) = (identity.cluster.to_le_bytes(), identity.node.to_le_bytes());
+    xxhash_rust::xxh3::xxh3_64(&[&cluster[..], &node, &key.public()[..]].concat())
 }
 
 pub fn open_log(data: &Path, identity: &NodeIdentity) -> Result<Wal, StartError> {

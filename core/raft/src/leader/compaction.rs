@@ -1,5 +1,6 @@
 //! Compacts the history: the leader proposes to discard changes that exceed the retention limits, or that an etcd
-//! client has compacted.
+//! client has compacted. This task applies the limits that the store alone can check. [`super::retention`] applies those
+//! that depend on the history on disk.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,10 +8,11 @@ use std::time::Duration;
 use coracle_store::{Action, Command, Millis, Principal, Revision, Store, Timestamp};
 use tokio::time::Instant;
 
+use crate::errors::Unavailable;
 use crate::state::inner::NodeInner;
 
 const TICK: Duration = Duration::from_millis(100);
-/// The changes discarded by one entry. Applying an entry blocks everything else, and this many take a fraction of a
+/// The changes in memory that one entry discards. Applying an entry blocks everything else, and this many take a fraction of a
 /// millisecond. The store's own limit ([`coracle_store::limits::COMPACT_BATCH`]) is much higher.
 const CHANGES_PER_ENTRY: usize = 500;
 /// How much history is kept on a full disk, so that watches keep working.
@@ -25,48 +27,56 @@ pub async fn run(node: Arc<NodeInner>) {
         if node.shared.stopping() {
             return;
         }
+        // The limits are applied as of this tick. Following the writes would take one more entry for each round of
+        // them, and every node would read a block of its archive for each such entry.
+        let (revision, now) = (node.shared.read().store.revision(), node.shared.clock.stamp());
         while node.is_leader() {
-            let Some(action) = ({
+            // History on disk gives way first.
+            let is_full = node.is_full();
+            let target = {
                 let applied = node.shared.read();
-                next_compaction(&applied.store, node.shared.clock.stamp(), node.is_full())
-            }) else {
-                break;
+                let has_no_space =
+                    !applied.store.level().archives_history() || node.history_budget.get().available == 0;
+                // A compaction that discards nothing still evicts a batch.
+                let evicts = applied.store.is_tail_too_large() && !node.shared.archive.is_behind();
+                next_compaction(&applied.store, revision, now, is_full && has_no_space)
+                    .or(evicts.then(|| applied.store.compact_revision()))
             };
-            let command = Command {
-                principal: Principal("cluster".into()),
-                idempotency: None,
-                guards: Vec::new(),
-                action,
-            };
-            if node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await.is_err() {
+            let Some(target) = target else { break };
+            if propose(&node, target).await.is_err() {
                 break;
             }
         }
     }
 }
 
-/// Returns the action that compacts the next slice of history, if any exceeds the limits. On a full disk little is
-/// kept, because deleted values stay in the history and would keep their space.
-fn next_compaction(store: &Store, now: Timestamp, is_full: bool) -> Option<Action> {
+/// Compacts the history up to `target`.
+pub async fn propose(node: &Arc<NodeInner>, target: Revision) -> Result<(), Unavailable> {
+    let (principal, action) = (Principal("cluster".into()), Action::Compact(target));
+    let command = Command { principal, idempotency: None, guards: Vec::new(), action };
+    node.propose(command.encode().into(), Instant::now() + PROPOSE_TIMEOUT).await.map(drop)
+}
+
+/// Returns the end of the next slice of history to compact, if any exceeds the limits at `revision` and `now`. On a
+/// full disk little is kept, because deleted values stay in the history and would keep their space.
+fn next_compaction(store: &Store, revision: Revision, now: Timestamp, is_full: bool) -> Option<Revision> {
     let (size, settings) = (store.history(), store.settings());
     let age = if is_full { settings.history_age.min(HISTORY_AGE_WHEN_FULL) } else { settings.history_age };
     let horizon = now.0.saturating_sub(age.0);
-    let mut over_count = (size.changes as u64).saturating_sub(settings.history_count);
+    // Revisions are dense, and etcd's compact revision itself stays readable.
+    let by_count = revision.0.saturating_sub(settings.history_count);
+    let by_revision = Revision(by_count.max(store.etcd_compact_revision().0.saturating_sub(1)));
     let mut over_bytes = (size.bytes as u64).saturating_sub(settings.history_bytes);
-    let mut upto: Option<Revision> = None;
-    for change in store.changes_after(store.compact_revision()).ok()?.take(CHANGES_PER_ENTRY) {
-        if over_count == 0
-            && over_bytes == 0
-            && change.time.0 >= horizon
-            && change.revision >= store.etcd_compact_revision()
-        {
+    let mut upto = by_revision.min(store.tail_start());
+    // If a change in memory exceeds a limit, so does everything on disk.
+    for change in store.changes_after(store.tail_start()).ok()?.take(CHANGES_PER_ENTRY) {
+        if change.revision > by_revision && over_bytes == 0 && change.time.0 >= horizon {
             break;
         }
-        over_count = over_count.saturating_sub(1);
         over_bytes = over_bytes.saturating_sub(change.bytes() as u64);
-        upto = Some(change.revision);
+        upto = change.revision;
     }
-    upto.map(Action::Compact)
+    (upto > store.compact_revision()).then_some(upto)
 }
 
 #[cfg(test)]
@@ -83,10 +93,17 @@ mod tests {
         store.apply(Timestamp(1), &command.encode());
     }
 
-    #[test]
-    fn long_history_is_compacted_in_small_slices() {
+    /// Returns a store that has three slices of history, and may keep 10 changes.
+    fn long_history(history_memory: u64) -> Store {
         let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
-        apply(&mut store, Action::Configure(Settings { history_count: 10, ..Settings::default() }));
+        apply(
+            &mut store,
+            Action::Configure(Settings {
+                history_count: 10,
+                history_memory: Some(history_memory),
+                ..Settings::default()
+            }),
+        );
         for number in 0..3 * CHANGES_PER_ENTRY {
             apply(
                 &mut store,
@@ -100,10 +117,25 @@ mod tests {
                 })),
             );
         }
+        store
+    }
+
+    #[test]
+    fn history_on_disk_is_compacted_in_one_entry() {
+        let mut store = long_history(0);
+        let target = Revision(store.revision().0 - 10);
+        assert_eq!(next_compaction(&store, store.revision(), Timestamp(1), false), Some(target));
+        apply(&mut store, Action::Compact(target));
+        assert_eq!(next_compaction(&store, store.revision(), Timestamp(1), false), None);
+    }
+
+    #[test]
+    fn history_in_memory_is_compacted_in_small_slices() {
+        let mut store = long_history(u64::MAX);
         let mut entries = 0;
-        while let Some(action) = next_compaction(&store, Timestamp(1), false) {
+        while let Some(target) = next_compaction(&store, store.revision(), Timestamp(1), false) {
             let before = store.history().changes;
-            apply(&mut store, action);
+            apply(&mut store, Action::Compact(target));
             let forgotten = before - store.history().changes;
             assert!((1..=CHANGES_PER_ENTRY).contains(&forgotten), "{forgotten} in one entry");
             entries += 1;

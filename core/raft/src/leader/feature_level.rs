@@ -80,6 +80,8 @@ async fn raise(node: &NodeInner, max_wait: Duration) -> RaiseOutcome {
     if common <= level() {
         return RaiseOutcome::WaitsFor(behind);
     }
+    // A raise can change the default settings. A concurrent change would write the old ones back.
+    let _settings = node.settings_lock.lock().await;
     // A member that has joined in the meantime may run any version.
     if peers(node) != queried_peers {
         return RaiseOutcome::NotYet;

@@ -7,6 +7,7 @@ pub mod epoch;
 pub mod feature_level;
 mod handover;
 pub mod incarnation;
+mod retention;
 mod session_expiry;
 mod session_renewals;
 pub mod settings;
@@ -22,6 +23,7 @@ pub fn background_tasks(node: &Arc<NodeInner>) -> Vec<futures::future::BoxFuture
         Box::pin(session_expiry::run(node.clone())),
         Box::pin(session_renewals::run(node.clone())),
         Box::pin(compaction::run(node.clone())),
+        Box::pin(retention::run(node.clone())),
         Box::pin(feature_level::run(node.clone())),
         Box::pin(incarnation::run(node.clone())),
         Box::pin(settings::run(node.clone())),

@@ -57,8 +57,15 @@ async fn run_term(node: &Arc<NodeInner>, term: CommittedLeaderId) {
     {
         tokio::select! {
             biased;
-            _ = watch.changed() => seen = sync_sessions(node, seen),
-            Some(()) = in_flight.next() => seen = sync_sessions(node, seen),
+            first = watch.changed() => {
+                // The revisions before the first change of a session need not be read, and may have left the tail.
+                if watch.imprecise_up_to() <= seen {
+                    seen = seen.max(Revision(first.0.saturating_sub(1)));
+                }
+                seen = sync_sessions(node, seen);
+            }
+            // Watchers are notified before replies are sent, so the entry's changes are read before the next tick.
+            Some(()) = in_flight.next() => {}
             _ = tick.tick(), if in_flight.len() < MAX_IN_FLIGHT => {
                 leases = sync_leases(node, leases);
                 let due = node.deadlines().as_mut().map(|table| table.due(Instant::now(), limits::EXPIRE_BATCH));
@@ -83,14 +90,14 @@ fn sync_sessions(node: &NodeInner, seen: Revision) -> Revision {
     let mut guard = node.deadlines();
     let Some(table) = guard.as_mut() else { return seen };
     let now = Instant::now();
-    match applied.store.changes_after(seen) {
-        Ok(changes) => {
-            for event in changes.flat_map(|change| change.events.iter()) {
-                apply_event(table, event, now);
-            }
+    if let Ok(changes) = applied.store.changes_after(seen) {
+        for event in changes.flat_map(|change| change.events.iter()) {
+            apply_event(table, event, now);
         }
-        // The history has been compacted past `seen`, so arm all live sessions instead.
-        Err(_) => applied.store.sessions().for_each(|session| table.arm(session, now)),
+    } else {
+        // Some of the changes have left the tail, so compare the table with all live sessions instead.
+        table.retain(|id| applied.store.session(id).is_some());
+        applied.store.sessions().for_each(|session| table.arm(session, now));
     }
     applied.store.revision()
 }

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coracle_store::{Action, Command, Millis, Principal, Reply, Revision, Settings};
+use coracle_store::{Action, Command, Principal, Reply, Revision, Settings};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use tokio::sync::{OwnedMutexGuard, oneshot};
@@ -70,7 +70,8 @@ pub async fn on_elected(node: &NodeInner) {
         }
         let is_new_cluster = {
             let applied = node.shared.read();
-            applied.store.revision() == Revision(0) && *applied.store.settings() == Settings::default()
+            let store = &applied.store;
+            store.revision() == Revision(0) && *store.settings() == Settings::default_at(store.level())
         };
         // The first entry of a term may be refused for a moment.
         while (is_new_cluster || node.peers.is_empty())
@@ -144,7 +145,7 @@ async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
     let membership = node.raft.server_metrics().borrow_watched().membership_config.clone();
     let responses = join_all(membership.voter_ids().map(async |voter| {
         if voter == node.id {
-            return Some(node.settings_flags.clone());
+            return Some(node.effective_flags());
         }
         match node.call_peer(voter, &query, deadline).await {
             Ok(PeerResponse::Settings(flags)) => Some(flags),
@@ -156,7 +157,9 @@ async fn collect_flags(node: &NodeInner, max_wait: Duration) -> VoterFlags {
     let responses = responses.await;
     let flags =
         responses.iter().flatten().cloned().reduce(|all, one| all.intersection(&one)).unwrap_or_default();
-    VoterFlags { common: flags, responses: responses.iter().flatten().count(), voters: responses.len() }
+    // A voter may have applied a raise of the feature level that this node has not.
+    let common = flags.at(node.shared.read().store.level());
+    VoterFlags { common, responses: responses.iter().flatten().count(), voters: responses.len() }
 }
 
 /// Waits until every entry in the log has been applied.
@@ -194,6 +197,7 @@ async fn propose(
             history_age = ?Duration::from_millis(settings.history_age.0),
             history_count = settings.history_count,
             history_bytes = settings.history_bytes,
+            history_memory = settings.history_memory(),
             "cluster settings changed"
         );
     }
@@ -201,6 +205,11 @@ async fn propose(
 }
 
 impl NodeInner {
+    /// Returns the settings that this node's flags ask for at the current feature level.
+    pub fn effective_flags(&self) -> PartialSettings {
+        self.settings_flags.at(self.shared.read().store.level())
+    }
+
     /// Asks the leader to change cluster settings.
     pub async fn configure(
         self: &Arc<Self>,
@@ -227,53 +236,45 @@ impl NodeInner {
 /// A flag of this node, its value, and the cluster's current value.
 type FlagMismatch = (&'static str, String, String);
 
+/// Returns each setting's flag, and its value as text.
+fn describe(settings: &Settings) -> [(&'static str, String); 5] {
+    let limit = |limit: u64| if limit == u64::MAX { "unlimited".to_owned() } else { limit.to_string() };
+    [
+        ("--quota", settings.quota_bytes.to_string()),
+        ("--history-age", format!("{:?}", Duration::from_millis(settings.history_age.0))),
+        ("--history-count", limit(settings.history_count)),
+        ("--history-bytes", limit(settings.history_bytes)),
+        ("--history-memory", settings.history_memory().to_string()),
+    ]
+}
+
+/// Returns the flags whose values differ between two sets of settings.
+fn compare(one: &Settings, other: &Settings) -> Vec<FlagMismatch> {
+    let pairs = describe(one).into_iter().zip(describe(other));
+    pairs.filter(|(one, other)| one != other).map(|((flag, one), (_, other))| (flag, one, other)).collect()
+}
+
 fn differences(node: &NodeInner) -> Vec<FlagMismatch> {
     let settings = node.shared.read().store.settings().clone();
-    let other = node.settings_flags.differing_from(&settings);
-    let number = |flag, value: Option<u64>, there: u64| Some((flag, value?.to_string(), there.to_string()));
-    let span = |span: Millis| format!("{:?}", Duration::from_millis(span.0));
-    [
-        number("--quota", other.quota_bytes, settings.quota_bytes),
-        other.history_age.map(|value| ("--history-age", span(value), span(settings.history_age))),
-        number("--history-count", other.history_count, settings.history_count),
-        number("--history-bytes", other.history_bytes, settings.history_bytes),
-    ]
-    .into_iter()
-    .flatten()
-    .collect()
+    compare(&node.effective_flags().apply_to(&settings), &settings)
 }
 
 /// Logs the settings that differ from their defaults although this node has no flag for them.
 fn log_inherited(node: &NodeInner) {
-    let defaults = Settings { quota_bytes: node.bootstrap_quota, ..Settings::default() };
-    let Settings { quota_bytes, history_age, history_count, history_bytes } =
-        node.shared.read().store.settings().clone();
-    let span = |span: Millis| format!("{:?}", Duration::from_millis(span.0));
-    let flags = &node.settings_flags;
-    for (flag, is_given, in_force, default) in [
-        ("--quota", flags.quota_bytes.is_some(), quota_bytes.to_string(), defaults.quota_bytes.to_string()),
-        ("--history-age", flags.history_age.is_some(), span(history_age), span(defaults.history_age)),
-        (
-            "--history-count",
-            flags.history_count.is_some(),
-            history_count.to_string(),
-            defaults.history_count.to_string(),
-        ),
-        (
-            "--history-bytes",
-            flags.history_bytes.is_some(),
-            history_bytes.to_string(),
-            defaults.history_bytes.to_string(),
-        ),
-    ] {
-        if !is_given && in_force != default {
-            tracing::info!(
-                flag,
-                in_force,
-                default,
-                "a stored cluster setting stays in force without its flag; change it with `coracle cluster set`"
-            );
-        }
+    let (settings, level) = {
+        let applied = node.shared.read();
+        (applied.store.settings().clone(), applied.store.level())
+    };
+    let defaults = Settings { quota_bytes: node.bootstrap_quota, ..Settings::default_at(level) };
+    // A setting that has a flag is equal on both sides.
+    let flags = node.effective_flags();
+    for (flag, in_force, default) in compare(&flags.apply_to(&settings), &flags.apply_to(&defaults)) {
+        tracing::info!(
+            flag,
+            in_force,
+            default,
+            "a stored cluster setting stays in force without its flag; change it with `coracle cluster set`"
+        );
     }
 }
 

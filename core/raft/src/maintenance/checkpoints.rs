@@ -6,12 +6,13 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use coracle_store::InjectedBug;
+use coracle_store::{InjectedBug, Revision};
 use openraft::RaftMetrics;
 use tokio::time::Instant;
 
 use super::log_retention::LogRetention;
 use crate::state::inner::NodeInner;
+use crate::storage::archive;
 use crate::storage::checkpoint::{self, CheckpointPosition, CheckpointSize};
 use crate::types::{NodeId, RaftTypes};
 
@@ -57,6 +58,10 @@ pub async fn run(node: Arc<NodeInner>) {
                     unwritten = false;
                 }
                 Err(error) if error.is_transient() => unwritten = true,
+                Err(error) if node.shared.stopping() => {
+                    tracing::warn!(%error, "cannot write a checkpoint during shutdown");
+                    return;
+                }
                 Err(error) => {
                     node.shared.fail(&format!("checkpoint failed: {error}"));
                     return;
@@ -122,9 +127,13 @@ fn rank(id: NodeId, voters: impl Iterator<Item = NodeId>) -> (u64, Option<u64>) 
 /// # Errors
 /// If the write fails. Unless the error is [transient](checkpoint::Error::is_transient), nothing more may be written.
 pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
+    let mut has_lost_delta = node.shared.has_lost_delta.lock().await;
+    if *has_lost_delta {
+        return Err(checkpoint::Error::Stopped);
+    }
     let started = Instant::now();
     let log = node.wal.log_bytes_after(node.shared.checkpointed.load(Ordering::Acquire));
-    let (delta, position, extent) = {
+    let (delta, position, extent, tail_start) = {
         let mut applied = node.shared.write();
         applied.unsaved = 0;
         let position = CheckpointPosition {
@@ -132,8 +141,13 @@ pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
             applied: applied.position,
             membership: applied.membership.clone(),
         };
-        (applied.store.take_delta(), position, CheckpointSize { log, state: applied.bytes() })
+        let extent = CheckpointSize { log, state: applied.bytes() };
+        (applied.store.take_delta(), position, extent, applied.store.tail_start())
     };
+    // An error or a cancellation during this wait drops the delta.
+    *has_lost_delta = true;
+    sync_archive(node, tail_start).await?;
+    *has_lost_delta = false;
     let reached = match node.disk.write(delta, position, extent).await {
         Ok(reached) => reached,
         // A snapshot was installed in the meantime, and it includes all of these changes.
@@ -144,6 +158,17 @@ pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
     node.checkpoint_metrics.written.fetch_add(1, Ordering::Relaxed);
     node.checkpoint_metrics.micros.time(started.elapsed());
     node.checkpoint_metrics.mark_complete(started);
+    Ok(())
+}
+
+/// Makes the changes that a checkpoint no longer holds durable in the archive. If the archive cannot be written, the
+/// checkpoint goes ahead, because only a checkpoint frees the log's space. A crash then leaves a hole.
+async fn sync_archive(node: &NodeInner, tail_start: Revision) -> Result<(), checkpoint::Error> {
+    let failed = |source| checkpoint::Error::Io { action: "sync", file: archive::FOLDER.into(), source };
+    if !node.shared.archive.sync(tail_start).await.map_err(failed)? && node.shared.stopping() {
+        // The queue is about to be lost. Without this checkpoint, replaying the log fills it again.
+        return Err(failed(std::io::Error::other("the history archive cannot be written")));
+    }
     Ok(())
 }
 

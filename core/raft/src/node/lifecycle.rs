@@ -21,6 +21,8 @@ use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
 use crate::state::connectivity::Connectivity;
+use crate::state::history_budget::SharedHistoryBudget;
+use crate::state::history_source::HistorySource;
 use crate::state::host::HostHealth;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
@@ -51,14 +53,8 @@ impl NodeInner {
         let identity = data_dir::read_or_create_identity(&options)?;
         let has_tried = MemberKey::exists_in(&options.data);
         let key = read_or_create_key(&options.data)?;
-        let (wal, disk, applied) = {
-            let (data, identity, segment_bytes) =
-                (options.data.clone(), identity.clone(), options.segment_bytes);
-            runtime::spawn_blocking(move || data_dir::open_storage(&data, &identity, segment_bytes, program))
-                .await
-                .map_err(|error| StartError::Data(error.to_string()))??
-        };
-        let shared = Arc::new(NodeShared::new(applied));
+        let (wal, disk, applied, archive) = data_dir::open(&options, &identity, &key, program).await?;
+        let shared = Arc::new(NodeShared::new(applied, archive));
         let peer_tracker =
             Arc::new(PeerTracker::new(&identity, wal.clone(), shared.clone(), options.data.clone(), timing));
         let peers = PeerClient::new(peer_tracker.clone(), options.keyring.clone());
@@ -105,6 +101,8 @@ impl NodeInner {
             proposals: BatchQueue::default(),
             deadlines: Mutex::default(),
             clocks: Mutex::default(),
+            history_budget: SharedHistoryBudget::default(),
+            history_source: HistorySource::default(),
             settings_flags: options.settings_flags.clone(),
             bootstrap_quota: options.bootstrap_quota,
             holds_feature_level: options.holds_feature_level,
@@ -164,6 +162,8 @@ impl NodeInner {
         tasks.push(async move { node.barrier.serve(|| node.fetch_read_index()).await }.boxed());
         let (wal, shared) = (self.wal.clone(), self.shared.clone());
         tasks.push(async move { shared.fail(&wal.failed().await) }.boxed());
+        let shared = self.shared.clone();
+        tasks.push(async move { shared.fail(&shared.archive.failed().await) }.boxed());
         let spawn = |task| {
             let shared = self.shared.clone();
             runtime::spawn(housekeeping::stop_node_on_panic(task, move |reason| shared.fail(reason)))
@@ -182,7 +182,13 @@ impl NodeInner {
         }
         self.peers.close();
         let tasks = std::mem::take(&mut *self.tasks.lock().unwrap_or_else(PoisonError::into_inner));
+        // Cancelling a checkpoint that waits for the archive would rule out the final one.
+        let checkpoint = match self.shared.failure() {
+            None => Some(self.shared.has_lost_delta.lock().await),
+            Some(_) => None,
+        };
         futures::future::join_all(tasks.into_iter().map(runtime::Task::abort)).await;
+        drop(checkpoint);
         // These proposals never reached Raft. Dropping them reports an error to their callers.
         drop(self.proposals.take());
         if self.shared.failure().is_none()
@@ -190,6 +196,7 @@ impl NodeInner {
         {
             tracing::warn!(%error, "cannot write the final checkpoint; the log will be replayed at the next start");
         }
+        self.shared.archive.close().await;
         let (disk, seen) = (self.disk.clone(), self.peer_tracker.clone());
         let _ = runtime::spawn_blocking(move || (disk.close(), seen.save())).await;
     }

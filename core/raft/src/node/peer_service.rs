@@ -129,7 +129,7 @@ impl PeerService for PeerHandler {
         node.disk.incoming(bytes)
     }
 
-    fn forward(&self, _from: NodeId, request: Bytes, reply: ReplySender) {
+    fn forward(&self, from: NodeId, request: Bytes, reply: ReplySender) {
         let Some(node) = self.node.upgrade() else { return };
         let failed =
             |failure, reply: ReplySender| reply.send_with(|out| PeerResponse::Failed(failure).encode(out));
@@ -148,18 +148,14 @@ impl PeerService for PeerHandler {
                     failed(PeerFailure::NotLeader, reply);
                 }
             }
-            Some(PeerRequest::Query(PeerQuery::ReadIndex)) => {
-                if node.is_leader() {
-                    node.barrier.enqueue(move |round: Result<u64, Unavailable>| {
-                        let response = match round {
-                            Ok(index) => PeerResponse::ReadIndex(index),
-                            Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
-                        };
-                        reply.send_with(|out| response.encode(out));
-                    });
-                } else {
-                    failed(PeerFailure::NotLeader, reply);
-                }
+            Some(PeerRequest::Query(PeerQuery::ReadIndex)) => node.reply_after_round(reply),
+            Some(PeerRequest::Query(PeerQuery::ReadIndexWithTerm(term))) => {
+                runtime::spawn(async move {
+                    match node.read_index_confirmed_by(from, term).await {
+                        Some(index) => reply.send_with(|out| PeerResponse::ReadIndex(index).encode(out)),
+                        None => node.reply_after_round(reply),
+                    }
+                });
             }
             // Every read-index round sends this query, so it is handled without spawning a task.
             Some(PeerRequest::Query(PeerQuery::VotedTerm)) => {
@@ -178,6 +174,18 @@ impl PeerService for PeerHandler {
 }
 
 impl NodeInner {
+    /// Responds with the read index after the next quorum round.
+    fn reply_after_round(&self, reply: ReplySender) {
+        let respond = move |round: Result<u64, Unavailable>| {
+            let response = match round {
+                Ok(index) => PeerResponse::ReadIndex(index),
+                Err(cause) => PeerResponse::Failed(PeerFailure::from(&cause)),
+            };
+            reply.send_with(|out| response.encode(out));
+        };
+        if self.is_leader() { self.barrier.enqueue(respond) } else { respond(Err(Unavailable::NoLeader)) }
+    }
+
     /// Handles a query on this node. Queries that need the leader return `Failed(NotLeader)` on other nodes.
     pub async fn handle_query(self: &Arc<Self>, query: PeerQuery, deadline: Instant) -> PeerResponse {
         match query {
@@ -189,14 +197,20 @@ impl NodeInner {
             PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
             PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
             PeerQuery::Health => return PeerResponse::Health(Box::new(self.health_report().await)),
-            PeerQuery::Settings(None) => return PeerResponse::Settings(self.settings_flags.clone()),
+            PeerQuery::Retention(limits) => {
+                return PeerResponse::Retention(self.retention_report(limits).await);
+            }
+            PeerQuery::Changes(range, offset) => {
+                return PeerResponse::Changes(self.encoded_changes(range, offset).await);
+            }
+            PeerQuery::Settings(None) => return PeerResponse::Settings(self.effective_flags()),
             _ => {}
         }
         if !self.is_leader() {
             return PeerResponse::Failed(PeerFailure::NotLeader);
         }
         match query {
-            PeerQuery::ReadIndex => match self.barrier.join().await {
+            PeerQuery::ReadIndex | PeerQuery::ReadIndexWithTerm(_) => match self.barrier.join().await {
                 Some(Ok(index)) => PeerResponse::ReadIndex(index),
                 Some(Err(cause)) => PeerResponse::Failed(PeerFailure::from(&cause)),
                 None => PeerResponse::Failed(PeerFailure::Stopping),
@@ -223,6 +237,8 @@ impl NodeInner {
             | PeerQuery::VotedTerm
             | PeerQuery::WallClock
             | PeerQuery::Health
+            | PeerQuery::Retention(_)
+            | PeerQuery::Changes(..)
             | PeerQuery::Settings(None)
             | PeerQuery::Gossip(_) => {
                 unreachable!("these queries are handled above")

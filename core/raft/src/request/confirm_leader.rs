@@ -11,6 +11,9 @@
 //!
 //! A voter responds with the vote in its log, and grants no vote before its log has it.
 //!
+//! A follower sends its own term with its request for the read index. It reads that term after its reads began, so the
+//! term counts as its response in a round. If the two nodes are a quorum, as with three voters, no round is needed.
+//!
 //! openraft's own round proves nothing here. It counts every successful response in an append stream, including
 //! responses to much older requests and those that `transport::raft` synthesizes for one-way commit notifications.
 //! openraft's quorum timestamp has the same weakness, so it is only an estimate.
@@ -70,7 +73,10 @@ impl NodeInner {
         let timeout = self.timing.read_round_timeout();
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
-        match self.call_peer(leader, &PeerRequest::Query(PeerQuery::ReadIndex), deadline).await {
+        let sends_term = self.shared.read().store.level().confirms_reads_by_request();
+        let query =
+            if sends_term { PeerQuery::ReadIndexWithTerm(self.voted_term()) } else { PeerQuery::ReadIndex };
+        match self.call_peer(leader, &PeerRequest::Query(query), deadline).await {
             Ok(PeerResponse::ReadIndex(index)) => Ok(index),
             Ok(PeerResponse::Failed(failure)) => Err(match failure.into() {
                 Unavailable::Overloaded => Unavailable::Overloaded,
@@ -88,6 +94,17 @@ impl NodeInner {
             .ok()
             .flatten()
             .ok_or(Unavailable::NoLeader)
+    }
+
+    /// Returns the read index for a follower that has voted in no term above `term`, if that proves that this node leads.
+    pub async fn read_index_confirmed_by(&self, follower: NodeId, term: u64) -> Option<u64> {
+        if !self.is_leader() {
+            return None;
+        }
+        let Leadership { vote, index, membership } =
+            self.raft.with_raft_state(Leadership::from_state).await.ok()??;
+        let agree = BTreeSet::from([self.id, follower]);
+        (term <= vote.leader_id.term && is_quorum(membership.get_joint_config(), &agree)).then_some(index)
     }
 
     async fn run_quorum_round(&self) -> Option<u64> {

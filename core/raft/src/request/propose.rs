@@ -219,6 +219,9 @@ impl NodeInner {
         if pending >= MAX_PENDING && !(pending < MAX_PENDING_DRAINING && self.drains(command)) {
             return Err(Unavailable::Overloaded);
         }
+        if self.shared.archive.is_behind() && !self.is_full() && !self.drains(command) {
+            return Err(Unavailable::Overloaded);
+        }
         if !self.is_full() {
             self.live_when_full.store(0, Ordering::Relaxed);
         } else if !self.drains(command) && !self.is_session_within_allowance(command) {
@@ -242,45 +245,7 @@ impl NodeInner {
 
     /// Returns whether this command only frees resources. Checked only when the node is overloaded or its disk is full.
     fn drains(&self, command: &Bytes) -> bool {
-        let Ok(command) = Command::decode(command) else { return false };
-        let drains = |operation| match operation {
-            Operation::Delete(_) | Operation::DeleteRange(_) | Operation::CloseSession(_) => true,
-            Operation::Program(bytes) => self.shared.read().store.program_drains(&bytes),
-            Operation::Etcd(transaction) => transaction.drains(),
-            Operation::Put(_)
-            | Operation::Append(_)
-            | Operation::Get(_)
-            | Operation::OpenSession(_)
-            | Operation::UpdateSession(_) => false,
-        };
-        let action = match command.action {
-            Action::WithCredential(_, action) => *action,
-            action => action,
-        };
-        match action {
-            // Auth changes count too: an operator must be able to gain access to free space, and to revoke the access
-            // of a client that fills it. A repeated receive uses a no-op to take over its messages, and a membership
-            // change uses one to be authorized.
-            Action::Noop
-            | Action::Expire(_)
-            | Action::Compact(_)
-            | Action::Advance
-            | Action::Cleanup(_)
-            | Action::Auth(_) => true,
-            Action::MarkSuspect(..)
-            | Action::Configure(_)
-            | Action::RaiseLevel(_)
-            | Action::SetIncarnation(_)
-            | Action::BeginEpoch(_)
-            | Action::WithCredential(..) => false,
-            Action::One(operation) => drains(operation),
-            Action::Transaction(transaction) => {
-                let mut operations = transaction.then.into_iter().chain(transaction.otherwise);
-                operations.all(|operation| matches!(operation, Operation::Get(_)) || drains(operation))
-            }
-            Action::Etcd(query) => query.drains(),
-            Action::Claim(claiming) => claiming.operation.is_none_or(drains),
-        }
+        Command::decode(command).is_ok_and(|command| self.shared.read().store.drains(&command.action))
     }
 
     pub fn check_running(&self) -> Result<(), Unavailable> {

@@ -12,6 +12,7 @@ use crate::errors::StartError;
 use crate::runtime::files::{self, OpenMode};
 use crate::state::shared::{AppliedState, NodeShared};
 use crate::state::state_machine::apply_entry;
+use crate::storage::archive::Archive;
 use crate::storage::checkpoint::CheckpointPosition;
 use crate::storage::identity::NodeIdentity;
 use crate::storage::snapshot;
@@ -84,7 +85,8 @@ async fn read_directory(
         StateStorage::open(data, program).map_err(StartError::Data)?;
     // Not from the log: its entry may be uncommitted, and the other members may have committed another incarnation.
     let incarnation = store.incarnation().or(old.incarnation);
-    let shared = NodeShared::new(AppliedState { store, position: applied, membership, unsaved: 0 });
+    let shared =
+        NodeShared::new(AppliedState { store, position: applied, membership, unsaved: 0 }, Archive::unused());
     let end = log.stamp().last.map_or(0, |last| last.index + 1);
     let mut next = applied.map_or(0, |id| id.index + 1);
     while next < end {
@@ -93,6 +95,8 @@ async fn read_directory(
         let mut applied = shared.write();
         for entry in &entries {
             apply_entry(&shared, &mut applied, entry, false);
+            // The new cluster begins with an empty history.
+            drop(applied.store.take_evicted());
             if applied.store.level() > crate::runtime::newest_level() {
                 return Err(data_error(
                     from,

@@ -14,6 +14,8 @@ use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
 use crate::state::connectivity::Connectivity;
+use crate::state::history_budget::SharedHistoryBudget;
+use crate::state::history_source::HistorySource;
 use crate::state::host::HostHealth;
 use crate::state::peer_tracker::PeerTracker;
 use crate::state::queues::{CompletedProposals, Proposal, RenewalQueue};
@@ -48,6 +50,8 @@ pub struct NodeInner {
     pub notices: AddressNotices,
     pub rejoin: RejoinState,
     pub host: HostHealth,
+    pub history_budget: SharedHistoryBudget,
+    pub history_source: HistorySource,
     /// The store's live bytes when the disk was found full; 0 while it is not.
     pub live_when_full: AtomicU64,
     /// Held on the leader for the duration of a membership change.
@@ -112,10 +116,10 @@ impl NodeInner {
         self.shared.leader() == Some(self.id)
     }
 
-    /// Returns whether the disk has no space for the log or the checkpoint to grow.
+    /// Returns whether the disk has no space for the log, the checkpoint or the history archive to grow.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.wal.is_full() || self.disk.is_full()
+        self.wal.is_full() || self.disk.is_full() || self.shared.archive.is_full()
     }
 
     pub fn status(&self) -> NodeStatus {
@@ -143,7 +147,7 @@ impl NodeInner {
             diverged: self.shared.diverged.load(Ordering::Acquire),
             lacks_hash_majority: self.shared.lacks_hash_majority.load(Ordering::Acquire),
             full: self.wal.is_full(),
-            state_full: self.disk.is_full(),
+            state_full: self.disk.is_full() || self.shared.archive.is_full(),
             stopped: self.shared.failure(),
         }
     }

@@ -111,6 +111,14 @@ impl SessionDeadlines {
         }
     }
 
+    /// Removes all sessions that have ended.
+    pub fn retain(&mut self, is_alive: impl Fn(SessionId) -> bool) {
+        let ended: Vec<_> = self.sessions.keys().copied().filter(|id| !is_alive(*id)).collect();
+        for id in ended {
+            self.remove(id);
+        }
+    }
+
     /// Moves the deadline to `arrival` plus the TTL, unless it is already later.
     pub fn renew(&mut self, id: SessionId, arrival: Instant) -> RenewalOutcome {
         match self.sessions.get_mut(&id) {

@@ -13,6 +13,7 @@ use crate::state::log_clock::LogClock;
 use crate::state::progress::Progress;
 use crate::state::queues::CheckpointRequests;
 use crate::state::wake::WatchHub;
+use crate::storage::archive::Archive;
 use crate::storage::wal::Histogram;
 use crate::telemetry::metrics::MetricsBaseline;
 use crate::telemetry::read_cost::ReadCosts;
@@ -41,6 +42,8 @@ impl AppliedState {
 /// The applied state, and the progress, leadership and failure information that the parts of a node share.
 pub struct NodeShared {
     applied: RwLock<AppliedState>,
+    /// The history before the store's tail.
+    pub archive: Archive,
     pub read_costs: ReadCosts,
     pub baseline: MetricsBaseline,
     /// How long each batch of entries held the lock on the state.
@@ -61,6 +64,9 @@ pub struct NodeShared {
     /// Log index up to which the checkpoint is durable.
     pub checkpointed: AtomicU64,
     pub checkpoint_requests: CheckpointRequests,
+    /// Held while a checkpoint is written. It is `true` if a delta was taken from the store and never submitted. No
+    /// checkpoint may be written after that, because it would lack the delta's rows.
+    pub has_lost_delta: tokio::sync::Mutex<bool>,
     /// A replica has reported a different state hash for the same revision.
     pub diverged: AtomicBool,
     /// Replicas have diverged, and no majority of the voters is known to have this node's state.
@@ -77,12 +83,13 @@ impl NodeShared {
     }
 
     #[must_use]
-    pub fn new(applied: AppliedState) -> Self {
+    pub fn new(applied: AppliedState, archive: Archive) -> Self {
         let index = applied.position.map_or(0, |id| id.index);
         let (revision, now) = (applied.store.revision().0, applied.store.now());
         Self {
             is_epoch_pending: AtomicBool::new(applied.store.pending_epoch().is_some()),
             applied: RwLock::new(applied),
+            archive,
             read_costs: ReadCosts::default(),
             baseline: MetricsBaseline::new(index),
             apply_micros: Arc::default(),
@@ -96,6 +103,7 @@ impl NodeShared {
             leader_changed: watch::Sender::new(None),
             checkpointed: AtomicU64::new(index),
             checkpoint_requests: CheckpointRequests::default(),
+            has_lost_delta: tokio::sync::Mutex::new(false),
             diverged: AtomicBool::new(false),
             lacks_hash_majority: AtomicBool::new(false),
             stopping: AtomicBool::new(false),

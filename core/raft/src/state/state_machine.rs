@@ -76,6 +76,7 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
     where
         S: Stream<Item = io::Result<EntryResponder<RaftTypes>>> + Unpin + OptionalSend,
     {
+        self.shared.archive.wait_for_writer().await;
         self.shared.begin_applying();
         let mut batch = Vec::new();
         while let Some(item) = entries.next().await {
@@ -115,10 +116,17 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
                     replies.push((responder, reply));
                 }
             }
+            let evicted = applied.store.take_evicted();
             let changes = match self.shared.hub.watchers() {
                 0 => Some(AppliedChanges::default()),
-                _ => AppliedChanges::since(&applied.store, before, leases_before),
+                _ => AppliedChanges::since(&applied.store, &evicted, before, leases_before),
             };
+            // Under the lock, so that a reader who sees the new tail start finds the evicted changes.
+            self.shared.archive.advance(
+                evicted,
+                applied.store.compact_revision(),
+                applied.store.tail_start(),
+            );
             self.shared.apply_micros.time(locked.elapsed());
             (replies, changes)
         };
@@ -140,7 +148,11 @@ impl RaftStateMachine<RaftTypes> for StateMachine {
             return Err(io::Error::other("the snapshot's log position differs from the announced one"));
         }
         let CheckpointPosition { applied, membership, .. } = position;
-        *self.shared.write() = AppliedState { store, position: applied, membership, unsaved: 0 };
+        {
+            let mut state = self.shared.write();
+            self.shared.archive.advance(Vec::new(), store.compact_revision(), store.tail_start());
+            *state = AppliedState { store, position: applied, membership, unsaved: 0 };
+        }
         self.update_identity_file();
         tracing::info!(index = meta.last_log_id.map(|id| id.index), "snapshot installed");
         self.wake_waiters(None);
@@ -160,8 +172,11 @@ struct AppliedChanges {
 }
 
 impl AppliedChanges {
-    fn since(store: &Store, revision: Revision, leases: u64) -> Option<Self> {
-        let changes = store.changes_after(revision).ok()?.cloned().collect();
+    /// Returns `None` if the batch has also compacted some of its changes.
+    fn since(store: &Store, evicted: &[Arc<Change>], revision: Revision, leases: u64) -> Option<Self> {
+        let evicted = &evicted[evicted.partition_point(|change| change.revision <= revision)..];
+        let in_tail = store.changes_after(Revision(revision.0 + evicted.len() as u64)).ok()?;
+        let changes = evicted.iter().chain(in_tail).cloned().collect();
         Some(Self { changes, leases: store.lease_events_after(leases).1?.map(|(id, _)| id).collect() })
     }
 }

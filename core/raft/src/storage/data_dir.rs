@@ -13,7 +13,7 @@ pub const TRIALS: &str = "TRIALS";
 pub const RESTORING: &str = "RESTORING";
 /// The files that a node keeps in its data directory, except for its key.
 const NODE_FILES: [&str; 6] = ["IDENTITY", "IDENTITY.new", "HIGH-WATER", "PEERS", REPLACED, TRIALS];
-const NODE_FOLDERS: [&str; 3] = ["log", "state", "snapshots"];
+const NODE_FOLDERS: [&str; 4] = ["log", "state", "snapshots", super::archive::FOLDER];
 
 /// Returns whether [`remove_node_files`] removes the file or folder with this name.
 pub fn is_node_file(name: &str) -> bool {

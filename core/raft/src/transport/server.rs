@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::Either;
 use futures::stream::{FuturesUnordered, StreamExt};
 use rustix::process::{Resource, getrlimit};
@@ -214,7 +215,11 @@ impl<S: PeerService> PeerServerShared<S> {
             tokio::select! {
                 biased;
                 // First, because a request reaches Raft when its future is first polled.
-                Some(()) = responses.next(), if !responses.is_empty() => {}
+                Some(result) = responses.next(), if !responses.is_empty() => {
+                    if let Err(failure) = result {
+                        send_failures(failure, &mut responses, out);
+                    }
+                }
                 frame = reader.next(), if responses.len() < MAX_IN_FLIGHT => {
                     let Some(frame) = frame? else { return Ok(()) };
                     has_received = true;
@@ -247,7 +252,7 @@ impl<S: PeerService> PeerServerShared<S> {
         frame: PeerFrame,
         out: &Arc<ResponseBuffer>,
         peer: &Hello,
-    ) -> io::Result<Option<BoxFuture<()>>> {
+    ) -> io::Result<Option<PendingResponse>> {
         let PeerFrame { kind, id, body } = frame;
         let raft = self.service.raft();
         let out = out.clone();
@@ -263,7 +268,7 @@ impl<S: PeerService> PeerServerShared<S> {
             }
             FrameKind::Commit => {
                 let response = raft.append_entries(m::append(&body)?);
-                Box::pin(async move { drop(response.await) })
+                Box::pin(response.map(|_| Ok(())))
             }
             FrameKind::Vote => reply(out, id, raft.vote(m::vote_request(&body)?), m::put_vote_response),
             FrameKind::PreVote => {
@@ -295,17 +300,33 @@ impl<S: PeerService> PeerServerShared<S> {
     }
 }
 
-/// Returns a future that awaits `call` and queues its result as the response.
+/// The ID of a request, and why Raft did not handle it.
+type Failure = (u64, RaftUnavailable);
+type PendingResponse = BoxFuture<Result<(), Failure>>;
+
+/// Queues `first` and the other failures that are ready, in request order. A stopping Raft wakes its callers in random
+/// order, which would make the simulation nondeterministic.
+fn send_failures(first: Failure, responses: &mut FuturesUnordered<PendingResponse>, out: &ResponseBuffer) {
+    let mut failures = vec![first];
+    while let Some(Some(result)) = responses.next().now_or_never() {
+        failures.extend(result.err());
+    }
+    failures.sort_by_key(|(id, _)| *id);
+    for (id, error) in failures {
+        out.fail(id, &error.0);
+    }
+}
+
+/// Returns a future that awaits `call` and queues its response, unless it fails.
 fn reply<T: 'static>(
     out: Arc<ResponseBuffer>,
     id: u64,
     call: impl Future<Output = Result<T, RaftUnavailable>> + Send + 'static,
     put: fn(&mut Vec<u8>, &T),
-) -> BoxFuture<()> {
+) -> PendingResponse {
     Box::pin(async move {
-        match call.await {
-            Ok(response) => out.put(FrameKind::Reply, id, |out| put(out, &response)),
-            Err(e) => out.fail(id, &e.0),
-        }
+        let response = call.await.map_err(|error| (id, error))?;
+        out.put(FrameKind::Reply, id, |out| put(out, &response));
+        Ok(())
     })
 }

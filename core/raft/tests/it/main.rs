@@ -1,5 +1,6 @@
 //! All integration tests of the replication crate, in one binary.
 
+mod archive;
 mod checkpoint;
 mod faulty;
 mod files;

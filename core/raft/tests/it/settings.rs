@@ -5,7 +5,7 @@ use std::time::Duration;
 use coracle_raft::node::PartialSettings;
 use coracle_raft::types::Member;
 use coracle_raft::{Node, Options, StartMode};
-use coracle_store::{Millis, Settings};
+use coracle_store::{FeatureLevel, Millis, Settings};
 use tempfile::TempDir;
 
 use crate::node::{program, soon};
@@ -31,7 +31,7 @@ async fn started(data: &TempDir, founding_quota: u64, flag_values: PartialSettin
 #[tokio::test]
 async fn memory_decides_once_and_a_flag_whenever_it_is_given() {
     let data = TempDir::new().unwrap();
-    let initial_settings = Settings { quota_bytes: 1 << 20, ..Settings::default() };
+    let initial_settings = Settings { quota_bytes: 1 << 20, ..Settings::default_at(FeatureLevel::NEWEST) };
     assert_eq!(started(&data, 1 << 20, PartialSettings::default()).await, initial_settings);
     assert_eq!(
         started(&data, 1 << 30, PartialSettings::default()).await,
@@ -44,7 +44,7 @@ async fn memory_decides_once_and_a_flag_whenever_it_is_given() {
         history_age: Some(Millis(5000)),
         ..PartialSettings::default()
     };
-    let given = Settings { history_age: Millis(5000), ..Settings::default() };
+    let given = Settings { history_age: Millis(5000), ..Settings::default_at(FeatureLevel::NEWEST) };
     assert_eq!(started(&data, 1 << 20, flag_values).await, given, "the default is a wish like any other");
     assert_eq!(
         started(&data, 1 << 20, PartialSettings::default()).await,

@@ -12,6 +12,7 @@ use crate::ids::{Key, ResourceType, SessionId};
 use crate::program::Program;
 use crate::session::Session;
 use crate::store::Store;
+use crate::versions::VersionCommand;
 use crate::view::View;
 
 type AuthzResult = Result<(), Rejection>;
@@ -178,6 +179,7 @@ impl Authorizer<'_> {
             }
             Action::Etcd(EtcdCommand::Transact(transaction)) => self.check_etcd_txn(transaction),
             Action::Etcd(EtcdCommand::Revoke(id)) => self.check_session_id(*id, SessionAccess::Close),
+            Action::Versions(command) => self.check_version_command(command),
             Action::Noop
             | Action::Etcd(EtcdCommand::Grant(..) | EtcdCommand::BumpRevision(FIRST_REVISION)) => Ok(()),
             Action::Auth(changes) if changes.iter().all(AuthChange::is_self_service) => Ok(()),
@@ -193,7 +195,18 @@ impl Authorizer<'_> {
             | Action::SetIncarnation(_)
             | Action::BeginEpoch(_)
             | Action::Cleanup(_)
+            | Action::WithComment(..)
             | Action::WithCredential(..) => self.require(RequiredPermission::admin()),
+        }
+    }
+
+    fn check_version_command(self, command: &VersionCommand) -> AuthzResult {
+        match command {
+            VersionCommand::SetPolicy { prefix, .. } | VersionCommand::DeletePolicy(prefix) => {
+                self.require_with_read(Verb::Configure, NameSet::Prefix(prefix.clone()))
+            }
+            VersionCommand::Purge { scope, .. } => self.require_with_read(Verb::Purge, scope.names()),
+            VersionCommand::Rollback { scope, .. } => self.require_with_read(Verb::Write, scope.names()),
         }
     }
 

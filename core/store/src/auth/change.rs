@@ -87,7 +87,11 @@ impl AuthChange {
         let is_privilege = |rule: &super::Rule| rule.names.first().resource_type() == ResourceType::AUTH;
         match self {
             Self::Rotate(..) | Self::IssueOwn(..) | Self::RevokeOwn(_) => FeatureLevel::WAITER_EVICTION,
-            Self::Role(_, role, _) if role.rules.iter().any(is_privilege) => FeatureLevel::WAITER_EVICTION,
+            Self::Role(_, role, _)
+                if role.limits.write_rate.is_some() || role.rules.iter().any(is_privilege) =>
+            {
+                FeatureLevel::WAITER_EVICTION
+            }
             _ => FeatureLevel::ACCESS_CONTROL,
         }
     }
@@ -129,7 +133,9 @@ fn apply(txn: &mut Txn<'_>, principal: &Principal, change: AuthChange) -> Result
         AuthChange::RequireNoPrincipals => return Err(Denial::Conflict(AuthKeyKind::Enabled, "".into())),
         AuthChange::SetEnabled(true) => put_if_changed(txn, AuthKeyKind::Enabled.key(""), &()),
         AuthChange::SetEnabled(false) => drop(txn.delete(&AuthKeyKind::Enabled.key(""), Cause::Command)),
-        AuthChange::Role(name, role, precondition) => {
+        AuthChange::Role(name, mut role, precondition) => {
+            // Versions that do not know the field drop it when they decode the role.
+            role.limits.write_rate.take_if(|_| !txn.level().limits_write_rates());
             let key = checked_key(txn, AuthKeyKind::Role, &name, precondition)?;
             put_if_changed(txn, key, &role);
         }

@@ -65,6 +65,8 @@ pub struct Policy {
     roles: BTreeMap<Box<str>, Role>,
     /// The names of the roles that make a principal an administrator.
     admin_roles: BTreeSet<Box<str>>,
+    /// The write rates of the roles that have one.
+    write_rates: BTreeMap<Box<str>, u64>,
     principals: BTreeMap<Principal, PrincipalEntry>,
     shared_rights: BTreeMap<Vec<Box<str>>, SharedRights>,
     tokens: BTreeMap<Digest, TokenEntry>,
@@ -79,6 +81,7 @@ impl Default for Policy {
             is_auth_enabled: false,
             roles: BTreeMap::new(),
             admin_roles: BTreeSet::new(),
+            write_rates: BTreeMap::new(),
             principals: BTreeMap::new(),
             shared_rights: BTreeMap::new(),
             tokens: BTreeMap::new(),
@@ -207,6 +210,14 @@ impl Policy {
         full.map_or(Ok(()), |max| Err(Denial::LimitExceeded("bytes".into(), max)))
     }
 
+    /// Returns the principal's roles that have a write rate in force, with that rate.
+    pub(super) fn write_rates(&self, principal: &Principal) -> impl Iterator<Item = (&str, u64)> + use<'_> {
+        let is_enforced = self.is_auth_enabled && !self.write_rates.is_empty();
+        let holder = is_enforced.then(|| self.principals.get(principal)).flatten();
+        let names = holder.into_iter().flat_map(|holder| &holder.roles);
+        names.filter_map(|name| Some((&**name, *self.write_rates.get(name)?)))
+    }
+
     /// Builds the index from existing keys.
     pub(crate) fn build(keys: &KeyMap) -> Self {
         let mut policy = Self::default();
@@ -270,6 +281,8 @@ impl Policy {
         self.usage.set(name, role.as_ref(), keys);
         self.admin_roles.remove(name);
         self.admin_roles.extend(role.as_ref().is_some_and(Role::is_admin).then(|| name.into()));
+        self.write_rates.remove(name);
+        self.write_rates.extend(role.as_ref().and_then(|it| Some((name.into(), it.limits.write_rate?))));
         match role {
             Some(role) => self.roles.insert(name.into(), role),
             None => self.roles.remove(name),

@@ -38,7 +38,8 @@ pub struct Rights {
     is_admin: bool,
     by_verb: [MergedRanges; Verb::ALL.len()],
     has_write_without_read: bool,
-    /// For each limit, the highest value that one of the roles sets. `bytes` is always `None`: it is tracked per role.
+    /// For each limit, the highest value that one of the roles sets. `bytes` and `write_rate` are always `None`:
+    /// they are tracked per role.
     pub limits: RoleLimits,
 }
 
@@ -69,6 +70,7 @@ impl Rights {
                 waits: max(|it| it.waits),
                 sessions: max(|it| it.sessions),
                 bytes: None,
+                write_rate: None,
             },
         }
     }

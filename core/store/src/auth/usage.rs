@@ -9,6 +9,7 @@ use crate::ids::{Key, ResourceType};
 use crate::mvcc::record::Record;
 use crate::mvcc::{self, KeyMap};
 use crate::testing::work_counter::step;
+use crate::versions;
 
 struct RoleUsage {
     spans: MergedRanges,
@@ -96,12 +97,14 @@ impl UsageByRole {
 }
 
 /// Maps object names to the keys that store them. A recipe's keys start with the object's name and a zero byte. Its
-/// dead letters are stored under `NAME.dead` and count towards the same object.
+/// dead letters are stored under `NAME.dead` and count towards the same object. The versions of a plain
+/// key count towards that key.
 fn stored_keys(names: NameSet) -> Vec<NameSet> {
     match names {
         NameSet::One(key) if key.resource_type() != ResourceType::KV => {
             [&b"\0"[..], b".dead\0"].map(|end| NameSet::Prefix(key.extended(&[end]))).into()
         }
+        names if names.first().resource_type() == ResourceType::KV => vec![versions::rows_of(&names), names],
         names => vec![names],
     }
 }

@@ -17,6 +17,7 @@ use crate::command::FORMAT;
 use crate::ids::{Key, Revision, Timestamp};
 use crate::mvcc::annotations::{AnnotationPool, Annotations};
 use crate::mvcc::hash;
+use crate::mvcc::history::History;
 use crate::mvcc::record::{Change, Event, Record};
 
 /// The maximum estimated size of a chunk. The database allocates a power of two of pages for each value. This size is
@@ -31,34 +32,31 @@ const RECORD_OVERHEAD: usize = 28;
 /// Assigns changes to chunks as they are applied, so that the state lock need not be held to scan them again.
 #[derive(Default)]
 pub(crate) struct ChunkSplitter {
-    /// The number of changes in each completed chunk.
-    closed: Vec<usize>,
-    /// The first revision, number of changes and size of the current chunk, if it is not empty.
-    first: Revision,
-    count: usize,
+    /// The first revision of each chunk.
+    starts: Vec<Revision>,
+    /// The size of the last chunk.
     bytes: usize,
 }
 
 impl ChunkSplitter {
     pub fn push(&mut self, change: &Change) {
-        let mut bytes = encoded_bytes(change, self.first);
-        if self.count > 0 && self.bytes + bytes > CHUNK_BYTES {
-            self.closed.push(self.count);
-            (self.count, self.bytes) = (0, 0);
+        let extended = self.starts.last().map(|first| self.bytes + encoded_bytes(change, *first));
+        if let Some(bytes) = extended.filter(|bytes| *bytes <= CHUNK_BYTES) {
+            self.bytes = bytes;
+        } else {
+            self.starts.push(change.revision);
+            self.bytes = encoded_bytes(change, change.revision);
         }
-        if self.count == 0 {
-            self.first = change.revision;
-            bytes = encoded_bytes(change, self.first);
-        }
-        self.count += 1;
-        self.bytes += bytes;
     }
 
-    /// Returns the number of changes in each chunk, and resets the splitter.
-    pub fn take(&mut self) -> Vec<usize> {
-        let Self { mut closed, count, .. } = std::mem::take(self);
-        closed.extend((count > 0).then_some(count));
-        closed
+    /// Returns the chunks, without the changes that have left the tail. None of them is empty.
+    pub fn split(&self, history: &History) -> Vec<Vec<Arc<Change>>> {
+        let ends = self.starts.iter().skip(1).copied().chain([history.newest().next()]);
+        let chunk = |(first, end): (&Revision, Revision)| {
+            let from = history.changes_after(Revision(first.0 - 1));
+            from.take_while(|change| change.revision < end).cloned().collect::<Vec<_>>()
+        };
+        self.starts.iter().zip(ends).map(chunk).filter(|chunk| !chunk.is_empty()).collect()
     }
 }
 
@@ -85,8 +83,9 @@ mod previous {
     pub const EARLIER: u8 = 2;
 }
 
-/// Append the disk form of a chunk to `buffer`, which must be empty.
-pub(crate) fn encode(changes: &[Arc<Change>], buffer: &mut Vec<u8>) {
+/// Appends the disk form of consecutive changes, with a checksum, to `buffer`, which must be empty.
+#[expect(clippy::missing_panics_doc, reason = "writing to memory cannot fail")]
+pub fn encode_changes(changes: &[Arc<Change>], buffer: &mut Vec<u8>) {
     let first = changes.first().map_or(Revision(0), |change| change.revision);
     buffer.push(FORMAT);
     write(&mut Encoder::new(&mut *buffer), first, changes).expect("writing to memory cannot fail");
@@ -111,6 +110,14 @@ fn write(e: &mut Encoder<&mut Vec<u8>>, first: Revision, changes: &[Arc<Change>]
         }
     }
     Ok(())
+}
+
+/// Decodes what [`encode_changes`] wrote.
+///
+/// # Errors
+/// If the bytes are damaged.
+pub fn decode_changes(bytes: &[u8]) -> Result<Vec<Change>, Error> {
+    decode(bytes, &|_, _| None)
 }
 
 /// Decodes a chunk. `shared` returns a record that is already in memory, if there is one, to avoid a second copy.

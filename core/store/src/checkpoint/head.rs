@@ -3,6 +3,7 @@
 use minicbor::bytes::ByteArray;
 use minicbor::{Decode, Encode};
 
+use crate::auth::WriteDebts;
 use crate::command::Settings;
 use crate::ids::{Incarnation, Revision, Timestamp};
 use crate::mvcc::hash;
@@ -52,6 +53,18 @@ pub(crate) struct HeadRow {
     /// The revision after which the tombstones are complete. Absent below level 7, where it is `compacted`.
     #[n(14)]
     pub tombstones_since: Option<Revision>,
+    /// The revision after which the chunks have every change. Absent if that is `compacted`.
+    #[n(15)]
+    pub evicted: Option<Revision>,
+    /// What roles have written ahead of their write rates.
+    #[n(16)]
+    pub write_debts: Option<WriteDebts>,
+}
+
+impl HeadRow {
+    pub fn tail_start(&self) -> Revision {
+        self.evicted.unwrap_or(self.compacted)
+    }
 }
 
 impl State {
@@ -61,7 +74,7 @@ impl State {
             now: self.now,
             epoch: self.epoch,
             settings: self.settings.clone(),
-            compacted: self.history.compacted(),
+            compacted: self.compacted,
             hash: self.hash().to_be_bytes().into(),
             next_reply: self.replies.legacy.next,
             token: Some(self.token).filter(|token| token.0 > 0),
@@ -72,6 +85,8 @@ impl State {
             incarnation: self.incarnation,
             lineage: Some(self.lineage.clone()).filter(|lineage| *lineage != Lineage::default()),
             tombstones_since: Some(self.tombstones.since).filter(|_| self.level.tombstones()),
+            evicted: Some(self.history.start()).filter(|start| *start > self.compacted),
+            write_debts: self.write_rates.unpaid(self.now),
         };
         let mut bytes = vec![self.level.0];
         minicbor::encode(&head, &mut bytes).expect("writing to memory cannot fail");

@@ -5,7 +5,7 @@ mod verify;
 use std::sync::Arc;
 
 pub use self::verify::RowVerifier;
-use crate::auth::Policy;
+use crate::auth::{Policy, WriteRates};
 use crate::checkpoint::chunk;
 use crate::checkpoint::head::HeadRow;
 use crate::checkpoint::{LegacyReplyRow, Table, split_legacy_reply_key};
@@ -14,11 +14,12 @@ use crate::feature_level::FeatureLevel;
 use crate::idempotency::legacy::LegacyReply;
 use crate::idempotency::{self, ReplyCache};
 use crate::ids::{Key, Revision};
-use crate::mvcc::KeyMap;
+use crate::mvcc::detachments::Detachments;
 use crate::mvcc::hash;
 use crate::mvcc::history::History;
-use crate::mvcc::record::{Change, Record};
+use crate::mvcc::record::Change;
 use crate::mvcc::tombstones::{self, Tombstones};
+use crate::mvcc::{KeyMap, Records};
 use crate::program::Program;
 use crate::session::Session;
 use crate::session::claim::{self, ClaimTable};
@@ -62,7 +63,7 @@ impl std::error::Error for LoadError {}
 pub struct Loader {
     program: Box<dyn Program>,
     head: Option<(FeatureLevel, HeadRow, Vec<u8>)>,
-    keys: Vec<(Key, Arc<Record>)>,
+    keys: Records,
     chunks: Vec<Vec<Change>>,
     tombstones: Tombstones,
     legacy_replies: Vec<(Principal, Arc<str>, LegacyReply)>,
@@ -74,7 +75,7 @@ impl Loader {
     #[must_use]
     pub fn new(program: Box<dyn Program>) -> Self {
         let (legacy_replies, replies, claims) = (Vec::new(), ReplyCache::default(), ClaimTable::default());
-        let (keys, chunks, tombstones) = (Vec::new(), Vec::new(), Tombstones::default());
+        let (keys, chunks, tombstones) = (Records::default(), Vec::new(), Tombstones::default());
         Self { program, head: None, keys, chunks, tombstones, legacy_replies, replies, claims }
     }
 
@@ -103,15 +104,14 @@ impl Loader {
             Table::Head => {}
             Table::Keys => {
                 let key = Key::from_bytes(key).ok_or("the key is empty")?;
-                self.keys.push((key, Arc::new(minicbor::decode(value).map_err(unreadable)?)));
+                self.keys.insert(key, Arc::new(minicbor::decode(value).map_err(unreadable)?));
             }
             Table::Changes if tombstones::is_row(key) => {
                 self.tombstones.load(key, value).ok_or("invalid tombstone")?;
             }
             Table::Changes => {
                 let shared = |key: &Key, at: Revision| {
-                    let position = self.keys.binary_search_by(|(other, _)| other.cmp(key)).ok()?;
-                    let record = &self.keys[position].1;
+                    let (_, record) = self.keys.get(key)?;
                     (record.mod_revision == at).then(|| record.clone())
                 };
                 self.chunks.push(chunk::decode(value, &shared).map_err(unreadable)?);
@@ -142,6 +142,7 @@ impl Loader {
     /// [`LoadError::MissingHead`], [`LoadError::Hash`], or [`LoadError::Row`] if the rows are inconsistent.
     pub fn finish(self) -> Result<Store, LoadError> {
         let Some((level, head, head_row)) = self.head else { return Err(LoadError::MissingHead) };
+        let tail_start = head.tail_start();
         let mut state = State {
             revision: head.revision,
             now: head.now,
@@ -154,10 +155,13 @@ impl Loader {
             token: head.token.unwrap_or_default(),
             etcd_compact_revision: head.etcd_compact_revision.unwrap_or_default(),
             keys: KeyMap::build(self.keys),
-            history: History::after(head.compacted),
+            compacted: head.compacted,
+            history: History::after(tail_start),
+            detachments: Detachments::after(tail_start),
             tombstones: self.tombstones,
             replies: self.replies,
             claims: self.claims,
+            write_rates: WriteRates::load(head.write_debts),
             ..State::default()
         };
         state.tombstones.since = head.tombstones_since.unwrap_or(head.compacted);
@@ -174,14 +178,15 @@ impl Loader {
             }
             state.sessions.on_key_changed(key, None, Some(record));
             state.waiters.on_key_changed(key, None, Some(record));
+            state.version_policies.on_key_changed(key, Some(record));
         }
         state.policy = Policy::build(&state.keys);
         for chunk in self.chunks {
             let (Some(first), Some(last)) = (chunk.first(), chunk.last()) else { continue };
             state.unsaved.chunks.push_back((first.revision, last.revision));
             for change in chunk {
-                // The front of a chunk may be compacted already.
-                if change.revision <= head.compacted {
+                // The front of a chunk may have left the tail already.
+                if change.revision <= tail_start {
                     continue;
                 }
                 if change.revision != state.history.newest().next() {
@@ -201,7 +206,7 @@ impl Loader {
         state.replies.legacy.next = head.next_reply;
         state.replies.age = head.replies_age.unwrap_or(head.now);
         state.replies.evicted_until = head.replies_evicted_until.unwrap_or_default();
-        state.unsaved.head = head_row;
+        (state.unsaved.head, state.unsaved.saved) = (head_row, state.revision);
         Ok(Store { state, program: self.program })
     }
 }

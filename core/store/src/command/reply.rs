@@ -10,6 +10,7 @@ use crate::etcd::EtcdTxnResult;
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::mvcc::record::Record;
 use crate::restore::epoch::Epoch;
+use crate::versions::{VersionError, VersionOutcome};
 
 /// The result of one entry. It is encodable because the reply to a forwarded write crosses the peer connection, and
 /// replies are stored for idempotent retries.
@@ -62,6 +63,8 @@ pub enum Outcome {
     /// The result of an etcd transaction.
     #[n(10)]
     Etcd(#[n(0)] EtcdTxnResult),
+    #[n(11)]
+    Versions(#[n(0)] Box<VersionOutcome>),
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Encode, Decode)]
@@ -169,6 +172,8 @@ pub enum Rejection {
     /// Access control rejected the command.
     #[n(21)]
     Denied(#[n(0)] Box<Denial>),
+    #[n(22)]
+    Versions(#[n(0)] Box<VersionError>),
 }
 
 impl fmt::Display for Rejection {
@@ -201,6 +206,7 @@ impl fmt::Display for Rejection {
             Self::FutureRevision(newest) => write!(f, "future revision newest={newest}"),
             Self::ResponseTooLarge(limit) => write!(f, "response too large limit={limit}"),
             Self::Denied(denial) => write!(f, "access denied why={denial:?}"),
+            Self::Versions(error) => write!(f, "versions unavailable why={error:?}"),
             Self::ClaimEnded => write!(f, "claim ended"),
             Self::EpochChanged(epoch) => {
                 write!(f, "session, token or receipt is from before a restore epoch={epoch}")

@@ -35,6 +35,11 @@ pub struct RangeQuery {
     pub created: Option<(i64, i64)>,
     #[n(7)]
     pub modified: Option<(i64, i64)>,
+    /// Set in a transaction that writes if the proposing node has already read this range at its past revision: the
+    /// [size](RangeResult::response_bytes) of that result. The state machine then checks the revision and the size of
+    /// the response, and returns an empty result for the node to replace. Requires feature level 7.
+    #[n(8)]
+    pub resolved_bytes: Option<u64>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
@@ -79,6 +84,7 @@ impl RangeQuery {
             without_values: false,
             created,
             modified,
+            resolved_bytes: None,
         }
     }
 
@@ -125,25 +131,38 @@ impl<'a> RangeCollector<'a> {
 
     /// Adds the next key of the range.
     pub fn push(&mut self, key: &Key, record: &Arc<Record>) {
+        if self.only_counts() {
+            return self.skip(1);
+        }
         self.result.count += 1;
-        if self.limit == 0 {
-            return;
-        }
-        if self.result.items.len() == self.limit && self.query.is_plain() {
-            self.result.more = true;
-            return;
-        }
         let within = |bounds: Option<(i64, i64)>, revision: Revision| {
             bounds.is_none_or(|(least, max)| (least..=max).contains(&revision.0.cast_signed()))
         };
         if within(self.query.created, record.create_revision)
             && within(self.query.modified, record.mod_revision)
         {
-            self.result.items.push((key.clone(), Record::clone(record)));
+            let mut record = Record::clone(record);
+            // A value from the archive is not shared with the state, so it is not kept longer than needed.
+            if self.query.without_values && self.query.sort != SortField::Value {
+                record.value = [].as_slice().into();
+            }
+            self.result.items.push((key.clone(), record));
             if self.result.items.len() / 2 >= self.limit {
                 self.sort_and_truncate();
             }
         }
+    }
+
+    /// Returns whether no further key can be part of the result, so that the rest of the range can be [skipped](Self::skip).
+    #[must_use]
+    pub fn only_counts(&self) -> bool {
+        self.limit == 0 || (self.result.items.len() == self.limit && self.query.is_plain())
+    }
+
+    /// Counts keys that are not part of the result.
+    pub fn skip(&mut self, keys: u64) {
+        self.result.count += keys;
+        self.result.more |= keys > 0 && self.limit > 0;
     }
 
     fn sort_and_truncate(&mut self) {
@@ -157,18 +176,28 @@ impl<'a> RangeCollector<'a> {
     #[must_use]
     pub fn finish(mut self) -> RangeResult {
         self.sort_and_truncate();
-        if self.query.without_values {
+        if self.query.without_values && self.query.sort == SortField::Value {
             self.result.items.iter_mut().for_each(|(_, record)| record.value = [].as_slice().into());
         }
         self.result
     }
 }
 
-pub(super) fn view_at(state: &State, at: Option<Revision>) -> Result<View<'_>, Rejection> {
-    let Some(at) = at else { return Ok(View::of(state)) };
-    let oldest = state.etcd_compact_revision.max(state.history.compacted());
+/// Checks that `at` is retained, in memory or in the archive, and that no client has compacted it.
+pub(super) fn check_revision(state: &State, at: Revision) -> Result<(), Rejection> {
+    let oldest = state.etcd_compact_revision.max(state.compacted);
     if at < oldest {
-        return Err(Rejection::Compacted(oldest));
+        Err(Rejection::Compacted(oldest))
+    } else if at > state.revision {
+        Err(Rejection::FutureRevision(state.revision))
+    } else {
+        Ok(())
     }
-    View::at(state, at).map_err(|_| Rejection::FutureRevision(state.revision))
+}
+
+/// Returns the state at `at` for the state machine, which cannot read the archive. It rejects an archived revision as
+/// compacted, and the proposing node then retries with [`RangeQuery::resolved_bytes`].
+pub(super) fn view_at(state: &State, at: Revision) -> Result<View<'_>, Rejection> {
+    check_revision(state, at)?;
+    View::at(state, at).map_err(|_| Rejection::Compacted(state.history.start()))
 }

@@ -24,7 +24,7 @@ impl Store {
 }
 
 /// Counts the keys in the ranges that are compared or read, in all branches. Deleted ranges are not counted, because a
-/// key can be deleted only once.
+/// key can be deleted only once. Neither are ranges that the proposing node has read.
 pub(super) fn check_scans(state: &State, transaction: &EtcdTxn) -> Result<(), Rejection> {
     ScanCounter { state, scanned: 0, puts: 0, has_read_history: false }.transaction(transaction)
 }
@@ -47,6 +47,10 @@ impl ScanCounter<'_> {
         }
         for step in transaction.then.iter().chain(&transaction.otherwise) {
             match step {
+                EtcdOp::Range(query)
+                    if query.at.is_some()
+                        && query.resolved_bytes.is_some()
+                        && self.state.level.archives_history() => {}
                 EtcdOp::Range(query) => {
                     let compared = if query.sort == SortField::Value { usize::MAX } else { 0 };
                     self.range(now, &query.keys, compared)?;
@@ -90,7 +94,7 @@ impl ScanCounter<'_> {
     }
 
     fn check(&self) -> Result<(), Rejection> {
-        if self.scanned > TRANSACTION_SCAN_KEYS + self.state.keys.iter().len() {
+        if self.scanned > TRANSACTION_SCAN_KEYS + self.state.keys.len() {
             // It names the published limit: the caller may not be allowed to know how many keys there are.
             let (max, actual) = (TRANSACTION_SCAN_KEYS as u64, self.scanned as u64);
             return Err(Rejection::OutOfBounds("transaction_scan_keys".into(), max, actual));

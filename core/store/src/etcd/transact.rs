@@ -1,7 +1,7 @@
 //! Runs an etcd transaction in two passes. The first chooses all branches against the state before the transaction,
 //! and the second executes their operations.
 
-use super::query::view_at;
+use super::query::{check_revision, view_at};
 use super::scan_limit;
 use super::{
     EtcdCompare, EtcdCompareTarget, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdPut, EtcdTxn, EtcdTxnResult,
@@ -56,9 +56,16 @@ fn choose_branch<'a>(
         Ok(match step {
             EtcdOp::Range(query) => {
                 check_key(query.keys.first())?;
-                match query.at {
-                    None => ChosenOp::Range(query),
-                    at => ChosenOp::PastRange(budget.charge_range(query.run(view_at(state, at)?))?),
+                match (query.at, query.resolved_bytes.filter(|_| state.level.archives_history())) {
+                    (None, _) => ChosenOp::Range(query),
+                    (Some(at), None) => {
+                        ChosenOp::PastRange(budget.charge_range(query.run(view_at(state, at)?))?)
+                    }
+                    (Some(at), Some(bytes)) => {
+                        check_revision(state, at)?;
+                        budget.charge_bytes(usize::try_from(bytes).unwrap_or(usize::MAX))?;
+                        ChosenOp::PastRange(RangeResult::default())
+                    }
                 }
             }
             EtcdOp::Put(put) => {
@@ -198,8 +205,11 @@ impl ResponseBudget {
         value: &[u8],
         kind: &ContentType,
     ) -> Result<(), Rejection> {
-        let left =
-            self.remaining.checked_sub(key.as_bytes().len() + value.len() + kind.name_bytes() + ITEM_BYTES);
+        self.charge_bytes(item_bytes(key, value, kind))
+    }
+
+    fn charge_bytes(&mut self, bytes: usize) -> Result<(), Rejection> {
+        let left = self.remaining.checked_sub(bytes);
         self.remaining = left.ok_or(Rejection::ResponseTooLarge(self.limit as u64))?;
         Ok(())
     }
@@ -213,7 +223,18 @@ impl ResponseBudget {
     /// # Errors
     /// [`Rejection::ResponseTooLarge`] if the budget is exceeded.
     pub fn charge_range(&mut self, found: RangeResult) -> Result<RangeResult, Rejection> {
-        found.items.iter().try_for_each(|(key, record)| self.charge(key, record))?;
-        Ok(found)
+        self.charge_bytes(found.response_bytes()).map(|()| found)
     }
+}
+
+impl RangeResult {
+    /// Returns the size of the items, as a [`ResponseBudget`] counts it.
+    #[must_use]
+    pub fn response_bytes(&self) -> usize {
+        self.items.iter().map(|(key, record)| item_bytes(key, &record.value, &record.content_type)).sum()
+    }
+}
+
+fn item_bytes(key: &Key, value: &[u8], kind: &ContentType) -> usize {
+    key.as_bytes().len() + value.len() + kind.name_bytes() + ITEM_BYTES
 }

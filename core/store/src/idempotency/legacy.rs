@@ -159,6 +159,7 @@ fn outcome_bytes(outcome: &Outcome) -> usize {
         | Outcome::Session(_)
         | Outcome::Expired(_)
         | Outcome::Compacted(_)
+        | Outcome::Versions(_)
         | Outcome::Etcd(_) => 0,
     }
 }

@@ -1,4 +1,4 @@
-//! Stores the bytes of a key or value inline if they are short, and in a shared allocation otherwise.
+//! Stores the bytes of a key inline if they are short, and in a shared allocation otherwise.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::ids::{Key, Revision};
 use crate::mvcc::KeyMap;
 use crate::mvcc::record::Record;
-use crate::store::{HistoryError, State, Store};
+use crate::store::State;
 use crate::view::View;
 
 /// A copy of the keys under one prefix at one revision. It does not include sessions.
@@ -22,18 +22,17 @@ impl Excerpt {
         Self { prefix, revision: view.revision(), rows: Vec::new() }
     }
 
-    /// Copies up to `max` more keys. Returns `true` when the excerpt is complete.
-    ///
-    /// # Errors
-    /// If the revision has been compacted in the meantime.
-    pub fn copy_batch(&mut self, store: &Store, max: usize) -> Result<bool, HistoryError> {
-        let view = store.view_at(self.revision)?;
+    /// Copies up to `max` more keys from a view at the excerpt's revision. Returns `true` when the excerpt is complete.
+    /// If the view aborts the call, the keys copied so far are kept.
+    pub fn copy_batch(&mut self, view: View<'_>, max: usize) -> bool {
+        debug_assert_eq!(view.revision(), self.revision);
         let start = self.rows.last().map_or_else(|| self.prefix.clone(), |(last, _)| last.extended(&[&[0]]));
         let end = Key::after_prefix(self.prefix.as_bytes());
         let before = self.rows.len();
-        let more = view.span(&start, end.as_ref()).take(max);
-        self.rows.extend(more.map(|(key, record)| (key.clone(), record.clone())));
-        Ok(self.rows.len() < before + max)
+        for (key, record) in view.span(&start, end.as_ref()).take(max) {
+            self.rows.push((key.clone(), record.clone()));
+        }
+        self.rows.len() < before + max
     }
 
     /// Calls `read` with a view that contains only the copied keys.

@@ -1,7 +1,7 @@
-//! Stores every change since the compact revision, with an index of the revisions that touched each key.
+//! Stores the tail of the history, which is every change in memory, with an index of the revisions that touched each key.
 //!
 //! Revisions are dense: each mutating entry uses the next one, so the change of revision r is at position
-//! r − compacted − 1. Past values are not stored separately. The value of a key at revision R is the `previous` record
+//! r − start − 1. Past values are not stored separately. The value of a key at revision R is the `previous` record
 //! of its first event after R, or its current value if there is no such event.
 //!
 //! For example, the history starts after revision 2, and key `a` was put at 3 and 7 and deleted at 9:
@@ -13,7 +13,7 @@
 //! | 7 and 8 | `previous` of the event at 9 |
 //! | 9 and later | the current value (absent) |
 //!
-//! Every write adds to the history, but few reads use it. So a write only appends, compaction drops whole blocks, and
+//! Every write adds to the history, but few reads use it. So a write only appends, eviction drops whole blocks, and
 //! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, are scanned.
 
 pub(crate) mod backward;
@@ -24,7 +24,6 @@ use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, OnceLock};
 
 use crate::ids::{Key, Revision, SessionId, Timestamp};
-use crate::limits::COMPACT_BATCH;
 use crate::mvcc::KeyBounds;
 use crate::mvcc::record::{Change, Event, Record};
 
@@ -35,8 +34,8 @@ const BLOCK_EVENTS: usize = if cfg!(debug_assertions) { 16 } else { 1_024 };
 
 #[derive(Default)]
 pub(crate) struct History {
-    /// The newest compacted revision.
-    compacted: Revision,
+    /// The tail starts after this revision.
+    start: Revision,
     changes: VecDeque<Arc<Change>>,
     bytes: usize,
     blocks: VecDeque<HistoryBlock>,
@@ -46,7 +45,7 @@ pub(crate) struct History {
     detached: BTreeMap<SessionId, VecDeque<EventRef>>,
 }
 
-/// A run of consecutive changes. Its oldest changes may already be compacted.
+/// A run of consecutive changes. Its oldest changes may already have left the tail.
 struct HistoryBlock {
     /// The block starts after this revision.
     after: Revision,
@@ -78,7 +77,7 @@ pub(crate) enum RangeEnd {
     Back,
 }
 
-/// The size of the history.
+/// The size of the tail of the history.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct HistorySize {
     pub changes: usize,
@@ -88,17 +87,22 @@ pub struct HistorySize {
 }
 
 impl History {
-    /// A history that begins after `compacted`.
-    pub fn after(compacted: Revision) -> Self {
-        Self { compacted, ..Self::default() }
+    /// A history that begins after `start`.
+    pub fn after(start: Revision) -> Self {
+        Self { start, ..Self::default() }
     }
 
-    pub fn compacted(&self) -> Revision {
-        self.compacted
+    pub fn start(&self) -> Revision {
+        self.start
     }
 
     pub fn bytes(&self) -> usize {
         self.bytes
+    }
+
+    /// Returns the size that eviction limits. Unlike [`Self::bytes`], it also grows with changes that have no events.
+    pub fn footprint(&self) -> usize {
+        self.bytes.max(self.changes.len() * EVENT_OVERHEAD)
     }
 
     pub fn size(&self) -> HistorySize {
@@ -109,9 +113,9 @@ impl History {
         }
     }
 
-    /// Revision of the newest change, or the compact revision if there is none.
+    /// Revision of the newest change, or the start if there is none.
     pub fn newest(&self) -> Revision {
-        Revision(self.compacted.0 + self.changes.len() as u64)
+        Revision(self.start.0 + self.changes.len() as u64)
     }
 
     pub fn push(&mut self, change: Arc<Change>) {
@@ -126,34 +130,25 @@ impl History {
         self.bytes += change.annotation_bytes();
         self.unindexed += change.events.len();
         if self.unindexed >= BLOCK_EVENTS {
-            let after = self.blocks.back().map_or(self.compacted, |block| block.last);
+            let after = self.blocks.back().map_or(self.start, |block| block.last);
             self.blocks.push_back(HistoryBlock { after, last: change.revision, touches: OnceLock::new() });
             self.unindexed = 0;
         }
         self.changes.push_back(change);
     }
 
-    /// Removes up to one batch of changes, up to and including `target`, and passes each to `forgotten`.
-    pub fn compact(&mut self, target: Revision, mut forgotten: impl FnMut(&Change)) {
-        let mut events = 0;
-        for _ in 0..COMPACT_BATCH {
-            if events >= COMPACT_BATCH || self.changes.front().is_none_or(|change| change.revision > target) {
-                break;
-            }
-            let Some(change) = self.changes.pop_front() else { break };
-            for event in &change.events {
-                self.bytes -= event_bytes(event);
-                if let Some(id) = detached_from(event) {
-                    self.forget_detached(id);
-                }
-            }
-            self.bytes -= change.annotation_bytes();
-            forgotten(&change);
-            events += change.events.len();
-            self.compacted = change.revision;
+    /// Removes the oldest change.
+    pub fn pop(&mut self) -> Option<Arc<Change>> {
+        let change = self.changes.pop_front()?;
+        self.bytes -= change.bytes();
+        change.events.iter().filter_map(detached_from).for_each(|id| self.forget_detached(id));
+        self.start = change.revision;
+        match self.blocks.front() {
+            Some(block) if block.last == self.start => drop(self.blocks.pop_front()),
+            Some(_) => {}
+            None => self.unindexed -= change.events.len(),
         }
-        let gone = self.blocks.partition_point(|block| block.last <= self.compacted);
-        self.blocks.drain(..gone);
+        Some(change)
     }
 
     /// Removes the oldest record of a key being detached from the session.
@@ -168,13 +163,13 @@ impl History {
 
     /// Returns the change of a revision, if the history has it.
     pub fn change(&self, revision: Revision) -> Option<&Arc<Change>> {
-        let position = revision.0.checked_sub(self.compacted.0)?.checked_sub(1)?;
+        let position = revision.0.checked_sub(self.start.0)?.checked_sub(1)?;
         self.changes.get(usize::try_from(position).ok()?)
     }
 
-    /// Changes after `revision`, which must not be compacted; none if it is in the future.
+    /// Changes after `revision`, which must not be before the start; none if it is in the future.
     pub fn changes_after(&self, revision: Revision) -> vec_deque::Iter<'_, Arc<Change>> {
-        let skip = revision.0.saturating_sub(self.compacted.0);
+        let skip = revision.0.saturating_sub(self.start.0);
         let skip = usize::try_from(skip).unwrap_or(usize::MAX).min(self.changes.len());
         self.changes.range(skip..)
     }
@@ -194,7 +189,7 @@ impl History {
             &touches[begin..end]
         };
         let mut whole = self.blocks_after(at);
-        // If a block starts before `at`, scan the rest of it. Its index may include older events, even compacted ones.
+        // If a block starts before `at`, scan the rest of it. Its index may include older events, even removed ones.
         let cut = whole.next_if(|number| self.blocks[*number].after < at);
         let rest = cut.into_iter().flat_map(|number| self.events_after(at, self.blocks[number].last));
         let mut loose = BTreeMap::new();
@@ -250,10 +245,10 @@ impl History {
             let end = touches.partition_point(|(other, _)| *other <= of_block);
             touches[begin..end].iter().rev().map(|(_, touch)| *touch)
         };
-        let loose = self.unindexed_after(self.compacted).rev().filter(move |(_, event)| event.key == loose);
+        let loose = self.unindexed_after(self.start).rev().filter(move |(_, event)| event.key == loose);
         let touches = loose.map(|(touch, _)| touch);
         let all = touches.chain((0..self.blocks.len()).rev().flat_map(of_block));
-        // A block's index can still refer to compacted changes.
+        // A block's index can still refer to changes that have left the tail.
         all.filter_map(|touch| self.event(touch))
     }
 
@@ -285,7 +280,7 @@ impl History {
 
     /// Returns the events after `at` that are not in a block yet.
     fn unindexed_after(&self, at: Revision) -> impl DoubleEndedIterator<Item = (EventRef, &Event)> + use<'_> {
-        let last = self.blocks.back().map_or(self.compacted, |block| block.last);
+        let last = self.blocks.back().map_or(self.start, |block| block.last);
         self.changes_after(last.max(at)).flat_map(event_refs)
     }
 }
@@ -333,7 +328,7 @@ fn event_refs(change: &Arc<Change>) -> impl DoubleEndedIterator<Item = (EventRef
 }
 
 /// Returns the session that this event detached its key from.
-fn detached_from(event: &Event) -> Option<SessionId> {
+pub(crate) fn detached_from(event: &Event) -> Option<SessionId> {
     let from = event.previous.as_ref()?.session?;
     (event.record.as_ref().and_then(|record| record.session) != Some(from)).then_some(from)
 }

@@ -5,10 +5,10 @@
 //! nothing.
 
 use std::cmp::Ordering;
-use std::collections::btree_map;
 use std::sync::Arc;
 
 use crate::ids::{Key, Revision, SessionId};
+use crate::mvcc::RecordRange;
 use crate::mvcc::history::{ChangedKeys, History, RangeEnd};
 use crate::mvcc::record::Record;
 use crate::store::State;
@@ -16,16 +16,12 @@ use crate::store::State;
 /// A double-ended iterator over a range of keys at a past revision.
 pub(crate) struct PastRange<'a> {
     history: &'a History,
-    now: btree_map::Range<'a, Key, Arc<Record>>,
+    now: RecordRange<'a>,
     touched: ChangedKeys<'a>,
 }
 
 impl<'a> PastRange<'a> {
-    pub fn new(
-        history: &'a History,
-        touched: ChangedKeys<'a>,
-        now: btree_map::Range<'a, Key, Arc<Record>>,
-    ) -> Self {
+    pub fn new(history: &'a History, touched: ChangedKeys<'a>, now: RecordRange<'a>) -> Self {
         Self { history, now, touched }
     }
 
@@ -54,11 +50,11 @@ impl<'a> PastRange<'a> {
     }
 }
 
-fn peek<'a, V>(range: &btree_map::Range<'a, Key, V>, end: RangeEnd) -> Option<(&'a Key, &'a V)> {
+fn peek<'a>(range: &RecordRange<'a>, end: RangeEnd) -> Option<(&'a Key, &'a Arc<Record>)> {
     pop(&mut range.clone(), end)
 }
 
-fn pop<'a, V>(range: &mut btree_map::Range<'a, Key, V>, end: RangeEnd) -> Option<(&'a Key, &'a V)> {
+fn pop<'a>(range: &mut RecordRange<'a>, end: RangeEnd) -> Option<(&'a Key, &'a Arc<Record>)> {
     match end {
         RangeEnd::Front => range.next(),
         RangeEnd::Back => range.next_back(),

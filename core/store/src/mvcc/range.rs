@@ -8,9 +8,9 @@ use crate::store::{HistoryError, Order, RangePage, RangeRead, State};
 use crate::view::View;
 
 impl State {
-    /// Returns `at` if it is neither compacted nor in the future.
+    /// Returns `at` if the tail reaches back to it and it is not in the future.
     pub(crate) fn check_readable(&self, at: Revision) -> Result<Revision, HistoryError> {
-        if at < self.history.compacted() {
+        if at < self.history.start() {
             Err(self.compacted_error(at))
         } else if at > self.revision {
             Err(HistoryError::Future(self.revision))
@@ -19,12 +19,14 @@ impl State {
         }
     }
 
-    /// Returns the error for a revision that is older than the history.
+    /// Returns the error for a revision that is older than the tail.
     pub(crate) fn compacted_error(&self, at: Revision) -> HistoryError {
-        if self.epoch.starts_after(at) {
+        if at >= self.compacted {
+            HistoryError::Archived
+        } else if self.epoch.starts_after(at) {
             HistoryError::BeforeRestore(self.epoch)
         } else {
-            HistoryError::Compacted(self.history.compacted())
+            HistoryError::Compacted(self.compacted)
         }
     }
 

@@ -1,4 +1,4 @@
-//! Keeps a bounded record of the plain keys whose deletion has been compacted out of the history.
+//! Keeps a bounded record of the plain keys whose deletion has left the tail of the history.
 //!
 //! A key that still exists shows its last change in `mod_revision`; a deleted key leaves nothing behind. Together, the
 //! live keys and the tombstones let `GapCheck` prove that a range did not change during compacted revisions.
@@ -32,11 +32,25 @@ pub(crate) struct Tombstone {
     /// Whether it stands for all keys that start with its key. No other tombstone is under such a prefix.
     #[n(1)]
     pub is_prefix: bool,
+    /// There was no deletion between these two revisions, both exclusive. The first was compacted when the second was
+    /// recorded. Without this, a deletion that is still in the archive would hide when the earlier ones happened.
+    #[n(2)]
+    pub quiet: Option<(Revision, Revision)>,
+}
+
+impl Tombstone {
+    /// Returns the newest revision up to `upto` that may have a deletion, or 0.
+    pub fn last_deletion(&self, upto: Revision) -> Revision {
+        match self.quiet {
+            Some((earlier, later)) if upto < later => earlier,
+            _ => self.revision,
+        }
+    }
 }
 
 #[derive(Default)]
 pub(crate) struct Tombstones {
-    /// Every compacted deletion after this revision is covered.
+    /// Every deletion after this revision, up to the start of the tail, is covered.
     pub since: Revision,
     by_key: BTreeMap<Key, Tombstone>,
     /// Keys whose rows differ from the last checkpoint.
@@ -44,8 +58,8 @@ pub(crate) struct Tombstones {
 }
 
 impl Tombstones {
-    /// Records the deletions of a change that is leaving the history.
-    pub fn record(&mut self, change: &Change) {
+    /// Records the deletions of a change that is leaving the tail.
+    pub fn record(&mut self, change: &Change, compacted: Revision) {
         let deleted = change
             .events
             .iter()
@@ -57,7 +71,11 @@ impl Tombstones {
                 None => (event.key.clone(), false),
             };
             self.unsaved.insert(key.clone());
-            self.by_key.insert(key, Tombstone { revision: change.revision, is_prefix });
+            let quiet = match self.by_key.get(&key) {
+                Some(old) if old.revision > compacted => old.quiet,
+                old => Some((old.map_or(Revision(0), |old| old.revision), change.revision)),
+            };
+            self.by_key.insert(key, Tombstone { revision: change.revision, is_prefix, quiet });
             if self.by_key.len() > CAPACITY {
                 self.shrink();
             }
@@ -139,7 +157,10 @@ fn merge(
         group.chunk_by(|(a, _), (b, _)| a.as_bytes().get(common) == b.as_bytes().get(common)).collect();
     if branches.len() > budget {
         let revision = group.iter().map(|(_, it)| it.revision).max().unwrap_or_default();
-        return emit(group, Some((truncated(first, common), Tombstone { revision, is_prefix: true })));
+        let quiet = group.iter().try_fold((Revision(0), revision), |(earlier, later), (_, it)| {
+            it.quiet.map(|quiet| (earlier.max(quiet.0), later.min(quiet.1)))
+        });
+        return emit(group, Some((truncated(first, common), Tombstone { revision, is_prefix: true, quiet })));
     }
     branches.sort_by_key(|branch| branch.len());
     let mut left = budget;

@@ -38,6 +38,16 @@ flaws! {
     /// The feature level is raised although a member is unreachable.
     LevelRaisedEarly,
 
+    // The history archive.
+    /// A checkpoint is written before the archive is synced.
+    ArchiveNotSynced,
+    /// A block that fails its checksum is read as if it had no changes.
+    DamagedBlockAccepted,
+    /// A segment is deleted although only some of its changes are compacted.
+    ArchiveDeletedEarly,
+    /// Revisions that the archive lacks are read as if they had no events.
+    HoleReadAsEmpty,
+
     // Keys, watches and sessions.
     /// A read is confirmed by a leadership check that started before the read arrived.
     ReadByOldRound,
@@ -47,6 +57,10 @@ flaws! {
     SnapshotWithoutReplies,
     /// A watch resumes after compacted history without reporting a gap.
     SilentGap,
+    /// A read at an archived revision does not undo the changes in the archive.
+    PastReadSkipsArchive,
+    /// The deletion of a versioned key is not recorded as a version.
+    DeletionNotVersioned,
     /// An etcd watch reports progress before the events that the progress covers.
     ProgressBeforeEvents,
     /// A checkpoint omits leases, which are not part of any change.

@@ -306,6 +306,7 @@ fn any_ask() -> impl Strategy<Value = EtcdCommand> {
                 sort,
                 descending,
                 modified,
+                resolved_bytes: None,
                 ..RangeQuery::all(keys)
             })
         },
@@ -400,7 +401,10 @@ fn a_leap_only_raises_the_revision_and_ends_the_history() {
     );
     assert_eq!(node.step(put("b", b"1", None)).revision, Revision(1_001));
     node.restart();
-    assert_eq!(node.store.etcd_view(Some(Revision(3))).err(), Some(Rejection::Compacted(Revision(1_000))));
+    assert_eq!(
+        node.store.check_etcd_revision(Revision(3)).err(),
+        Some(Rejection::Compacted(Revision(1_000)))
+    );
 }
 
 #[test]

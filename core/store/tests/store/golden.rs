@@ -43,3 +43,8 @@ fn quota() {
 fn compaction() {
     replay("compaction");
 }
+
+#[test]
+fn versions() {
+    replay("versions");
+}

@@ -7,6 +7,7 @@ mod annotations;
 mod commands;
 mod cost;
 mod etcd;
+mod eviction;
 mod gaps;
 mod golden;
 mod incarnation;
@@ -18,8 +19,11 @@ mod runs;
 mod script;
 mod traces;
 mod traps;
+mod versions;
 mod watchers;
+mod window;
 mod words;
+mod write_rate;
 
 /// Collects all rows of a delta.
 fn rows_of(delta: &Delta) -> Vec<Row> {

@@ -98,7 +98,12 @@ impl Model {
                 Outcome::None
             }
             Action::Claim(_) => unreachable!("claims have their model where the recipes are"),
-            Action::Etcd(_) | Action::Auth(_) | Action::Cleanup(_) | Action::WithCredential(..) => {
+            Action::Etcd(_)
+            | Action::Auth(_)
+            | Action::Cleanup(_)
+            | Action::WithCredential(..)
+            | Action::Versions(_)
+            | Action::WithComment(..) => {
                 unreachable!("they have models of their own")
             }
             Action::Advance => {

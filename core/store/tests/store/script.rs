@@ -3,6 +3,8 @@
 //! Each stanza is one entry or one read. Only `at=` advances time. All keys are plain keys, and sessions have names.
 //! A change is printed below the reply, one line per event. Guards and a transaction's operations are input lines.
 
+mod versions;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
@@ -127,7 +129,7 @@ impl Script {
             }
             "checkpoint" => self.checkpoint(),
             "restart" => self.restart(),
-            _ => return None,
+            _ => return self.read_versions(words),
         })
     }
 
@@ -191,8 +193,10 @@ impl Script {
         if let Some(at) = words.span("at") {
             self.now = Timestamp(at);
         }
-        let principal = Principal(words.maybe("as").unwrap_or("anonymous".into()).into());
-        let retry = words.maybe("retry");
+        // A stanza's first line cannot contain a colon.
+        let user = words.maybe("user").map(|name| format!("user:{name}"));
+        let principal = Principal(user.or(words.maybe("as")).unwrap_or("anonymous".into()).into());
+        let (retry, comment) = (words.maybe("retry"), words.maybe("comment"));
         let (mut guards, mut conditions, mut then, mut otherwise) = (vec![], vec![], vec![], vec![]);
         for line in input.lines().filter(|line| !line.trim().is_empty()) {
             let (kind, rest) = line.trim().split_once(' ').expect("a line of if, then, else or guard");
@@ -221,8 +225,9 @@ impl Script {
                 quota_bytes: words.number("quota").expect("quota="),
                 ..Settings::default()
             }),
-            _ => Action::One(self.operation(words)),
+            _ => versions::action(words).unwrap_or_else(|| Action::One(self.operation(words))),
         };
+        let action = comment.into_iter().fold(action, |it, text| Action::WithComment(text.into(), it.into()));
         let idempotency =
             retry.map(|key| IdempotencyKey { key: key.into(), fingerprint: fingerprint(&action) });
         let command = Command { principal, idempotency, guards, action };
@@ -235,7 +240,7 @@ impl Script {
         let mut text = self.reply(&reply);
         let changes: Vec<_> = self.store.changes_after(before).expect("the newest").cloned().collect();
         for change in changes {
-            for event in &change.events {
+            for event in change.events.iter().filter(|it| it.key.resource_type() != ResourceType::VERSIONS) {
                 let _ = writeln!(text, "  @{} {}", change.revision, self.event(event));
             }
             let mut woken = Vec::new();
@@ -420,6 +425,7 @@ impl Script {
             Outcome::Expired(count) => format!("expired {count}"),
             Outcome::Compacted(revision) => format!("compacted {revision}"),
             Outcome::Program(_) => "program".into(),
+            Outcome::Versions(outcome) => format!("{outcome:?}"),
         }
     }
 
@@ -480,6 +486,7 @@ fn history_error(error: HistoryError) -> String {
         HistoryError::Compacted(oldest) => format!("error: compacted, the oldest is {oldest}"),
         HistoryError::BeforeRestore(epoch) => format!("error: before epoch {epoch}"),
         HistoryError::Future(newest) => format!("error: in the future, the newest is {newest}"),
+        HistoryError::Archived | HistoryError::Missing => "error: not in memory".to_owned(),
     }
 }
 

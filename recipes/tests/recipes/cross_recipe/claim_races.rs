@@ -152,6 +152,8 @@ fn services() -> Recipe {
             description,
             status,
             attach,
+            note: None,
+            unverified: None,
         }))
         .into()
     };

@@ -125,6 +125,8 @@ fn register(service: &str) -> Operation {
         description: service::InstanceDescription { address: "h".into(), weight: 100, ..Default::default() },
         status: service::Status::Passing,
         attach: ann(),
+        note: None,
+        unverified: None,
     })))
 }
 

@@ -305,6 +305,7 @@ impl Generator {
                 without_values: self.chance(30),
                 created: None,
                 modified: None,
+                resolved_bytes: None,
             }),
             _ => etcd::EtcdOp::Put(etcd::EtcdPut {
                 key: self.key(),

@@ -40,6 +40,8 @@ fn register(service: &str, id: u64, attach: Attach) -> Operation {
         description,
         status: Status::Passing,
         attach,
+        note: None,
+        unverified: None,
     }))
 }
 
@@ -132,4 +134,19 @@ fn names_do_not_run_into_each_other() {
         store.view().scan(service::RESOURCE_TYPE, &[]).filter(|(key, _)| selection.contains(key)).count()
     };
     assert_eq!((keys("a"), keys("ab"), keys("")), (3, 3, 12), "two instances and the counts");
+}
+
+#[test]
+fn notes_and_unverified_instances_need_their_feature_level() {
+    let mut store = Store::new(Box::new(Recipes), FeatureLevel::ACCESS_CONTROL);
+    run(&mut store, register("web", 1, Attach::None)).unwrap();
+    let Operation::Register(plain) = register("web", 2, Attach::None) else { unreachable!() };
+    let (status, note) = (Some(Status::Critical), Some(Box::from("down")));
+    for operation in [
+        Operation::Register(Box::new(Register { note: note.clone(), ..*plain.clone() })),
+        Operation::Register(Box::new(Register { unverified: Some(true), ..*plain })),
+        Operation::Renew(named("web", 1), InstanceUpdate { status, note, ..InstanceUpdate::default() }),
+    ] {
+        assert_eq!(run(&mut store, operation), Err(StoreRejection::Malformed));
+    }
 }

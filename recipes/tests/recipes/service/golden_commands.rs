@@ -80,6 +80,8 @@ impl GoldenCommands for Commands {
                 named: named(service, words),
                 description: description(words),
                 status: words.maybe("status").map_or(Status::Passing, |word| status(&word)),
+                note: words.maybe("note").map(Into::into),
+                unverified: words.flag("unverified").then_some(true),
                 attach: if words.flag("keep") {
                     Attach::Keep
                 } else if words.has("session") || words.has("private") {
@@ -93,6 +95,7 @@ impl GoldenCommands for Commands {
                     status: words.maybe("status").map(|word| status(&word)),
                     weight: words.number("weight").map(small),
                     load: words.number("load").map(small),
+                    note: words.maybe("note").map(Into::into),
                 };
                 service::Operation::Renew(named(service, words), news)
             }
@@ -231,6 +234,12 @@ fn shown(script: &Script, instance: &Instance) -> String {
     }
     if let Some(load) = instance.load {
         let _ = write!(text, " load={load}");
+    }
+    if let Some(note) = instance.current_note() {
+        let _ = write!(text, " note={note}");
+    }
+    if instance.unverified.is_some() {
+        text.push_str(" unverified");
     }
     match instance.liveness {
         Liveness::Permanent => {}

@@ -29,6 +29,8 @@ fn instance(zone: &str, weight: u16) -> Instance {
         lost: None,
         ejected: None,
         remove_at: None,
+        note: None,
+        unverified: None,
     }
 }
 

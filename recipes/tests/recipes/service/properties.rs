@@ -23,11 +23,19 @@ const TTL: Millis = Millis(10_000);
 /// one.
 type InstanceChoice = (usize, usize, u8);
 
+/// The length of a note, which also identifies it.
+type Note = Option<usize>;
+
+fn text(note: Note) -> Option<Box<str>> {
+    note.map(|length| "n".repeat(length).into())
+}
+
 #[derive(Debug, Clone)]
 enum Step {
     Open(u64),
-    Register(InstanceChoice, How, Status),
-    Renew(InstanceChoice, Option<Status>, Option<u16>),
+    /// The last field is `unverified`.
+    Register(InstanceChoice, How, Status, Note, bool),
+    Renew(InstanceChoice, Option<Status>, Option<u16>, Note),
     Deregister(InstanceChoice),
     Drain(InstanceChoice, u64),
     Report(InstanceChoice, bool),
@@ -52,7 +60,9 @@ enum How {
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let whom = || (0..SERVICES.len(), 0..IDS.len(), prop_oneof![6 => Just(0_u8), 2 => Just(1), 1 => Just(2)]);
     let session = || 1..=SESSIONS;
-    let status = || prop_oneof![3 => Just(Status::Passing), 1 => Just(Status::Critical), 1 => Just(Status::Maintenance)];
+    let status = || prop_oneof![2 => Just(Status::Passing), 3 => prop::sample::select(Status::WORDS.map(|it| it.1).to_vec())];
+    let note =
+        || prop::option::of(prop_oneof![12 => 1..4_usize, 1 => Just(256), 1 => Just(257), 1 => Just(0)]);
     let how = prop_oneof![
         1 => Just(How::Permanent),
         2 => Just(How::Keep),
@@ -61,9 +71,10 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     ];
     let step = prop_oneof![
         3 => session().prop_map(Step::Open),
-        12 => (whom(), how, status()).prop_map(|(whom, how, status)| Step::Register(whom, how, status)),
-        4 => (whom(), prop::option::of(status()), prop::option::of(0..=1_001_u16))
-            .prop_map(|(whom, status, load)| Step::Renew(whom, status, load)),
+        12 => (whom(), how, status(), note(), any::<bool>())
+            .prop_map(|(whom, how, status, note, unverified)| Step::Register(whom, how, status, note, unverified)),
+        8 => (whom(), prop::option::of(status()), prop::option::of(0..=1_001_u16), note())
+            .prop_map(|(whom, status, load, note)| Step::Renew(whom, status, load, note)),
         2 => whom().prop_map(Step::Deregister),
         3 => (whom(), prop_oneof![Just(0_u64), 1..100_000_u64]).prop_map(|(whom, span)| Step::Drain(whom, span)),
         6 => (whom(), prop::bool::weighted(0.2)).prop_map(|(whom, well)| Step::Report(whom, well)),
@@ -119,6 +130,9 @@ impl Model {
 
     fn set(&mut self, whom: InstanceChoice, mut it: Instance) {
         it.up_since = if it.is_up() { it.up_since.or(Some(Timestamp(self.now))) } else { None };
+        if matches!(it.reported_status, Status::Passing | Status::Warning) {
+            it.unverified = None;
+        }
         self.instances.insert((whom.0, whom.1), it);
     }
 
@@ -154,7 +168,10 @@ impl Model {
                 }
                 self.sessions.insert(id, false);
             }
-            Step::Register(whom, how, registration) => {
+            Step::Register(.., Some(0 | 257), _)
+            | Step::Renew(.., Some(0 | 257))
+            | Step::Renew(_, _, Some(1_001), _) => return Err(Answer::Refused),
+            Step::Register(whom, how, registration, note, unverified) => {
                 let was = match whom.2 {
                     0 => self.instances.get(&(whom.0, whom.1)).cloned(),
                     _ => Some(self.find(whom)?),
@@ -189,22 +206,12 @@ impl Model {
                     lost: None,
                     ejected: None,
                     remove_at: None,
+                    note: text(note),
+                    unverified: unverified.then_some(true),
                 };
                 self.set(whom, it);
             }
-            Step::Renew(_, _, Some(1_001)) => return Err(Answer::Refused),
-            Step::Renew(whom, status, load) => {
-                let it = self.find(whom)?;
-                if it.lost.is_some() {
-                    return Err(Answer::Lost(it.session().unwrap().0));
-                }
-                let it = Instance {
-                    reported_status: status.unwrap_or(it.reported_status),
-                    load: load.or(it.load),
-                    ..it
-                };
-                self.set(whom, it);
-            }
+            Step::Renew(whom, status, load, note) => self.renew(whom, status, load, note)?,
             Step::Deregister(whom) | Step::Drain(whom, 0) => {
                 self.find(whom)?;
                 self.remove((whom.0, whom.1));
@@ -237,6 +244,23 @@ impl Model {
             Step::Advance(span) => self.advance(span),
             Step::Restart => {}
         }
+        Ok(())
+    }
+
+    fn renew(
+        &mut self,
+        whom: InstanceChoice,
+        status: Option<Status>,
+        load: Option<u16>,
+        note: Note,
+    ) -> Result<(), Answer> {
+        let it = self.find(whom)?;
+        if it.lost.is_some() {
+            return Err(Answer::Lost(it.session().unwrap().0));
+        }
+        let reported_status = status.unwrap_or(it.reported_status);
+        let note = if reported_status == it.reported_status { it.note.clone() } else { text(note) };
+        self.set(whom, Instance { reported_status, note, load: load.or(it.load), ..it });
         Ok(())
     }
 
@@ -310,10 +334,12 @@ fn action(step: &Step, model: &Model) -> Action {
     };
     let operation = match step {
         Step::Open(id) => return Action::One(coracle_store::Operation::OpenSession(open(*id))),
-        Step::Register(whom, how, status) => Operation::Register(Box::new(Register {
+        Step::Register(whom, how, status, note, unverified) => Operation::Register(Box::new(Register {
             named: named(whom),
             description: description(),
             status: *status,
+            note: text(*note),
+            unverified: Some(*unverified),
             attach: match how {
                 How::Permanent => Attach::None,
                 How::Keep => Attach::Keep,
@@ -321,9 +347,10 @@ fn action(step: &Step, model: &Model) -> Action {
                 How::Private(id) => Attach::Private(open(*id)),
             },
         })),
-        Step::Renew(whom, status, load) => {
-            Operation::Renew(named(whom), InstanceUpdate { status: *status, weight: None, load: *load })
-        }
+        Step::Renew(whom, status, load, note) => Operation::Renew(
+            named(whom),
+            InstanceUpdate { status: *status, weight: None, load: *load, note: text(*note) },
+        ),
         Step::Deregister(whom) => Operation::Deregister(named(whom)),
         Step::Drain(whom, span) => Operation::Drain(named(whom), Millis(*span)),
         Step::Report(whom, well) => Operation::Report(named(whom), *well),

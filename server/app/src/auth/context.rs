@@ -9,7 +9,9 @@ use coracle_store::auth::{
     CredentialId, Denial, NEVER, PolicyVersion, RequiredPermission, Rights, SessionAccess,
 };
 use coracle_store::command::UpdateSession;
-use coracle_store::{Operation, Principal, Rejection, Session, SessionId, Store, Timestamp, session};
+use coracle_store::{
+    Operation, Principal, Rejection, Revision, Session, SessionId, Store, Timestamp, session,
+};
 use tokio::time::Instant;
 
 use super::dry_run::DryRunRequest;
@@ -271,18 +273,23 @@ impl AuthContext {
         self.count_request(app, || matches!(permission, AuthRequirement::Session(..)))?;
         self.recheck_linearizable(app).await?;
         let rights = known.grants().cached.rights.clone();
+        // For a read, even the fact that the session once existed is private to its owner.
+        let private = match permission {
+            AuthRequirement::Session(id, SessionAccess::Read) if !rights.is_admin() => Some(*id),
+            _ => None,
+        };
+        let verdict = app.node.read(|store| match private {
+            Some(id) if store.session(id).is_none() => Err((id, store.revision())),
+            _ => Ok(self.check_permission(store, &rights, permission)),
+        });
+        let (id, revision) = match verdict {
+            Ok(verdict) => return verdict,
+            Err(gone) => gone,
+        };
+        let ended = ended_session(app, id, revision).await?;
         app.node.read(|store| {
-            // For a read, even the fact that the session once existed is private to its owner.
-            if let AuthRequirement::Session(id, SessionAccess::Read) = permission
-                && !rights.is_admin()
-                && store.session(*id).is_none()
-                && ended_session(store, *id).is_none_or(|it| {
-                    store
-                        .authorizer(&self.principal, &rights)
-                        .check_session(&it, SessionAccess::Read)
-                        .is_err()
-                })
-            {
+            let authorizer = store.authorizer(&self.principal, &rights);
+            if ended.is_none_or(|it| authorizer.check_session(&it, SessionAccess::Read).is_err()) {
                 return Err(session_not_found(&id.to_string()));
             }
             self.check_permission(store, &rights, permission)
@@ -370,10 +377,10 @@ impl AuthContext {
     }
 }
 
-/// The last state of an ended session, if it is still in the history.
-fn ended_session(store: &Store, id: SessionId) -> Option<Session> {
-    let (_, _, event) = store.key_history(&session::key(id)).next()?;
-    Session::decode(&event.previous.as_ref()?.value).ok()
+/// The last state of a session that had ended by revision `upto`, if the history has it.
+async fn ended_session(app: &App, id: SessionId, upto: Revision) -> Result<Option<Session>, ApiError> {
+    let end = app.last_event(&session::key(id), upto).await?;
+    Ok(end.and_then(|end| Session::decode(&end.event().previous.as_ref()?.value).ok()))
 }
 
 impl App {

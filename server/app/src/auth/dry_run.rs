@@ -14,7 +14,7 @@ use coracle_store::auth::{Authorizer, Denial, Policy, RequiredPermission, Rights
 use coracle_store::{Action, Command, Principal, Rejection, Store, Timestamp};
 
 use super::{AuthContext, AuthRequirement, ClientIdentity, RequestCredentials, rules};
-use crate::App;
+use crate::{App, dns};
 
 /// Combinations of principal, address and reason that a node keeps. A further one replaces the least recent.
 const ENTRIES: usize = 1_000;
@@ -106,8 +106,7 @@ impl DryRunRequest {
     pub(crate) fn check_command(&self, app: &App, command: &Command) {
         let action = match &command.action {
             Action::Cleanup(_) => return,
-            Action::WithCredential(_, action) => action,
-            action => action,
+            action => action.unwrapped(),
         };
         self.check(app, |authorizer| {
             authorizer.check_command(&mut command.guards.clone(), &mut action.clone())
@@ -207,9 +206,13 @@ impl App {
             report.active = store.policy().is_dry_run();
             let mut table = self.auth.dry_run.table();
             table.entries.retain(|(who, ..), entry| {
-                let rights = store.policy().configured_rights(who, store.now());
+                let rights = if &*who.0 == dns::PRINCIPAL {
+                    self.dns.role.rights(store, self.config.dns_role.as_deref()).ok()
+                } else {
+                    store.policy().configured_rights(who, store.now()).cloned()
+                };
                 let had_some = !entry.missing.is_empty();
-                entry.missing.retain(|need| !rights.is_some_and(|it| it.allows(need)));
+                entry.missing.retain(|need| !rights.as_ref().is_some_and(|it| it.allows(need)));
                 !had_some || !entry.missing.is_empty()
             });
             report.dropped = table.dropped;
@@ -263,7 +266,12 @@ impl DryRunFindings {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn record(&self, client: &DryRunKey, request: &'static str, missing: Option<RequiredPermission>) {
+    pub(crate) fn record(
+        &self,
+        client: &DryRunKey,
+        request: &'static str,
+        missing: Option<RequiredPermission>,
+    ) {
         self.total.fetch_add(1, Relaxed);
         let line = self.table().add(client, request, missing, runtime::wall_clock());
         if let Some(it) = line {

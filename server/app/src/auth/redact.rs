@@ -16,7 +16,9 @@ pub(crate) struct Redactor<'a>(pub &'a Rights);
 impl Redactor<'_> {
     pub fn redact(self, action: &Action, reply: &mut Reply) {
         match (action, &mut reply.result) {
-            (Action::WithCredential(_, action), _) => self.redact(action, reply),
+            (Action::WithCredential(_, action) | Action::WithComment(_, action), _) => {
+                self.redact(action, reply);
+            }
             (Action::One(operation), Ok(outcome)) => self.redact_outcome(operation, outcome),
             (Action::One(operation), Err(rejection)) => self.redact_rejection(operation, rejection),
             (Action::Transaction(asked), Ok(Outcome::Transaction(done))) => {

@@ -219,7 +219,7 @@ pub struct InstanceRows {
 pub async fn read_rows(node: &Node, service: &str) -> InstanceRows {
     match read_rows_in_batches(node, service, BATCH_SIZE).await {
         Ok(instances) => instances,
-        // The revision was compacted between two batches, so read everything at once.
+        // The revision became unreadable between two batches, so read everything at once.
         Err(_) => loop {
             if let Ok(instances) = read_rows_in_batches(node, service, usize::MAX).await {
                 return instances;
@@ -240,13 +240,13 @@ async fn read_rows_in_batches(
         log_time: store.now(),
     });
     let mut whole = instances.rows.len() == slice;
+    let mut reader = node.pinned_reader(Some(instances.revision));
     while whole {
         tokio::task::yield_now().await;
         let last = instances.rows.last().map(StoredInstance::id);
-        let more: Vec<_> = node.read(|store| {
-            let view = store.view_at(instances.revision)?;
-            Ok(service::instances(view, service, last.as_deref()).take(slice).collect())
-        })?;
+        let more: Vec<_> = reader
+            .read(|view| service::instances(view, service, last.as_deref()).take(slice).collect())
+            .await?;
         whole = more.len() == slice;
         instances.rows.extend(more);
     }

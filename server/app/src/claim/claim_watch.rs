@@ -1,6 +1,7 @@
 //! Tracks a session's claim by watching its keys, without a thread or polling.
 
-use coracle_store::{Cause, Key, Revision, Selection, SessionId, Store};
+use coracle_recipes::ClaimState;
+use coracle_store::{Cause, Key, Selection, SessionId};
 
 use super::{Claim, ClaimStatusOf};
 use crate::App;
@@ -37,9 +38,22 @@ impl<C: Claim> ClaimWatch<C> {
     }
 
     /// The claim's status according to this node's state.
-    pub fn status(&mut self, app: &App) -> ClaimStatusOf<C> {
+    pub async fn status(&mut self, app: &App) -> ClaimStatusOf<C> {
         let Self { claim, session, last, .. } = self;
-        app.node.read(|store| claim.current_status(store, *session, last.as_ref()))
+        let (key, revision) =
+            match app.node.read(|store| (claim.current_status(store, *session, None), store.revision())) {
+                (ClaimState::Gone, revision)
+                    if C::READS_REMOVAL
+                        && let Some(key) = last =>
+                {
+                    (key, revision)
+                }
+                (status, _) => return status,
+            };
+        let Some(removal) = Box::pin(app.removal_event(&[&*key], revision)).await else {
+            return ClaimState::Gone;
+        };
+        app.node.read(|store| claim.current_status(store, *session, Some(removal.event())))
     }
 
     /// Waits for a change to the claim. Call [`ClaimWatch::refresh`] afterwards.
@@ -58,29 +72,15 @@ impl<C: Claim> ClaimWatch<C> {
 }
 
 /// Why the claim with these keys ended, as far as the history shows, and the reason that was given if it was broken.
-#[must_use]
-pub fn claim_end_reason(app: &App, keys: &[Key]) -> (&'static str, Option<String>) {
-    let end = app.node.read(|store| {
-        let mut ended = keys.iter().filter(|key| store.get(key).is_none());
-        ended.find_map(|key| {
-            let (revision, _, event) = store.key_history(key).next()?;
-            let change = (event.cause == Cause::Broken).then(|| change_at(store, revision)).flatten();
-            Some((event.cause, change.and_then(|change| coracle_recipes::break_reason(&change, key))))
-        })
-    });
-    match end {
-        Some((Cause::Broken, reason)) => ("broken", reason),
-        Some((Cause::SessionExpired, _)) => (crate::wait::renewals::SESSION_EXPIRED, None),
-        Some((Cause::SessionClosed, _)) => ("session_closed", None),
-        Some((Cause::Command, _)) => ("released", None),
-        None => ("lost", None),
+pub async fn claim_end_reason(app: &App, keys: &[Key]) -> (&'static str, Option<String>) {
+    let (ended, revision): (Vec<_>, _) = app
+        .node
+        .read(|store| (keys.iter().filter(|key| store.get(key).is_none()).collect(), store.revision()));
+    let Some(removal) = app.removal_event(&ended, revision).await else { return ("lost", None) };
+    match removal.event().cause {
+        Cause::Broken => ("broken", coracle_recipes::break_reason(&removal.change, &removal.event().key)),
+        Cause::SessionExpired => (crate::wait::renewals::SESSION_EXPIRED, None),
+        Cause::SessionClosed => ("session_closed", None),
+        Cause::Command => ("released", None),
     }
-}
-
-/// All changes of one revision, if the history still has them.
-#[must_use]
-pub fn change_at(store: &Store, revision: Revision) -> Option<std::sync::Arc<coracle_store::Change>> {
-    let before = Revision(revision.0.checked_sub(1)?);
-    let mut changes = store.changes_after(before).ok()?;
-    changes.next().filter(|change| change.revision == revision).cloned()
 }

@@ -2,11 +2,11 @@
 
 use coracle_api::Span;
 use coracle_recipes::ClaimState;
-use coracle_store::{Cause, InjectedBug, Revision, session};
+use coracle_store::{Cause, InjectedBug, Revision, Store, session};
 
 use super::request::ClaimRequest;
 use super::{
-    Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, WaitLoop, change_at,
+    Claim, ClaimResult, ClaimStatusOf, ClaimWatch, GrantValidity, NO_SESSION, WaitLoop,
     leave_before_reporting,
 };
 use crate::error::claim::{ClaimConflict, claim_ended};
@@ -58,8 +58,8 @@ impl<C: Claim> ClaimWaiter<C> {
     }
 
     /// The claim's status from this request's point of view.
-    fn status(&mut self) -> ClaimStatusOf<C> {
-        match self.claim_watch.status(&self.app) {
+    async fn status(&mut self) -> ClaimStatusOf<C> {
+        match self.claim_watch.status(&self.app).await {
             ClaimState::Granted(_) if !self.request.is_requester(&self.app, &self.claim_watch.claim) => {
                 ClaimState::Gone
             }
@@ -80,7 +80,7 @@ impl<C: Claim> ClaimWaiter<C> {
     async fn wait(&mut self) -> Result<Option<ClaimStatusOf<C>>, ApiError> {
         loop {
             // Read before the first sleep too, because the status may have changed since the log replied.
-            match self.status() {
+            match self.status().await {
                 ClaimState::Waiting(_) => {}
                 status => return Ok(Some(status)),
             }
@@ -186,7 +186,7 @@ impl<C: Claim> ClaimWaiter<C> {
             self.app.read_barrier(self.app.deadline()).await.map_err(ApiError::with_unknown_effect)?;
         }
         let revision = self.app.revision();
-        let place = match self.status() {
+        let place = match self.status().await {
             ClaimState::Waiting(_) if is_foreign(self) => {
                 self.request.undo_guard.disarm();
                 return Err(claim_ended().at_revision(revision));
@@ -219,7 +219,7 @@ impl<C: Claim> ClaimWaiter<C> {
         if let Some(grant) = grant {
             return self.granted(grant).await;
         }
-        if self.is_session_lost(revision) {
+        if self.is_session_lost(revision).await? {
             // The claim may have been granted before the session ended, and a barrier has then counted the party.
             return Err(session_expired(self.claim_watch.session));
         }
@@ -234,13 +234,18 @@ impl<C: Claim> ClaimWaiter<C> {
 
     /// Whether the session expired or was closed. A private session also ends by leaving the wait queue, which does not
     /// count.
-    fn is_session_lost(&self, left_at: Revision) -> bool {
+    async fn is_session_lost(&self, left_at: Revision) -> Result<bool, ApiError> {
         let id = self.claim_watch.session;
-        self.app.node.read(|store| match store.key_history(&session::key(id)).next() {
-            _ if id == NO_SESSION || store.session(id).is_some() => false,
-            Some((_, _, end)) => matches!(end.cause, Cause::SessionExpired | Cause::SessionClosed),
+        let (is_alive, revision) =
+            self.app.node.read(|store| (store.session(id).is_some(), store.revision()));
+        if id == NO_SESSION || is_alive {
+            return Ok(false);
+        }
+        let end = self.app.last_event(&session::key(id), revision).await;
+        Ok(match end.map_err(|error| ApiError::from(error).with_unknown_effect())? {
+            Some(end) => matches!(end.event().cause, Cause::SessionExpired | Cause::SessionClosed),
             // The session's end is compacted. If the withdrawal is still in the history, the session ended first.
-            None => change_at(store, left_at).is_some(),
+            None => self.app.node.read(Store::compact_revision) < left_at && left_at <= revision,
         })
     }
 
@@ -263,7 +268,7 @@ impl<C: Claim> ClaimWaiter<C> {
     async fn leave(&mut self) -> Result<(Revision, Option<C::Grant>), ApiError> {
         let ClaimWatch { claim, session, .. } = &self.claim_watch;
         let (revision, is_left_to_others) = self.request.withdraw(&self.app, claim, *session).await?;
-        let status = self.claim_watch.status(&self.app);
+        let status = self.claim_watch.status(&self.app).await;
         // Another claim of the session may have been granted since this one left.
         let is_ours = !is_left_to_others && self.request.is_requester(&self.app, &self.claim_watch.claim);
         if self.claim_watch.claim.matches_request(&status)

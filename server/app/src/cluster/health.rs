@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use coracle_raft::node::{NodeMetrics, Unavailable};
+use coracle_raft::node::{HistoryStatus, NodeMetrics, Unavailable};
 use coracle_raft::runtime;
 use coracle_raft::runtime::files::{self, DiskSpace};
-use coracle_store::{HistorySize, ResourceType, Store, Timestamp};
+use coracle_store::{ResourceType, Store, Timestamp};
 use tokio::time::Instant;
 
 use crate::App;
@@ -38,7 +38,10 @@ pub async fn readiness(app: &App, deadline: Instant) -> HealthChecks {
     let space = match (status.full, status.state_full) {
         (true, _) => Some("no disk space for the log".to_owned()),
         (false, true) => Some("no disk space for checkpoints".to_owned()),
-        (false, false) => None,
+        (false, false) => {
+            let reason = "the history cannot be written; see the node's log for the reason";
+            app.node.archive().is_behind().then(|| reason.to_owned())
+        }
     };
     vec![
         ("draining", app.is_shutting_down().then(|| "shutting down".to_owned())),
@@ -81,17 +84,24 @@ fn read_failure(app: &App, unavailable: &Unavailable) -> String {
 pub struct StateSize {
     pub keys: usize,
     pub sessions: usize,
-    pub history: HistorySize,
+    pub versioned_prefixes: usize,
+    pub history: HistoryStatus,
+    /// The age of the oldest change in the history.
+    pub history_age: Duration,
     /// Live bytes per resource type.
     pub families: Vec<(ResourceType, u64)>,
 }
 
 #[must_use]
 pub fn state_size(app: &App) -> StateSize {
+    let history = app.node.history_status();
+    let age = history.oldest.map_or(0, |oldest| app.node.log_time().0.saturating_sub(oldest.0));
     app.node.read(|store| StateSize {
         keys: store.key_count(),
         sessions: store.sessions().len(),
-        history: store.history(),
+        versioned_prefixes: store.versions().policies().count(),
+        history,
+        history_age: Duration::from_millis(age),
         families: store.live_bytes_by_type().collect(),
     })
 }

@@ -52,6 +52,7 @@ async fn build(app: &App, auth: &AuthContext, not_before: Instant) -> Result<Sum
     let mut summary =
         Summary::new(status.revision.0, api_time(survey.time), cluster_id, app.config.name.clone());
     survey.add_to(&mut summary);
+    summary.history = Some(super::history(app));
     storage::add_to(&mut summary, &status, super::health::is_quota_full(app));
     summary.attention.extend(
         exposure::exposed_ports(app)

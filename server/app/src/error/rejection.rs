@@ -6,7 +6,9 @@ use coracle_raft::node::{MemberError, RenewError};
 use coracle_recipes::Rejection as Program;
 use coracle_store::{Epoch, HistoryError, Key, Rejection, Revision, SessionId};
 
-use super::{barrier, claim, counter, election, fence, group, latch, lock, queue, semaphore, service, topic};
+use super::{
+    barrier, claim, counter, election, fence, group, latch, lock, queue, semaphore, service, topic, versions,
+};
 use crate::ApiError;
 
 /// Converts a rejection by the state machine at `revision` into an API error.
@@ -69,6 +71,7 @@ pub fn rejection_to_error(rejection: &Rejection, revision: Revision) -> ApiError
         Rejection::FutureRevision(newest) => HistoryError::Future(*newest).into(),
         Rejection::ResponseTooLarge(max) => too_large("answer_bytes", *max, None),
         Rejection::Denied(denial) => crate::auth::denial_error(denial),
+        Rejection::Versions(error) => versions::rejection_error(error),
         Rejection::ClaimEnded => claim::claim_ended(),
         Rejection::EpochChanged(epoch) => epoch_changed("session, token or receipt", *epoch),
         Rejection::TooManyKeys(max) => {
@@ -181,7 +184,7 @@ pub fn compacted(oldest: Revision) -> ApiError {
 }
 
 /// The `epoch_changed` error, for a value that was issued before the cluster was restored.
-fn epoch_changed(what: &str, epoch: Epoch) -> ApiError {
+pub(crate) fn epoch_changed(what: &str, epoch: Epoch) -> ApiError {
     let began = Instant::from_unix_ms(epoch.0.saturating_mul(1000));
     let detail = format!(
         "the {what} dates from before the cluster was restored and is no longer valid restored={began} epoch={epoch}"
@@ -205,6 +208,11 @@ impl From<HistoryError> for ApiError {
         match error {
             HistoryError::Compacted(oldest) => compacted(oldest),
             HistoryError::BeforeRestore(epoch) => epoch_changed("revision or cursor", epoch),
+            HistoryError::Archived | HistoryError::Missing => Self::new(
+                Code::NotReady,
+                "this node cannot read that part of the history at the moment; retry on another node",
+            )
+            .with("reason", "history_unavailable"),
             HistoryError::Future(newest) => {
                 let detail = format!("the revision is in the future newest={newest}");
                 Self::invalid_argument("revision", detail).with("newest", newest).at_revision(newest)

@@ -264,15 +264,17 @@ impl ElectionObserver {
     /// Returns the next leader or value, and the revision at which it was read.
     ///
     /// # Errors
-    /// The node is shutting down.
+    /// The node is shutting down, or cannot read its archive now.
     pub async fn next(&mut self, caller: &Caller) -> Result<((Key, Record), Revision), ApiError> {
         loop {
             while let Some(at) = self.pending_revisions.pop() {
-                let Ok((mut found, newest)) =
-                    kv::range_local(&self.app, &RangeQuery { at, ..self.oldest.clone() }).await
-                else {
-                    self.pending_revisions.insert(0, None);
-                    continue;
+                let query = RangeQuery { at, ..self.oldest.clone() };
+                let (mut found, newest) = match kv::range_local(&self.app, &query).await {
+                    Err(error) if at.is_none() || error.code == Code::Compacted => {
+                        self.pending_revisions.insert(0, None);
+                        continue;
+                    }
+                    read => read?,
                 };
                 let first = found.items.pop();
                 let is_newer = |(_, new): &(Key, Record)| {

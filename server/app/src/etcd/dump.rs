@@ -10,7 +10,7 @@ use std::sync::Arc;
 use coracle_api::Code;
 use coracle_store::etcd::EtcdKeyRange;
 use coracle_store::{
-    Change, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,
+    Change, HistoryError, Key, Millis, Record, ResourceType, Revision, Selection, SessionId, Store, session,
 };
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -36,8 +36,8 @@ pub struct EtcdDump {
 /// that it occupies.
 ///
 /// # Errors
-/// This node is shutting down, cannot prepare the read or is serving too many backups, or every attempt was overtaken
-/// by compaction.
+/// This node is shutting down, cannot prepare the read, cannot read its archive or is serving too many backups, or
+/// every attempt was overtaken by compaction.
 pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphorePermit), ApiError> {
     if app.is_draining() {
         return Err(EvictionReason::Draining.into());
@@ -45,8 +45,10 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphor
     let slot = app.backups.acquire_slot()?;
     prepare_read_or_local(app, caller, &Selection::Prefix(Vec::new())).await?;
     for _ in 0..ATTEMPTS {
-        if let Some(dump) = attempt(app).await {
-            return Ok((dump, slot));
+        match Box::pin(attempt(app)).await {
+            Ok(Some(dump)) => return Ok((dump, slot)),
+            Err(error) if error.code != Code::Compacted => return Err(error),
+            _ => {}
         }
     }
     Err(ApiError::new(
@@ -55,33 +57,46 @@ pub async fn take(app: &App, caller: &Caller) -> Result<(EtcdDump, OwnedSemaphor
     ))
 }
 
-async fn attempt(app: &App) -> Option<EtcdDump> {
+/// Returns `None` if the leases changed too fast to be read as of one revision.
+async fn attempt(app: &App) -> Result<Option<EtcdDump>, ApiError> {
     let seen = app.node.read(|store| store.lease_events_after(0).0);
     let mut ttls = leases(app).await;
-    let (revision, change) = app.node.read(|store| {
+    let revision = app.node.read(|store| {
         for (id, _) in store.lease_events_after(seen).1? {
             ttls.remove(&id);
             ttls.extend(lease(store, id));
         }
-        let before = Revision(store.revision().0.saturating_sub(1));
-        Some((store.revision(), store.changes_after(before).ok().and_then(|mut last| last.next().cloned())))
-    })?;
+        Some(store.revision())
+    });
+    let Some(revision) = revision else { return Ok(None) };
+    let change = last_change(app, revision).await?;
     let (mut keys, mut others) = (Vec::with_capacity(app.node.read(Store::key_count)), BTreeSet::new());
     let all = EtcdKeyRange::Range(Key::new(ResourceType::KV, &[]), None);
     let scan = kv::scan(app, &all, Some(revision), |key, record| {
         others.extend(record.session.filter(|id| !ttls.contains_key(id)));
         keys.push((key.clone(), record.clone()));
     });
-    scan.await.ok()?;
+    scan.await?;
+    let mut reader = app.node.pinned_reader(Some(revision));
     for slice in Vec::from_iter(others).chunks(BATCH_SIZE) {
-        let found: Option<Vec<_>> = app.node.read(|store| {
-            let view = store.view_at(revision).ok()?;
-            slice.iter().map(|id| Some((*id, view.session(*id)?.ttl))).collect()
-        });
-        ttls.extend(found?);
+        let found: Option<Vec<_>> =
+            reader.read(|view| slice.iter().map(|id| Some((*id, view.session(*id)?.ttl))).collect()).await?;
+        let Some(found) = found else { return Ok(None) };
+        ttls.extend(found);
         tokio::task::yield_now().await;
     }
-    Some(EtcdDump { revision, keys, change, ttls })
+    Ok(Some(EtcdDump { revision, keys, change, ttls }))
+}
+
+/// Reads the change of `revision`, unless it is compacted or has no event for a plain key.
+async fn last_change(app: &App, revision: Revision) -> Result<Option<Arc<Change>>, HistoryError> {
+    let (before, plain) =
+        (Revision(revision.0.saturating_sub(1)), Selection::Prefix(vec![ResourceType::KV.0]));
+    match app.node.changes_after(before, revision, &[plain], 1).await {
+        Ok(mut run) => Ok(run.changes.pop()),
+        Err(HistoryError::Compacted(_) | HistoryError::BeforeRestore(_)) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Reads the TTLs of all leases in batches, so not as of a single revision.

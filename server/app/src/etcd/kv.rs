@@ -1,31 +1,29 @@
 //! The operations of etcd's KV service: ranges, transactions, compaction and hashing.
 
+mod past_ranges;
 mod read_txn;
-
-use std::sync::Arc;
+mod scan;
 
 use coracle_api::Code;
 use coracle_store::etcd::{
-    EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeCollector, RangeQuery, RangeResult,
-    max_bump_revision,
+    EtcdCommand, EtcdKeyRange, EtcdOp, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, max_bump_revision,
 };
-use coracle_store::watch::gap::{GapCheck, GapCheckResult};
 use coracle_store::{Key, Outcome, Record, ResourceType, Revision, Selection, Store};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::{ensure_ready, prepare_read, propose_request, revision};
+use super::{ensure_ready, gap, prepare_read, propose_request, revision};
 use crate::error::rejection::{rejection_to_error, too_large};
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
-/// The number of keys scanned per acquisition of the state lock.
-const BATCH_SIZE: usize = 2_000;
+pub use scan::scan;
 
 /// Reads a range. Also returns the newest revision, whichever revision was read.
 ///
 /// # Errors
-/// The revision is compacted or in the future, or the leader cannot be reached in time.
+/// The revision is compacted or in the future, the leader cannot be reached in time, or this node cannot read its
+/// archive now.
 pub async fn range(
     app: &App,
     caller: &Caller,
@@ -35,23 +33,12 @@ pub async fn range(
     prepare_read(app, caller, &query.keys.selection(), is_local).await?;
     match query.at {
         Some(at) if at < app.node.read(Store::compact_revision) => {
-            let at = Box::pin(same_state_later(app, &query.keys, at)).await;
+            // The keys may have been the same at a revision that is still retained.
+            let quiet = Box::pin(gap::check(app, &query.keys.selection(), at)).await?;
+            let at = quiet.map_or(at, |quiet| quiet.until);
             range_local(app, &RangeQuery { at: Some(at), ..query.clone() }).await
         }
         _ => range_local(app, query).await,
-    }
-}
-
-/// A retained revision at which the keys were the same as at the compacted revision `at`. Returns `at` if there is
-/// none.
-async fn same_state_later(app: &App, keys: &EtcdKeyRange, at: Revision) -> Revision {
-    let Some(mut check) = GapCheck::new(&keys.selection(), at) else { return at };
-    loop {
-        match app.node.read(|store| check.step(store)) {
-            GapCheckResult::Unfinished => tokio::task::yield_now().await,
-            GapCheckResult::Changed => return at,
-            GapCheckResult::Unchanged { until, .. } => return until,
-        }
     }
 }
 
@@ -59,11 +46,10 @@ async fn same_state_later(app: &App, keys: &EtcdKeyRange, at: Revision) -> Revis
 pub(super) async fn range_local(app: &App, query: &RangeQuery) -> Result<(RangeResult, Revision), ApiError> {
     let mut deadline = None;
     loop {
-        let mut gathering = RangeCollector::new(query);
-        match scan(app, &query.keys, query.at, |key, record| gathering.push(key, record)).await {
-            Ok(newest) => return Ok((gathering.finish(), newest)),
-            // The revision of the first batch was compacted. A query without a revision must not fail for that, so
-            // retry.
+        match scan::run_query(app, query, query.at).await {
+            Ok(found) => return Ok(found),
+            // The revision of the first batch can no longer be read. A query without a revision must not fail for
+            // that, so retry.
             Err(_) if query.at.is_none() => check_deadline(*deadline.get_or_insert_with(|| app.deadline()))?,
             Err(error) => return Err(error),
         }
@@ -75,37 +61,6 @@ fn check_deadline(deadline: Instant) -> Result<(), ApiError> {
         return Ok(());
     }
     Err(ApiError::new(Code::CommitTimeout, "the keys could not be read before the request timed out"))
-}
-
-/// Visits keys as of one revision: `at`, or else the current one. Returns the newest revision at the start of the scan.
-///
-/// # Errors
-/// The revision is compacted or in the future.
-pub async fn scan(
-    app: &App,
-    keys: &EtcdKeyRange,
-    at: Option<Revision>,
-    mut take: impl FnMut(&Key, &Arc<Record>),
-) -> Result<Revision, ApiError> {
-    let mut slice = |store: &Store, keys: &EtcdKeyRange, at| {
-        let view =
-            store.etcd_view(at).map_err(|rejection| rejection_to_error(&rejection, store.revision()))?;
-        let mut all = keys.records(view);
-        all.by_ref().take(BATCH_SIZE).for_each(|(key, record)| take(key, record));
-        let rest = match (all.next(), keys) {
-            (Some((next, _)), EtcdKeyRange::Range(_, end)) => {
-                Some(EtcdKeyRange::Range(next.clone(), end.clone()))
-            }
-            _ => None,
-        };
-        Ok::<_, ApiError>((store.revision(), rest))
-    };
-    let (newest, mut rest) = app.node.read(|store| slice(store, keys, at))?;
-    while let Some(keys) = rest {
-        tokio::task::yield_now().await;
-        (_, rest) = app.node.read(|store| slice(store, &keys, at.or(Some(newest))))?;
-    }
-    Ok(newest)
 }
 
 /// Runs a transaction. One without writes is served as a read, without a log entry.
@@ -121,6 +76,17 @@ pub async fn transact(
     if !transaction.any_op(&|step| !matches!(step, EtcdOp::Range(_))) {
         return read(app, &caller, &transaction, is_local).await;
     }
+    if transaction.any_op(&|step| matches!(step, EtcdOp::Range(RangeQuery { at: Some(_), .. }))) {
+        return Box::pin(past_ranges::transact(app, caller, &transaction)).await;
+    }
+    propose_transaction(app, caller, transaction).await
+}
+
+async fn propose_transaction(
+    app: &App,
+    caller: Caller,
+    transaction: EtcdTxn,
+) -> Result<(EtcdTxnResult, Revision), ApiError> {
     // From level 7 the state machine makes this check.
     app.node.read(|store| {
         let checked =

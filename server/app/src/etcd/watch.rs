@@ -4,7 +4,11 @@
 //! Progress is reported in rounds. A round fixes a revision that is at least as new as everything sent so far, advances
 //! each watch to exactly that revision, and then reports it. So a progress notification never precedes the events that
 //! it covers, and never follows newer ones.
+//!
+//! A round holds back newer events, so it does not wait for a watch that is catching up from the archive. A periodic
+//! round skips that watch. A round for all watches starts again when the watch has caught up.
 
+mod load;
 mod watcher;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,6 +25,7 @@ use tokio::time::Instant;
 use super::prepare_read;
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, Caller};
+use load::Loader;
 use watcher::{Watcher, WatcherRead};
 
 /// The parameters of one watch.
@@ -70,7 +75,12 @@ pub struct WatchSet {
     woken: Arc<WokenWatches>,
     /// The watches to read for, in order.
     due: VecDeque<i64>,
+    loader: Loader,
     round: Option<ProgressRound>,
+    /// Watches that have reached the revision of the round, and are due again when it ends.
+    parked: Vec<i64>,
+    /// The watch that last made a round for all watches give up.
+    laggard: Option<i64>,
     /// The client has requested the progress of all watches, and that round has not started.
     is_progress_requested: bool,
     /// The interval of periodic progress notifications, and when the next is due.
@@ -83,6 +93,18 @@ struct ProgressRound {
     revision: Revision,
     left: Vec<i64>,
     is_for_all: bool,
+    /// The last watch of `left` is reading the archive.
+    is_waiting: bool,
+}
+
+/// Where a watch stands after one read.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Position {
+    /// It has nothing left up to the revision that was asked for.
+    Reached,
+    Behind,
+    /// It is woken when its background read ends.
+    Loading,
 }
 
 /// The IDs of the watches that were woken, and the waker of their stream's task.
@@ -112,7 +134,10 @@ impl WatchSet {
             watchers: BTreeMap::new(),
             woken: Arc::default(),
             due: VecDeque::new(),
+            loader: Loader::new(),
             round: None,
+            parked: Vec::new(),
+            laggard: None,
             is_progress_requested: false,
             progress_timer: progress_interval
                 .map(|progress_interval| (progress_interval, Instant::now() + progress_interval)),
@@ -155,6 +180,7 @@ impl WatchSet {
 
     /// Removes a watch. Returns false if it does not exist.
     pub fn remove(&mut self, id: i64) -> bool {
+        self.round.iter_mut().for_each(|round| round.is_waiting = false);
         self.watchers.remove(&id).is_some()
     }
 
@@ -167,24 +193,31 @@ impl WatchSet {
     /// Returns the next response. Cancel-safe: dropping the future loses nothing.
     ///
     /// # Errors
-    /// The client should move to another node, because this one is shutting down or has lost its leader.
+    /// The client should move to another node, because this one is shutting down, has lost its leader or cannot read
+    /// its archive now.
     pub async fn next(&mut self) -> Result<EtcdWatchUpdate, ApiError> {
         loop {
             tokio::task::consume_budget().await;
             if self.app.is_draining() {
                 return Err(EvictionReason::Draining.into());
             }
-            if self.round.is_none()
-                && (self.is_progress_requested
-                    || self.progress_timer.is_some_and(|(_, at)| at <= Instant::now()))
-            {
-                self.begin_round().await?;
+            if self.round.is_none() {
+                self.due.extend(self.parked.drain(..));
+                let is_for_all =
+                    self.is_progress_requested && !self.laggard.is_some_and(|id| self.is_lagging(id));
+                if is_for_all || self.progress_timer.is_some_and(|(_, at)| at <= Instant::now()) {
+                    self.begin_round(is_for_all).await?;
+                }
             }
             self.due.extend(self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).drain(..));
-            let notification = if self.round.is_some() {
-                self.advance_round()
+            let notification = if self.round.as_ref().is_some_and(|round| !round.is_waiting) {
+                self.advance_round()?
             } else if let Some(id) = self.due.pop_front() {
-                self.read_watch(id, None).0
+                let upto = self.round.as_mut().map(|round| {
+                    round.is_waiting = round.left.last() != Some(&id);
+                    round.revision
+                });
+                self.read_watch(id, upto)?.0
             } else {
                 self.wait_for_wakeup().await.map(|()| None)?
             };
@@ -200,7 +233,8 @@ impl WatchSet {
             let is_quiet = self.woken.ids.lock().unwrap_or_else(PoisonError::into_inner).is_empty();
             if is_quiet { Poll::Pending } else { Poll::Ready(()) }
         });
-        match self.app.wait_for_wakeup(rung, self.progress_timer.map(|(_, at)| at)).await {
+        let timer = self.progress_timer.filter(|_| self.round.is_none());
+        match self.app.wait_for_wakeup(rung, timer.map(|(_, at)| at)).await {
             WakeReason::Evicted(EvictionReason::CutOff)
                 if !(self.leaves_when_cut_off && super::has_lost_leader(&self.app)) =>
             {
@@ -211,13 +245,17 @@ impl WatchSet {
         }
     }
 
-    async fn begin_round(&mut self) -> Result<(), ApiError> {
+    fn is_lagging(&self, id: i64) -> bool {
+        self.watchers.get(&id).is_some_and(Watcher::is_lagging)
+    }
+
+    async fn begin_round(&mut self, is_for_all: bool) -> Result<(), ApiError> {
         let revision = self.app.revision().max(super::revision(&self.app));
         if !self.watchers.is_empty() {
             self.app.catch_up(revision).await?;
         }
-        let is_for_all = std::mem::take(&mut self.is_progress_requested);
         let left = if is_for_all {
+            self.is_progress_requested = false;
             let have_begun = self.watchers.values().all(|watcher| watcher.has_begun(revision));
             self.watchers.keys().copied().filter(|_| have_begun).collect()
         } else {
@@ -228,43 +266,64 @@ impl WatchSet {
                 self.watchers.iter_mut().filter_map(|(id, it)| it.wants_progress(revision).then_some(*id));
             quiet.collect()
         };
-        self.round =
-            Some(ProgressRound { revision, left, is_for_all }).filter(|round| !round.left.is_empty());
+        self.round = Some(ProgressRound { revision, left, is_for_all, is_waiting: false })
+            .filter(|round| !round.left.is_empty());
         Ok(())
     }
 
-    fn advance_round(&mut self) -> Option<EtcdWatchUpdate> {
-        let mut round = self.round.take()?;
+    fn advance_round(&mut self) -> Result<Option<EtcdWatchUpdate>, ApiError> {
+        let Some(mut round) = self.round.take() else { return Ok(None) };
         let ProgressRound { revision, is_for_all, .. } = round;
         let Some(&id) = round.left.last().filter(|_| !InjectedBug::ProgressBeforeEvents.is_on()) else {
-            return (is_for_all && !self.watchers.is_empty())
-                .then_some(EtcdWatchUpdate::Progress { id: None, revision });
+            return Ok((is_for_all && !self.watchers.is_empty())
+                .then_some(EtcdWatchUpdate::Progress { id: None, revision }));
         };
-        let (mut notification, exists) = self.read_watch(id, Some(revision));
-        if exists && notification.is_none() {
-            round.left.pop();
-            notification =
-                (!is_for_all && self.has(id)).then_some(EtcdWatchUpdate::Progress { id: Some(id), revision });
+        let (mut notification, position) = self.read_watch(id, Some(revision))?;
+        match position {
+            Position::Reached if notification.is_none() => {
+                round.left.pop();
+                notification = (!is_for_all && self.has(id))
+                    .then_some(EtcdWatchUpdate::Progress { id: Some(id), revision });
+            }
+            Position::Reached | Position::Behind => {}
+            Position::Loading if !is_for_all => {
+                round.left.pop();
+            }
+            Position::Loading if self.is_lagging(id) => {
+                (self.is_progress_requested, self.laggard) = (true, Some(id));
+                return Ok(None);
+            }
+            Position::Loading => round.is_waiting = true,
         }
         self.round = Some(round);
-        notification
+        Ok(notification)
     }
 
-    /// Reads once for one watch, at most up to `upto`. The flag says that the watch has nothing left up to there.
-    fn read_watch(&mut self, id: i64, upto: Option<Revision>) -> (Option<EtcdWatchUpdate>, bool) {
-        let Some(watcher) = self.watchers.get_mut(&id) else { return (None, true) };
-        match watcher.read_next(&self.app, upto) {
-            WatcherRead::Idle => (None, true),
+    /// Reads once for one watch, at most up to `upto`.
+    fn read_watch(
+        &mut self,
+        id: i64,
+        upto: Option<Revision>,
+    ) -> Result<(Option<EtcdWatchUpdate>, Position), ApiError> {
+        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok((None, Position::Reached)) };
+        Ok(match watcher.read_next(&self.app, &self.loader, upto)? {
+            WatcherRead::Idle => (None, Position::Reached),
+            WatcherRead::Loading => (None, Position::Loading),
             WatcherRead::Events(events, revision) => {
-                self.due.push_back(id);
-                let exists = upto.is_some_and(|upto| revision >= upto);
-                ((!events.is_empty()).then_some(EtcdWatchUpdate::Events { id, events, revision }), exists)
+                let position = if upto.is_some_and(|upto| revision >= upto) {
+                    self.parked.push(id);
+                    Position::Reached
+                } else {
+                    self.due.push_back(id);
+                    Position::Behind
+                };
+                ((!events.is_empty()).then_some(EtcdWatchUpdate::Events { id, events, revision }), position)
             }
             WatcherRead::Compacted(oldest) => {
                 self.watchers.remove(&id);
                 self.app.etcd.compacted_watches.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                (Some(EtcdWatchUpdate::Compacted { id, oldest }), true)
+                (Some(EtcdWatchUpdate::Compacted { id, oldest }), Position::Reached)
             }
-        }
+        })
     }
 }

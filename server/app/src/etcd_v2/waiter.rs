@@ -1,8 +1,8 @@
 //! Waits for v2 events on a path.
 //!
-//! Events from before the wait come from the recent events that the state keeps. Events during the wait are read from
-//! the store's history, starting at the change that woke the waiter, so a flood of other events cannot make it miss
-//! one.
+//! Events from before the wait come from the recent events that the state keeps, and older ones from the store's
+//! history. Events during the wait are also read from the history, starting at the change that woke the waiter, so a
+//! flood of other events cannot make it miss one.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -12,8 +12,9 @@ use std::task::{Context, Poll};
 
 use coracle_raft::node::Watch;
 use coracle_recipes::etcd_v2::{self, Event, Path, Reason, Rejection, V2WatchFilter};
-use coracle_store::{Key, Record, Revision, Selection, Store};
+use coracle_store::{HistoryError, Key, Record, Revision, Selection, Store};
 use futures::FutureExt;
+use tokio::time::Instant;
 
 use super::{V2RequestError, prepare_read};
 use crate::wait::wakeup::EvictionReason;
@@ -21,6 +22,8 @@ use crate::{AdmissionSlot, ApiError, App, Caller};
 
 /// The maximum number of store events scanned per acquisition of the state lock.
 const SCAN_LIMIT: usize = 2048;
+/// The size of the changes that one read of the archive returns, in bytes.
+const ARCHIVE_BYTES: usize = 1024 * 1024;
 
 /// The parameters of [`wait`].
 #[derive(Debug)]
@@ -71,19 +74,46 @@ pub async fn wait(app: &App, caller: &Caller, wait: V2WaitRequest) -> Result<V2W
         interest.from = from.unwrap_or(index + 1);
         (interest.past_events(store.view()), index, store.revision())
     });
-    let found = found.map_err(|reason| V2RequestError::Rejected(Rejection { reason, index }))?.into();
     app.v2.waiters.fetch_add(1, Relaxed);
-    Ok(V2Waiter {
+    let mut waiter = V2Waiter {
         app: app.clone(),
         index,
         interest,
         replaced,
         watches,
-        found,
+        found: VecDeque::new(),
         after,
         is_behind: false,
         _slot: slot,
-    })
+    };
+    match found {
+        Ok(found) => waiter.found = found.into(),
+        Err(reason) => {
+            if Box::pin(waiter.start_in_history(caller.deadline)).await.is_none() {
+                return Err(V2RequestError::Rejected(Rejection { reason, index }));
+            }
+        }
+    }
+    Ok(waiter)
+}
+
+/// Returns the newest revision before the v2 index reached `from`, if this node can read it.
+async fn revision_before(app: &App, from: u64) -> Option<Revision> {
+    let (mut low, mut high) = app.node.read(|store| {
+        let is_reachable = store.level().archives_history() && from > store.view().epoch().start().0;
+        is_reachable.then(|| (store.compact_revision().0, store.revision().0))
+    })?;
+    // The index of an empty store is 1, which has no event.
+    let (from, mut before) = (from.max(2), None);
+    while low < high {
+        let middle = low.midpoint(high);
+        match app.node.read_at(Revision(middle), etcd_v2::index).await {
+            Ok(index) if index >= from => high = middle,
+            Ok(_) => (before, low) = (Some(Revision(middle)), middle + 1),
+            Err(_) => low = middle + 1,
+        }
+    }
+    before
 }
 
 impl V2Waiter {
@@ -109,7 +139,35 @@ impl V2Waiter {
                     self.after = self.after.max(Revision(first.0 - 1));
                 }
             }
-            app.node.read(|store| self.scan_history(store)).ok()?;
+            self.is_behind = true;
+            if self.scan().await.is_err() {
+                app.node.read(|store| self.read_kept_events(store)).ok()?;
+            }
+        }
+    }
+
+    /// Reads the history up to the first event of a wait whose index is older than the events that the state keeps.
+    ///
+    /// Returns `None` if this node cannot do that by the deadline. The client then gets etcd's error for a cleared
+    /// index, and reloads its keys. This runs before the response starts, because a client retries an empty response
+    /// with the same index, and would never get past a gap.
+    async fn start_in_history(&mut self, deadline: Instant) -> Option<()> {
+        (self.after, self.is_behind) = (revision_before(&self.app, self.interest.from).await?, true);
+        while self.is_behind && self.found.is_empty() {
+            if Instant::now() >= deadline {
+                return None;
+            }
+            self.scan().await.ok()?;
+            tokio::task::yield_now().await;
+        }
+        Some(())
+    }
+
+    /// Reads the next changes after `after`.
+    async fn scan(&mut self) -> Result<(), HistoryError> {
+        match self.app.clone().node.read(|store| self.scan_memory(store)) {
+            Err(HistoryError::Archived) => Box::pin(self.scan_archive()).await,
+            scanned => scanned,
         }
     }
 
@@ -127,22 +185,36 @@ impl V2Waiter {
         Poll::Ready(first().map_or(polled, |other| other.min(polled)))
     }
 
-    fn scan_history(&mut self, store: &Store) -> Result<(), Reason> {
-        if let Ok(changes) = store.changes_after(self.after) {
-            let mut seen = 0;
-            for change in changes {
-                self.found.extend(self.interest.events_in(change));
-                self.after = change.revision;
-                seen += change.events.len();
-                if seen >= SCAN_LIMIT {
-                    break;
-                }
+    fn scan_memory(&mut self, store: &Store) -> Result<(), HistoryError> {
+        let mut seen = 0;
+        for change in store.changes_after(self.after)? {
+            self.found.extend(self.interest.events_in(change));
+            self.after = change.revision;
+            seen += change.events.len();
+            if seen >= SCAN_LIMIT {
+                break;
             }
-        } else {
-            self.found = self.interest.past_events(store.view())?.into();
-            self.after = store.revision();
         }
         self.is_behind = self.after < store.revision();
+        Ok(())
+    }
+
+    async fn scan_archive(&mut self) -> Result<(), HistoryError> {
+        let (upto, all) =
+            (self.app.node.read(Store::revision), [Selection::Prefix(vec![etcd_v2::RESOURCE_TYPE.0])]);
+        let run = self.app.node.changes_after(self.after, upto, &all, ARCHIVE_BYTES).await?;
+        for change in &run.changes {
+            self.found.extend(self.interest.events_in(change));
+        }
+        // The watches report any change after `upto`.
+        (self.after, self.is_behind) = (run.scanned_to, run.scanned_to < upto);
+        Ok(())
+    }
+
+    /// Continues from the recent events that the state keeps, when the history cannot be read.
+    fn read_kept_events(&mut self, store: &Store) -> Result<(), Reason> {
+        self.found = self.interest.past_events(store.view())?.into();
+        (self.after, self.is_behind) = (store.revision(), false);
         Ok(())
     }
 }

@@ -1,9 +1,10 @@
-//! Computes totals over all locks, queues and subscriptions, for metrics.
+//! Computes totals over all locks, queues, subscriptions and service instances, for metrics.
 //!
 //! The state does not maintain these totals, so they are counted incrementally: [`SLICE`] objects per acquisition of
 //! the state lock, and at most [`STEP`] objects of a resource type per scrape. The next scrape continues an unfinished
 //! count. Every scrape gets the last finished count and its age.
 
+mod instances;
 mod subscriptions;
 
 use std::cmp::Reverse;
@@ -18,6 +19,7 @@ use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::App;
+pub use instances::InstanceTotals;
 pub use subscriptions::SubscriptionTotals;
 
 const OBJECTS_PER_BATCH: usize = 100;
@@ -31,6 +33,7 @@ pub struct ObjectCounts {
     locks: Mutex<CountProgress<LockTotals>>,
     queues: Mutex<CountProgress<QueueTotals>>,
     subscriptions: Mutex<CountProgress<SubscriptionTotals>>,
+    instances: Mutex<CountProgress<InstanceTotals, instances::Position>>,
 }
 
 /// A finished count.
@@ -124,9 +127,9 @@ impl QueueTotals {
 }
 
 #[derive(Default)]
-struct CountProgress<T> {
-    /// The unfinished count, and the last name that it includes.
-    in_progress: Option<(FinishedCount<T>, Option<String>)>,
+struct CountProgress<T, Position = String> {
+    /// The unfinished count, and the last object that it includes.
+    in_progress: Option<(FinishedCount<T>, Option<Position>)>,
     finished: Option<FinishedCount<T>>,
 }
 

@@ -21,6 +21,8 @@ pub struct Caller {
     pub dry_run: Option<Arc<DryRunRequest>>,
     /// Conditions that must hold for the write to be applied.
     pub guards: Vec<Condition>,
+    /// Stored with the key versions that the write records. Requires feature level 7.
+    pub comment: Option<Box<str>>,
     /// The client's idempotency key, by which a retry gets the result of the first attempt.
     pub idempotency: Option<IdempotencyKey>,
     /// The request fingerprint including the wait time, if there is one. Below feature level 3, a retry had to use the
@@ -44,6 +46,7 @@ impl Caller {
             write_only_rights: None,
             dry_run: None,
             guards,
+            comment: None,
             idempotency: None,
             legacy_fingerprint: None,
             claim,
@@ -55,6 +58,12 @@ impl Caller {
     /// Builds the command to propose for `action`.
     #[must_use]
     pub fn command(self, action: Action) -> Command {
+        let action = match self.comment {
+            Some(comment) if !matches!(action, Action::Cleanup(_)) => {
+                Action::WithComment(comment, Box::new(action))
+            }
+            _ => action,
+        };
         let action = match self.basis {
             Some(basis) if !matches!(action, Action::Cleanup(_)) => {
                 Action::WithCredential(basis, Box::new(action))

@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use coracle_api::Code;
 use coracle_raft::Node;
+use coracle_raft::node::PinnedReader;
 pub use coracle_raft::runtime::run_blocking_serially as aside;
 use coracle_recipes as recipes;
-use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, SessionId, Store, View};
+use coracle_store::{Excerpt, HistoryError, Key, Revision, Selection, SessionId, View};
 use tokio::time::Instant;
 
 use crate::error::rejection::session_expired;
@@ -85,6 +86,12 @@ impl App {
     /// Evaluates a predicate on this node's state.
     pub fn state_matches(&self, it: impl FnOnce(View<'_>) -> bool) -> bool {
         self.node.read(|store| it(store.view()))
+    }
+
+    /// Returns a reader for the batches of one listing, at a revision or at the one that is current at its first read.
+    #[must_use]
+    pub fn pinned_reader(&self, at: Option<Revision>) -> PinnedReader {
+        self.node.pinned_reader(at)
     }
 
     /// Reads what a live session holds from this node's state. Also returns the revision that was read.
@@ -177,16 +184,18 @@ pub async fn read_one<T: Send + 'static>(
     node: &Node,
     recipe: &str,
     name: &str,
-    show: impl Fn(View<'_>, &str) -> T + Send + 'static,
+    mut show: impl FnMut(View<'_>, &str) -> T + Send + 'static,
 ) -> Result<ObjectAtRevision<T>, ApiError> {
-    let read_fn = |store: &Store| {
-        (ObjectRead::at(store.view(), recipe, name, |view| show(view, name)), store.revision())
+    let mut reader = node.pinned_reader(None);
+    let read_fn = {
+        let show = &mut show;
+        move |view: View<'_>| (ObjectRead::at(view, recipe, name, |view| show(view, name)), view.revision())
     };
-    let (read_fn, revision) = node.read(read_fn);
+    let (read_fn, revision) = reader.read(read_fn).await?;
     let (snapshot, is_large) = match read_fn {
         ObjectRead::Small(snapshot) => (snapshot, false),
         ObjectRead::Large(excerpt) => {
-            let (excerpt, name) = (fill_excerpt(node, excerpt).await?, name.to_owned());
+            let (excerpt, name) = (fill_excerpt(&mut reader, excerpt).await?, name.to_owned());
             (aside(move || excerpt.read(|view| show(view, &name))).await, true)
         }
     };
@@ -201,18 +210,18 @@ impl<T> ObjectAtRevision<T> {
 }
 
 /// Copies all keys of an object into the excerpt, in batches.
-async fn fill_excerpt(node: &Node, mut excerpt: Excerpt) -> Result<Excerpt, HistoryError> {
-    while !node.read(|store| excerpt.copy_batch(store, ROWS))? {
+async fn fill_excerpt(reader: &mut PinnedReader, mut excerpt: Excerpt) -> Result<Excerpt, HistoryError> {
+    while !reader.read(|view| excerpt.copy_batch(view, ROWS)).await? {
         tokio::task::yield_now().await;
     }
     Ok(excerpt)
 }
 
 impl<N, S> ObjectLister<N, S> {
-    /// Reads the next batch of at most `limit` objects after a name, at a revision or at the current one.
+    /// Reads a single batch, at a revision or at the current one. See [`Self::read_batch`].
     ///
     /// # Errors
-    /// The revision is compacted or in the future.
+    /// The revision cannot be read.
     pub async fn next_batch<T>(
         &self,
         app: &App,
@@ -224,9 +233,25 @@ impl<N, S> ObjectLister<N, S> {
         N: ListNames,
         S: ReadObject<T>,
     {
+        self.read_batch(&mut app.node.pinned_reader(at), after, limit).await
+    }
+
+    /// Reads the next batch of at most `limit` objects after a name. Use one reader for all batches of a listing.
+    ///
+    /// # Errors
+    /// The revision cannot be read.
+    pub async fn read_batch<T>(
+        &self,
+        reader: &mut PinnedReader,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ObjectBatch<T>, HistoryError>
+    where
+        N: ListNames,
+        S: ReadObject<T>,
+    {
         let limit = limit.min(BATCH_SIZE);
-        let (mut slice, crowd) = app.node.read(|store| {
-            let view = at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?;
+        let read_fn = |view: View<'_>| {
             let (begun, mut items) = (Instant::now(), Vec::new());
             let mut crowd = None;
             let mut names = (self.names)(view, after, limit + 1).into_iter();
@@ -244,10 +269,11 @@ impl<N, S> ObjectLister<N, S> {
                 }
             }
             let (more, revision, is_large) = (names.len() > 0, view.revision(), crowd.is_some());
-            Ok((ObjectBatch { items, more, revision, is_large }, crowd))
-        })?;
+            (ObjectBatch { items, more, revision, is_large }, crowd)
+        };
+        let (mut slice, crowd) = reader.read(read_fn).await?;
         if let Some((name, excerpt)) = crowd {
-            let snapshot = fill_excerpt(&app.node, excerpt).await?.read(|view| (self.read)(view, &name));
+            let snapshot = fill_excerpt(reader, excerpt).await?.read(|view| (self.read)(view, &name));
             slice.items.push((name, snapshot));
         }
         Ok(slice)

@@ -7,7 +7,7 @@ use std::time::Duration;
 use coracle_api::{Code, Span};
 use coracle_raft::node::{Node, Unavailable, Watch};
 use coracle_raft::runtime;
-use coracle_store::{Revision, Selection, Store};
+use coracle_store::{HistoryError, Revision, Selection, Store};
 use futures::FutureExt;
 use tokio::time::Instant;
 
@@ -17,6 +17,9 @@ use crate::{AdmissionSlot, ApiError, App, Caller};
 
 /// The maximum number of changes and events scanned per acquisition of the state lock.
 const SCAN_LIMIT: usize = 2048;
+/// A long poll that is more than this many revisions behind makes at most [`ARCHIVE_READS`] reads from the archive.
+const FAR_BEHIND: u64 = 100_000;
+const ARCHIVE_READS: usize = 64;
 /// How far beyond the cluster's revision a client may deliberately wait.
 pub(crate) const MAX_REVISIONS_AHEAD: u64 = 1000;
 
@@ -268,46 +271,83 @@ pub async fn unchanged_up_to(
     watch: &mut Watch,
     deadline: Instant,
 ) -> Result<(bool, Revision), ApiError> {
+    let (first, revision) = first_change(node, watch, deadline).await?;
+    Ok((first.is_none(), revision))
+}
+
+/// Takes the watch's pending notification without waiting for one. Also returns a revision that this node has applied.
+/// If there is no notification, the watch has no change up to that revision.
+///
+/// # Errors
+/// The revision is not announced in time.
+pub(crate) async fn first_change(
+    node: &Node,
+    watch: &mut Watch,
+    deadline: Instant,
+) -> Result<(Option<Revision>, Revision), ApiError> {
     let revision = node.read(Store::revision);
     // Watchers are notified before a revision is announced, so no notification up to it is pending after this.
     node.wait_revision(revision, deadline).await?;
-    Ok((watch.changed().now_or_never().is_none(), revision))
+    Ok((watch.changed().now_or_never(), revision))
 }
 
-/// Whether the selection has changed after a revision. Compacted history counts as changed.
+/// Whether the selection may have changed after a revision. History that is compacted, missing on this node or too long
+/// to search counts as changed: the client then gets the current state, and continues from its revision.
 async fn has_changed_since(node: &Node, selection: &Selection, mut after: Revision) -> bool {
-    loop {
+    // The caller's watch reports later changes.
+    let upto = node.read(Store::revision);
+    let mut reads_left = if upto.0.saturating_sub(after.0) > FAR_BEHIND { ARCHIVE_READS } else { usize::MAX };
+    while after < upto {
         match node.read(|store| scan_for_change(store, selection, after)) {
-            Ok(touched) => return touched,
-            Err(upto) => after = upto,
+            ChangeScan::Done { has_changed } => return has_changed,
+            ChangeScan::UnchangedUpTo(revision) => after = revision,
+            ChangeScan::Archived if reads_left == 0 => return true,
+            ChangeScan::Archived => {
+                match Box::pin(node.changes_after(after, upto, std::slice::from_ref(selection), 1)).await {
+                    Ok(run) if run.changes.is_empty() => {
+                        (after, reads_left) = (run.scanned_to, reads_left - 1);
+                    }
+                    _ => return true,
+                }
+            }
         }
         tokio::task::yield_now().await;
     }
+    false
 }
 
-/// One bounded step of [`has_changed_since`], so that other tasks wait for a few hundred events at most. `Err` is the
-/// revision up to which nothing has changed.
-fn scan_for_change(store: &Store, selection: &Selection, after: Revision) -> Result<bool, Revision> {
-    if after >= store.revision() {
-        return Ok(false);
-    }
+/// The result of [`scan_for_change`].
+enum ChangeScan {
+    Done { has_changed: bool },
+    UnchangedUpTo(Revision),
+    Archived,
+}
+
+/// One bounded step of [`has_changed_since`] in memory, so that other tasks wait for a few hundred events at most.
+fn scan_for_change(store: &Store, selection: &Selection, after: Revision) -> ChangeScan {
     if let Selection::Key(key) = selection
         && let Some(record) = store.get(key)
     {
-        return Ok(record.mod_revision > after || store.kept_before(after).is_some());
+        return ChangeScan::Done {
+            has_changed: record.mod_revision > after || store.kept_before(after).is_some(),
+        };
     }
-    let Ok(changes) = store.changes_after(after) else { return Ok(true) };
+    let changes = match store.changes_after(after) {
+        Ok(changes) => changes,
+        Err(HistoryError::Archived) => return ChangeScan::Archived,
+        Err(_) => return ChangeScan::Done { has_changed: true },
+    };
     let mut seen = 0;
     for change in changes {
         if change.events.iter().any(|event| selection.matches(event)) {
-            return Ok(true);
+            return ChangeScan::Done { has_changed: true };
         }
         seen += 1 + change.events.len();
         if seen >= SCAN_LIMIT {
-            return Err(change.revision);
+            return ChangeScan::UnchangedUpTo(change.revision);
         }
     }
-    Ok(false)
+    ChangeScan::Done { has_changed: false }
 }
 
 /// Lengthens a wait by up to 1/16 at random, so that the polls of many clients do not stay synchronized.

@@ -83,15 +83,13 @@ impl ObjectScan<'_> {
     /// Scans until it has `limit` matches, or reaches [`MAX_SCANNED`] or the end.
     ///
     /// # Errors
-    /// The revision is compacted or in the future.
+    /// The revision cannot be read.
     pub async fn run(self, app: &App) -> Result<ScanResult, HistoryError> {
         let mut found = ScanResult::default();
-        let (mut after, mut at, mut slices) = (self.after.map(str::to_owned), self.at, 0);
+        let (mut after, mut slices) = (self.after.map(str::to_owned), 0);
+        let mut reader = app.node.pinned_reader(self.at);
         loop {
-            let mut slice = app.node.read(|store| {
-                let view = at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?;
-                Ok(self.read_slice(view, after.as_deref()))
-            })?;
+            let mut slice = reader.read(|view| self.read_slice(view, after.as_deref())).await?;
             slice.judge_sessions(app).await;
             (found.revision, slices) = (slice.revision, slices + 1);
             for Examined { name, verdict } in slice.objects {
@@ -106,7 +104,7 @@ impl ObjectScan<'_> {
                     Verdict::Topic => {
                         let before = slices;
                         let is_match =
-                            topic::needs_attention(app, &name, slice.revision, &mut slices).await?;
+                            topic::needs_attention(&mut reader, &name, slice.revision, &mut slices).await?;
                         found.topic_batches += slices - before;
                         is_match
                     }
@@ -120,7 +118,7 @@ impl ObjectScan<'_> {
             if slice.resume_after.is_none() {
                 return Ok(ScanResult { resume_after: None, ..found });
             }
-            (after, at) = (slice.resume_after, Some(slice.revision));
+            after = slice.resume_after;
             tokio::task::yield_now().await;
         }
     }

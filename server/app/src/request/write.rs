@@ -112,6 +112,7 @@ impl App {
                     decided.inspect(|reply| self.summary.deadlocks.observe(reply))?
                 }
             };
+            self.auth.count_reply(&reply);
             // The first request with this key may have been applied before the feature level increased.
             is_legacy = legacy.is_some() && matches!(reply.result, Err(Rejection::IdempotencyKeyReused));
             if !is_legacy {

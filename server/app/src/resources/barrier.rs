@@ -5,7 +5,7 @@ mod entry;
 
 use coracle_api::{Code, Span};
 use coracle_recipes::barrier::{self, Barrier, Create, Kind, Operation, Outcome, Party};
-use coracle_store::{FeatureLevel, Millis, Revision, Selection, Store, View};
+use coracle_store::{FeatureLevel, Millis, Revision, Selection, View};
 
 use crate::error::barrier::rejection_error;
 use crate::request::objects::ObjectReader;
@@ -125,15 +125,24 @@ pub async fn wait(
     app.read_barrier(caller.deadline).await?;
     let begin = after.unwrap_or_else(|| app.revision());
     let (app, name, gate) = (app.clone(), name.to_owned(), barrier::gate_key(name));
-    let (selection, watched) = (Selection::Key(gate.clone()), name.clone());
-    let read_fn = move |store: &Store| {
-        let is_open = barrier::read(store.view(), &watched).is_some_and(|it| it.open);
-        let mut since = store.key_history(&gate).take_while(|(revision, ..)| *revision > begin);
-        (is_open || since.any(|(.., event)| barrier::is_open_after(event))).then_some(())
+    let (selection, watched) = (Selection::Key(gate), (app.clone(), name.clone()));
+    let read_fn = move || {
+        let (app, name) = watched.clone();
+        async move {
+            let (is_open, revision) = app.node.read(|store| {
+                (barrier::read(store.view(), &name).is_some_and(|it| it.open), store.revision())
+            });
+            if is_open {
+                return (Some(Ok(())), revision);
+            }
+            let gate = barrier::gate_key(&name);
+            let opening = app.find_event(&gate, begin, revision, barrier::is_open_after).await;
+            (opening.map(|it| it.map(drop)).transpose(), revision)
+        }
     };
-    let found = app.wait_until(selection, caller.received + wait.as_duration(), read_fn).await;
+    let found = app.wait_until_async(selection, caller.received + wait.as_duration(), read_fn).await;
     found.and_then(move |(opened, revision)| {
-        if opened.is_some() {
+        if opened.transpose()?.is_some() {
             return Ok((true, revision));
         }
         let error = match app.node.read(|store| barrier::read(store.view(), &name)) {

@@ -5,7 +5,7 @@ use coracle_recipes::election::{
     self, Candidacy, CandidateRef as Held, ElectionDetails, Leader, NAME, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{ContentType, Key, Revision, Selection, SessionId, Store, Value};
+use coracle_store::{ContentType, Event, Revision, Selection, SessionId, Store, Value};
 
 use super::holder::RenewedHold;
 use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
@@ -121,7 +121,7 @@ impl Claim for ElectionClaim {
         &mut self,
         store: &Store,
         session: SessionId,
-        _: Option<&Key>,
+        _: Option<&Event>,
     ) -> election::CandidacyState {
         election::poll(store.view(), &self.0.election, session)
     }

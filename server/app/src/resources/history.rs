@@ -4,13 +4,17 @@ pub mod attribution;
 
 use std::sync::Arc;
 
+use coracle_api::{Code, Instant};
 use coracle_recipes as recipes;
-use coracle_store::{Cause, Change, Event, Principal, Record, ResourceType, Revision, Session, Timestamp};
+use coracle_store::{
+    Cause, Change, Event, HistoryError, Principal, Record, ResourceType, Revision, Selection, Session, Store,
+    Timestamp,
+};
 
 use self::attribution::Attribution;
-use crate::App;
 use crate::auth::ReadFilter;
 use crate::stream::watch::ResourceFilter;
+use crate::{ApiError, App};
 
 /// A page ends once this many events have been examined one by one.
 const MAX_EXAMINED: usize = 20_000;
@@ -18,6 +22,10 @@ const MAX_EXAMINED: usize = 20_000;
 const MAX_SCANNED: usize = 500_000;
 /// A page ends once the keys and reasons of its events exceed this size.
 const PAGE_BYTES: usize = 1024 * 1024;
+/// A page ends once it has read changes of this total size from the archive.
+const MAX_READ_BYTES: usize = 16 * 1024 * 1024;
+/// The total size of the changes in one read of the history.
+const READ_BYTES: usize = 1024 * 1024;
 /// The number of events examined between yields.
 const BATCH: usize = 256;
 
@@ -30,8 +38,10 @@ pub struct HistoryQuery {
     pub ops: Vec<&'static str>,
     /// The author of the change.
     pub author: Option<String>,
-    /// List the events before this position. `None` starts at the newest.
+    /// List the events before this position.
     pub before: Option<EventPosition>,
+    /// Without `before`, list the events up to and including this time. `None` starts at the newest.
+    pub until: Option<Timestamp>,
     pub limit: usize,
 }
 
@@ -57,53 +67,111 @@ pub struct HistoryPage {
     /// The number of stored events that the search covered. It does not depend on how many of them the filter selects,
     /// so it reveals nothing about objects that the caller may not read.
     pub scanned: usize,
+    /// Has the sessions of all events of the page.
+    pub attribution: Attribution,
 }
 
 /// Reads one page of the events that `principal` may read from this node's history.
-pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> HistoryPage {
-    let (selections, revision) = (query.filter.selections(), app.revision());
-    let before = query.before.unwrap_or(EventPosition::after_all(revision));
+///
+/// # Errors
+/// The events up to `until` are compacted, or the first changes of the page are too large or missing on this node.
+pub async fn list(app: &App, principal: &Principal, query: &HistoryQuery) -> Result<HistoryPage, ApiError> {
+    let revision = app.revision();
+    let before = match (query.before, query.until) {
+        (Some(before), _) => before,
+        (None, Some(until)) => EventPosition::after_all(revision_until(app, until).await?.min(revision)),
+        (None, None) => EventPosition::after_all(revision),
+    };
     let mut page = HistoryPage { revision, next: Some(before), ..HistoryPage::default() };
-    let (mut examined, mut bytes, mut attribution) = (0, 0, Attribution::new(app));
+    match fill(app, principal, query, before, &mut page).await {
+        // The request for the next page gets the error, and may be retried on another node.
+        Err(_) if page.next < Some(before) => {}
+        Err(HistoryError::Compacted(large)) if large > app.node.read(Store::compact_revision) => {
+            let detail = format!(
+                "the next change is too large to list; select fewer objects, or set `until` to an earlier time \
+                 revision={large}"
+            );
+            return Err(ApiError::new(Code::Compacted, detail).with("compact_revision", large));
+        }
+        done => done?,
+    }
+    (page.compact_revision, page.since) = (app.node.read(Store::compact_revision), app.node.oldest_time());
+    Ok(page)
+}
+
+/// Returns the newest revision at or before a time.
+async fn revision_until(app: &App, until: Timestamp) -> Result<Revision, ApiError> {
+    let revision = app.node.revision_at(until).await?;
+    let oldest = app.node.read(Store::compact_revision);
+    if revision > oldest || oldest == Revision(0) {
+        return Ok(revision);
+    }
+    let since = app.node.oldest_time().map(|it| format!(" since={}", Instant::from_unix_ms(it.0)));
+    let detail = format!(
+        "the events up to that time are no longer retained until={}{} compact_revision={oldest}",
+        Instant::from_unix_ms(until.0),
+        since.unwrap_or_default()
+    );
+    Err(ApiError::new(Code::Compacted, detail).with("compact_revision", oldest))
+}
+
+/// Adds the events before `before` to the page. After an error, `page.next` is where the search has stopped.
+async fn fill(
+    app: &App,
+    principal: &Principal,
+    query: &HistoryQuery,
+    before: EventPosition,
+    page: &mut HistoryPage,
+) -> Result<(), HistoryError> {
+    let selections = query.filter.selections();
+    let (mut examined, mut bytes, mut read_bytes) = (0, 0, 0);
     while let Some(EventPosition { revision: newest, .. }) = page.next
         && examined < MAX_EXAMINED
         && page.scanned < MAX_SCANNED
+        && read_bytes < MAX_READ_BYTES
     {
-        let (slice, permissions) = app.node.read(|store| {
-            (page.compact_revision, page.since) = (store.compact_revision(), store.history().oldest);
-            (store.changes_up_to(newest, &selections), ReadFilter::of(store, principal))
-        });
-        page.scanned += slice.events;
-        page.next = slice.older.map(EventPosition::after_all);
         // For a caller who may not read all selected objects, where a page ends must not depend on their activity.
+        let permissions = app.node.read(|store| ReadFilter::of(store, principal));
         let reads_all = query.filter.name_sets().all(|names| permissions.allows_names(|| Some(names)));
-        examined +=
-            if reads_all { slice.changes.iter().map(|it| it.events.len()).sum() } else { slice.events };
+        let wanted = if reads_all { &selections[..] } else { &[Selection::All] };
+        let slice = app.node.changes_up_to(newest, wanted, READ_BYTES).await;
+        let (oldest, tail_start, permissions) = app
+            .node
+            .read(|store| (store.compact_revision(), store.tail_start(), ReadFilter::of(store, principal)));
+        if newest <= oldest {
+            page.next = None;
+            break;
+        }
+        let slice = slice?;
+        page.scanned += slice.events;
+        examined += slice.changes.iter().map(|it| it.events.len()).sum::<usize>();
+        read_bytes +=
+            slice.changes.iter().filter(|it| it.revision <= tail_start).map(|it| it.bytes()).sum::<usize>();
         let events =
             slice.changes.iter().flat_map(|it| (0..it.events.len()).rev().map(move |index| (it, index)));
         for (count, (change, index)) in (1..).zip(events) {
             let (position, event) =
                 (EventPosition { revision: change.revision, index }, &change.events[index]);
-            if position < before
-                && query.matches(event)
-                && permissions.allows_event(event)
-                && query.matches_author(&mut attribution, change, index)
-            {
-                if page.events.len() == query.limit || bytes > PAGE_BYTES {
-                    page.next = Some(EventPosition { index: index + 1, ..position });
-                    return page;
+            if position < before && query.matches(change, event) && permissions.allows_event(event) {
+                page.next = Some(EventPosition { index: index + 1, ..position });
+                page.attribution.load(app, change, index).await?;
+                if query.author.is_none() || page.attribution.author(change, index).is_some() {
+                    if page.events.len() == query.limit || bytes > PAGE_BYTES {
+                        return Ok(());
+                    }
+                    bytes += event.key.as_bytes().len()
+                        + change.explanation(index).map_or(0, |it| it.reason.len());
+                    page.events.push((change.clone(), index));
                 }
-                bytes +=
-                    event.key.as_bytes().len() + change.explanation(index).map_or(0, |it| it.reason.len());
-                page.events.push((change.clone(), index));
             }
             if count % BATCH == 0 {
                 tokio::task::yield_now().await;
             }
         }
+        page.next = slice.older.map(EventPosition::after_all);
         tokio::task::yield_now().await;
     }
-    page
+    Ok(())
 }
 
 impl EventPosition {
@@ -114,14 +182,10 @@ impl EventPosition {
 }
 
 impl HistoryQuery {
-    fn matches_author(&self, attribution: &mut Attribution<'_>, change: &Change, index: usize) -> bool {
-        self.author.as_deref().is_none_or(|wanted| {
-            change.author().is_some_and(|it| *it.0 == *wanted) && attribution.author(change, index).is_some()
-        })
-    }
-
-    fn matches(&self, event: &Event) -> bool {
-        if !self.filter.matches(event) {
+    /// Whether the event passes the filters, if the author of its change is also its own.
+    fn matches(&self, change: &Change, event: &Event) -> bool {
+        let is_author = |wanted: &str| change.author().is_some_and(|it| *it.0 == *wanted);
+        if !self.author.as_deref().is_none_or(is_author) || !self.filter.matches(event) {
             return false;
         }
         if self.ops.is_empty() && self.item.is_none() {

@@ -3,30 +3,40 @@
 mod cursor;
 mod list;
 mod page;
+mod versions;
 
 use std::sync::Arc;
 
-use coracle_api::Code;
 use coracle_store::command::reply::{DeleteOutcome, PutOutcome};
 use coracle_store::command::{Append, Delete, DeleteRange, Put};
-use coracle_store::{Key, Operation, Outcome, Record, Revision, Timestamp};
+use coracle_store::{Key, Operation, Outcome, Record, Revision};
 
 use crate::request::write::AppReply;
 use crate::{ApiError, App, Caller};
 
+pub(crate) use cursor::shortened_beginning;
 pub use cursor::{cursor_name, resolve_cursor_name};
 pub use list::{KeySelector, count, successor};
 pub use page::{KeyListPage, KeyListQuery, KeyListRow, list};
+pub use versions::{KeyHistory, KeyVersion, history};
 
 /// Reads a key at a revision, or at the current one. Also returns the revision that was read.
 ///
 /// # Errors
-/// The revision is compacted or in the future.
-pub fn read(app: &App, key: &Key, at: Option<Revision>) -> Result<(Option<Arc<Record>>, Revision), ApiError> {
-    Ok(app.node.read(|store| match at {
-        None => Ok((store.get(key).cloned(), store.revision())),
-        Some(at) => store.get_at(key, at).map(|record| (record, at)),
-    })?)
+/// The revision cannot be read.
+pub async fn read(
+    app: &App,
+    key: &Key,
+    at: Option<Revision>,
+) -> Result<(Option<Arc<Record>>, Revision), ApiError> {
+    let Some(at) = at else { return Ok(read_current(app, key)) };
+    Ok((app.node.read_at(at, |view| view.get(key).cloned()).await?, at))
+}
+
+/// Reads a key at the current revision, which it also returns.
+#[must_use]
+pub fn read_current(app: &App, key: &Key) -> (Option<Arc<Record>>, Revision) {
+    app.node.read(|store| (store.get(key).cloned(), store.revision()))
 }
 
 /// Writes a key.
@@ -85,49 +95,4 @@ pub async fn delete_range(app: &App, caller: Caller, keys: KeySelector) -> Resul
             return Ok(AppReply { revision: done.revision, replayed: was_replayed, outcome: count });
         }
     }
-}
-
-/// A page of a key's versions.
-pub struct KeyHistory {
-    /// The newest first.
-    pub versions: Vec<KeyVersion>,
-    /// There are older versions.
-    pub more: bool,
-    /// Versions before this revision are compacted.
-    pub compacted: Revision,
-    pub revision: Revision,
-}
-
-/// One version of a key.
-pub struct KeyVersion {
-    pub revision: Revision,
-    pub time: Timestamp,
-    /// `None` if the key was deleted.
-    pub record: Option<Arc<Record>>,
-}
-
-/// Returns up to `most` of a key's newest retained versions, optionally only those `before` a revision.
-///
-/// # Errors
-/// The key neither exists nor appears in the history.
-pub fn history(app: &App, key: &Key, before: Option<Revision>, most: usize) -> Result<KeyHistory, ApiError> {
-    let (history, exists) = app.node.read(|store| {
-        let (mut versions, mut more) = (Vec::<KeyVersion>::new(), false);
-        let all = store.key_history(key).skip_while(|(at, ..)| before.is_some_and(|before| *at >= before));
-        for (revision, time, event) in all {
-            // A page ends between two revisions.
-            more = versions.len() >= most && versions.last().is_some_and(|last| last.revision != revision);
-            if more {
-                break;
-            }
-            versions.push(KeyVersion { revision, time, record: event.record.clone() });
-        }
-        let (compacted, revision) = (store.compact_revision(), store.revision());
-        (KeyHistory { versions, more, compacted, revision }, store.get(key).is_some())
-    });
-    if history.versions.is_empty() && !exists && before.is_none() {
-        let detail = format!("no such key in history key={}", key.name().escape_ascii());
-        return Err(ApiError::new(Code::KeyNotFound, detail).at_revision(history.revision));
-    }
-    Ok(history)
 }

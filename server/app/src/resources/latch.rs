@@ -2,7 +2,7 @@
 
 use coracle_api::{Code, Span};
 use coracle_recipes::latch::{self, CountDown, Create, Latch, Operation, Outcome};
-use coracle_store::{FeatureLevel, Millis, Revision, Store, View};
+use coracle_store::{FeatureLevel, HistoryError, Millis, Revision, View};
 
 use crate::request::objects::ObjectReader;
 use crate::request::write::AppReply;
@@ -122,12 +122,16 @@ pub async fn wait(
     app.read_barrier(caller.deadline).await?;
     let begin = app.revision();
     let (app, name) = (app.clone(), name.to_owned());
-    let watched = name.clone();
-    let read_fn = move |store: &Store| opened(store, &watched, begin);
-    let found =
-        app.wait_until(latch::open_selection(&name), caller.received + wait.as_duration(), read_fn).await;
+    let watched = (app.clone(), name.clone());
+    let read_fn = move || {
+        let (app, name) = watched.clone();
+        async move { opened(&app, &name, begin).await }
+    };
+    let found = app
+        .wait_until_async(latch::open_selection(&name), caller.received + wait.as_duration(), read_fn)
+        .await;
     found.and_then(move |(opened, revision)| {
-        if let Some(latch) = opened {
+        if let Some(latch) = opened.transpose()? {
             return Ok((LatchSnapshot { latch, missing: Vec::new(), ttl: None }, revision));
         }
         let (now, revision) =
@@ -143,16 +147,16 @@ pub async fn wait(
     })
 }
 
-/// The latch, if it is open, or was deleted after it had opened.
-fn opened(store: &Store, name: &str, begin: Revision) -> Option<Latch> {
-    let latch = if let Some((latch, _)) = latch::read(store.view(), name) {
-        latch
+/// The latch, if it is open, or was deleted after it had opened. Also returns the revision that was read.
+async fn opened(app: &App, name: &str, begin: Revision) -> (Option<Result<Latch, HistoryError>>, Revision) {
+    let (current, revision) = app.node.read(|store| (latch::read(store.view(), name), store.revision()));
+    let latch = if let Some((latch, _)) = current {
+        Ok(Some(latch))
     } else {
-        let newest = store.key_history(&latch::latch_key(name)).next();
-        let (.., event) = newest.filter(|(revision, ..)| *revision > begin)?;
-        latch::from_event(event)?
+        let deletion = app.find_event(&latch::latch_key(name), begin, revision, |_| true).await;
+        deletion.map(|it| latch::from_event(it?.event()))
     };
-    (latch.left == 0).then_some(latch)
+    (latch.map(|latch| latch.filter(|latch| latch.left == 0)).transpose(), revision)
 }
 
 /// The `latch_not_found` error.

@@ -5,7 +5,7 @@ use coracle_recipes::lock::{
     self, Config, Hold, LockClaimRef as Held, LockDetails, Operation, Outcome, Rejection,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{ClaimedResource, Key, Selection, SessionId, Store, Timestamp};
+use coracle_store::{ClaimedResource, Event, Selection, SessionId, Store, Timestamp};
 
 use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::ClaimConflict;
@@ -142,7 +142,12 @@ impl Claim for LockClaim {
         vec![wait_queue_selection(store, lock::prefix(&self.0.lock), session)]
     }
 
-    fn current_status(&mut self, store: &Store, session: SessionId, _: Option<&Key>) -> lock::LockClaimState {
+    fn current_status(
+        &mut self,
+        store: &Store,
+        session: SessionId,
+        _: Option<&Event>,
+    ) -> lock::LockClaimState {
         let lock::Acquire { lock, mode, convert, .. } = &self.0;
         if *convert {
             return lock::poll_convert(store.view(), lock, session, *mode);
@@ -262,7 +267,7 @@ impl Claim for MultiLockClaim {
         &mut self,
         store: &Store,
         session: SessionId,
-        _: Option<&Key>,
+        _: Option<&Event>,
     ) -> lock::MultiLockClaimState {
         let (view, names) = (store.view(), self.names());
         let is_ours = || names.iter().all(|name| lock::waits_only_for(view, name, session, &names));

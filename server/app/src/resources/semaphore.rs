@@ -5,7 +5,7 @@ use coracle_recipes::semaphore::{
     self, Hold, Operation, Outcome, PermitClaimRef as Held, Rejection, SemaphoreDetails,
 };
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Key, Selection, SessionId, Store};
+use coracle_store::{Event, Selection, SessionId, Store};
 
 use crate::claim::{Claim, ClaimedResources, WaitPosition, wait_queue_selection};
 use crate::error::claim::ClaimConflict;
@@ -97,15 +97,15 @@ impl LimitLowered {
 }
 
 /// Whether a waiter's key was removed by force. Only lowering the limit does that.
-fn was_removed_by_limit(store: &Store, place: &Key) -> bool {
-    let described = store.key_history(place).next().and_then(|(.., event)| recipes::describe(event));
-    described.is_some_and(|it| it.op == "broken" && it.token.is_none())
+fn was_removed_by_limit(removal: &Event) -> bool {
+    recipes::describe(removal).is_some_and(|it| it.op == "broken" && it.token.is_none())
 }
 
 impl Claim for SemaphoreClaim {
     /// The permits, or an error if the limit was lowered below the requested number.
     type Grant = Result<Hold, LimitLowered>;
     type Position = semaphore::SemaphorePosition;
+    const READS_REMOVAL: bool = true;
 
     fn operation(&self) -> recipes::Operation {
         Operation::Acquire(self.0.clone()).into()
@@ -151,12 +151,12 @@ impl Claim for SemaphoreClaim {
         &mut self,
         store: &Store,
         session: SessionId,
-        last: Option<&Key>,
+        removal: Option<&Event>,
     ) -> ClaimState<Self::Grant, semaphore::SemaphorePosition> {
         match semaphore::poll(store.view(), &self.0.semaphore, session) {
             ClaimState::Granted(hold) => ClaimState::Granted(Ok(hold)),
             ClaimState::Waiting(place) => ClaimState::Waiting(place),
-            ClaimState::Gone if last.is_some_and(|place| was_removed_by_limit(store, place)) => {
+            ClaimState::Gone if removal.is_some_and(was_removed_by_limit) => {
                 let limit = semaphore::limit(store.view(), &self.0.semaphore).unwrap_or_default();
                 ClaimState::Granted(Err(LimitLowered { session, limit }))
             }

@@ -8,7 +8,7 @@ use coracle_raft::runtime;
 use coracle_recipes::service::{
     self, Instance, InstanceCounts, InstanceRef, Liveness, Operation, Outcome, Register, Settings,
 };
-use coracle_store::{Attach, IdempotencyKey, Millis, SessionId, View};
+use coracle_store::{Attach, FeatureLevel, IdempotencyKey, Millis, SessionId, View};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::claim::NO_SESSION;
@@ -88,8 +88,15 @@ pub fn generate_instance_id(caller: &Caller) -> Box<str> {
 pub async fn register(
     app: &App,
     caller: Caller,
-    register: Register,
+    mut register: Register,
 ) -> Result<(AppReply<InstanceRegistered>, UndoGuard), ApiError> {
+    if register.unverified.is_some() {
+        app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+    }
+    // As in a renewal, a note must not keep an instance from being registered.
+    if register.note.is_some() && !app.has_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await? {
+        register.note = None;
+    }
     let received = caller.received;
     let named = InstanceRef { generation: None, ..register.named.clone() };
     let resource = |session| service::claimed_resource(&named.service, &named.id, session);

@@ -18,7 +18,6 @@ use coracle_store::{
 };
 
 use crate::auth::ReadFilter;
-use crate::claim::change_at;
 use crate::error::rejection::{rejection_to_error, session_expired, session_not_found};
 use crate::request::write::AppReply;
 use crate::stream::hold::{self, HoldSession, HoldStream};
@@ -193,7 +192,7 @@ pub async fn close(
     let revision = done.revision;
     // The names are in the entry's events, which this node may not have applied yet.
     let known = app.node.wait_revision(revision, deadline).await.is_ok();
-    let change = if known { app.node.read(|store| change_at(store, revision)) } else { None };
+    let change = if known { app.change_at(revision).await } else { None };
     done.and_then(|outcome| {
         let Outcome::Closed(keys) = outcome else { return Err(ApiError::unexpected_outcome(&outcome)) };
         Ok(match change {
@@ -215,14 +214,13 @@ fn deletion_event(key: &Key) -> Event {
 /// # Errors
 /// `session_expired` if the history shows that it has ended, otherwise `session_not_found` or `epoch_changed`.
 pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision), ApiError> {
-    let (snapshot, revision, was) = app.node.read(|store| {
-        let snapshot = store.session(id).map(|session| SessionSnapshot::of(store.view(), session));
-        let was = snapshot.is_some() || store.key_history(&session::key(id)).next().is_some();
-        (snapshot, store.revision(), was)
+    let (snapshot, revision) = app.node.read(|store| {
+        (store.session(id).map(|session| SessionSnapshot::of(store.view(), session)), store.revision())
     });
+    let was = snapshot.is_some() || app.last_event(&session::key(id), revision).await?.is_some();
     match snapshot {
         Some(mut snapshot) => {
-            fill_in(app, std::slice::from_mut(&mut snapshot), revision).await;
+            fill_in(app, std::slice::from_mut(&mut snapshot), revision).await?;
             Ok((snapshot, revision))
         }
         // The history shows that the session existed, which is more precise than "not found".
@@ -232,13 +230,17 @@ pub async fn read(app: &App, id: SessionId) -> Result<(SessionSnapshot, Revision
 }
 
 /// Adds what listings omit while they hold the state lock: wait queue positions, and each session's remaining TTL.
-pub async fn fill_in(app: &App, sessions: &mut [SessionSnapshot], at: Revision) {
+///
+/// # Errors
+/// This node cannot read the history since that revision.
+pub async fn fill_in(app: &App, sessions: &mut [SessionSnapshot], at: Revision) -> Result<(), ApiError> {
     app.count_positions(at, sessions.iter_mut().flat_map(|snapshot| &mut snapshot.attached.waits).collect())
-        .await;
+        .await?;
     let ids: Vec<_> = sessions.iter().map(|snapshot| snapshot.session.id).collect();
     for (snapshot, left) in sessions.iter_mut().zip(app.remaining_ttls(&ids).await) {
         snapshot.valid_for = left;
     }
+    Ok(())
 }
 
 /// Returns the sessions whose IDs start with `prefix` and sort after `after`. IDs sort the same as text and as numbers.

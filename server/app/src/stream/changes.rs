@@ -5,21 +5,24 @@
 
 mod digest;
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coracle_raft::node::Watch;
-use coracle_store::{Principal, ResourceType, Revision, Selection, Store};
+use coracle_store::{Change, HistoryError, Principal, ResourceType, Revision, Selection, Store};
 use tokio::time::Instant;
 
 use self::digest::Digest;
 use crate::auth::ReadFilter;
-use crate::request::read::{Freshness, unchanged_up_to};
-use crate::stream::watch::ResourceFilter;
+use crate::request::read::{Freshness, first_change};
+use crate::stream::watch::{ResourceFilter, check_readable};
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, ApiError, App, Caller};
 
 /// The maximum number of changes taken per acquisition of the state lock, and of events examined between yields.
 const BATCH: usize = 512;
+/// The total size of the changes in one read from the archive.
+const BATCH_BYTES: usize = 256 * 1024;
 /// The longest pause after reading changes of which none concerned the client.
 const IDLE_PAUSE: Duration = Duration::from_millis(100);
 /// The delay before retrying a progress check that failed.
@@ -59,10 +62,15 @@ pub struct ChangesStream {
     app: App,
     principal: Principal,
     request: ChangesRequest,
+    /// Covers the keys that matter to the client.
+    selections: Vec<Selection>,
     watch: Watch,
     stage: Stage,
     /// Every change up to this revision was reported or does not concern the client.
     after: Revision,
+    /// The history has been read to its end since the watch's last notification was taken. The next notification is
+    /// then the first change after `after` that matters.
+    is_caught_up: bool,
     /// The history is not read before this time.
     paused_until: Instant,
     /// See [`App::tolerates_partition`].
@@ -85,7 +93,7 @@ impl App {
     /// Opens a stream of changed names. Also returns this node's current revision.
     ///
     /// # Errors
-    /// This node cannot reach the required freshness in time, or has too many streams.
+    /// This node cannot reach the required freshness in time, has too many streams, or lacks the history.
     pub async fn watch_changes(
         &self,
         caller: &Caller,
@@ -99,11 +107,17 @@ impl App {
         self.prepare_read(caller, &selection, request.freshness).await?;
         let position = request.after.unwrap_or_default().0;
         let is_foreign = self.is_beyond_cluster(caller, position, |store| store.revision().0).await?;
+        let selections = if has_sessions { vec![selection] } else { request.filter.selections() };
+        if let Some(after) = request.after {
+            check_readable(self, &selections, after).await?;
+        }
         let revision = self.revision();
         let stream = ChangesStream {
             app: self.clone(),
             principal: caller.principal.clone(),
+            selections,
             watch,
+            is_caught_up: false,
             stage: Stage::New { is_foreign },
             after: request.after.unwrap_or(revision),
             paused_until: Instant::now(),
@@ -146,11 +160,21 @@ impl ChangesStream {
                     return Ok(ChangesFrame::Progress(self.after));
                 }
             }
+            if self.is_caught_up {
+                self.skip_unchanged().await;
+            }
             let before = self.after;
-            let Some(digest) = self.read_history().await else { return Ok(self.skip_gap()) };
+            let digest = match self.read_history(heartbeat_due).await {
+                Ok(digest) => digest,
+                Err(HistoryError::Missing) => return Err(EvictionReason::HistoryMissing),
+                Err(_) => return Ok(self.skip_gap()),
+            };
             if !digest.is_empty() {
                 self.paused_until = Instant::now() + self.request.interval;
                 return Ok(ChangesFrame::Changed(self.after, digest.into_names()));
+            }
+            if !self.is_caught_up {
+                return Ok(ChangesFrame::Progress(self.after));
             }
             if self.after > before {
                 self.paused_until = Instant::now() + self.request.interval.min(IDLE_PAUSE);
@@ -160,20 +184,34 @@ impl ChangesStream {
             }
             let woken = self.app.wait_for_wakeup(self.watch.changed(), Some(heartbeat_due)).await;
             if let Some(first) = self.unless_evicted(woken, heartbeat_due).await? {
-                // The revisions before the first that matters need not be read, and may be compacted by now.
-                if self.watch.imprecise_up_to() <= self.after {
-                    self.after = self.after.max(Revision(first.0.saturating_sub(1)));
-                }
+                self.skip_before(first);
                 continue;
             }
-            match Box::pin(unchanged_up_to(&self.app.node, &mut self.watch, self.app.deadline())).await {
-                Ok((true, revision)) => {
-                    self.after = self.after.max(revision);
-                    return Ok(ChangesFrame::Progress(self.after));
-                }
-                Ok((false, _)) => {}
-                Err(_) => heartbeat_due = Instant::now() + PROGRESS_RETRY,
+            match self.skip_unchanged().await {
+                Some(true) => return Ok(ChangesFrame::Progress(self.after)),
+                Some(false) => {}
+                None => heartbeat_due = Instant::now() + PROGRESS_RETRY,
             }
+        }
+    }
+
+    /// Advances as far as the watch shows that nothing has changed. Returns whether that is the current revision, or
+    /// `None` if this is unknown. The stream must have caught up.
+    async fn skip_unchanged(&mut self) -> Option<bool> {
+        let found = Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await;
+        let (first, revision) = found.ok()?;
+        match first {
+            Some(first) => self.skip_before(first),
+            None => self.after = self.after.max(revision),
+        }
+        Some(first.is_none())
+    }
+
+    /// Skips the revisions before a notification. They need not be read, and may have left the tail by now.
+    fn skip_before(&mut self, first: Revision) {
+        self.is_caught_up = false;
+        if self.watch.imprecise_up_to() <= self.after {
+            self.after = self.after.max(Revision(first.0.saturating_sub(1)));
         }
     }
 
@@ -195,16 +233,19 @@ impl ChangesStream {
         }
     }
 
-    /// Reads and advances past the changes up to the current revision. Returns `None` if some are no longer retained.
-    async fn read_history(&mut self) -> Option<Digest> {
+    /// Reads and advances past the changes up to the current revision. It stops early if a frame is due at `end`, and
+    /// before changes that it cannot read.
+    async fn read_history(&mut self, end: Instant) -> Result<Digest, HistoryError> {
         let (mut digest, mut after) = (Digest::default(), self.after);
         let newest = self.app.revision();
-        while after < newest {
-            let (changes, permissions) = self.app.node.read(|store| {
-                let changes: Vec<_> = store.changes_after(after).ok()?.take(BATCH).cloned().collect();
-                Some((changes, ReadFilter::of(store, &self.principal)))
-            })?;
-            after = changes.last()?.revision;
+        self.is_caught_up = false;
+        while after < newest && (after == self.after || Instant::now() < end) {
+            let changes;
+            (changes, after) = match self.next_changes(after, newest).await {
+                Err(HistoryError::Missing) if after > self.after => break,
+                found => found?,
+            };
+            let permissions = self.app.node.read(|store| ReadFilter::of(store, &self.principal));
             for (count, event) in (1..).zip(changes.iter().flat_map(|change| &change.events)) {
                 digest.add(event, &self.request.filter, &permissions);
                 if count % BATCH == 0 {
@@ -213,8 +254,30 @@ impl ChangesStream {
             }
             digest.add_affected_sessions(&self.app, &self.request.filter, &permissions).await;
         }
-        self.after = after;
-        Some(digest)
+        (self.after, self.is_caught_up) = (after, after >= newest);
+        Ok(digest)
+    }
+
+    /// Returns a batch of the changes after `after`, and the revision up to which it reaches.
+    async fn next_changes(
+        &self,
+        after: Revision,
+        newest: Revision,
+    ) -> Result<(Vec<Arc<Change>>, Revision), HistoryError> {
+        let of_tail =
+            |store: &Store| Ok(store.changes_after(after)?.take(BATCH).cloned().collect::<Vec<_>>());
+        match self.app.node.read(of_tail) {
+            Ok(changes) => {
+                let upto = changes.last().map_or(newest, |change| change.revision);
+                Ok((changes, upto))
+            }
+            Err(HistoryError::Archived) => {
+                let run = Box::pin(self.app.node.changes_after(after, newest, &self.selections, BATCH_BYTES))
+                    .await?;
+                Ok((run.changes, run.scanned_to))
+            }
+            Err(error) => Err(error),
+        }
     }
 
     /// Continues at the current revision, because the client has to read everything again anyway.

@@ -288,7 +288,7 @@ impl<H: HoldTarget> HoldStream<H> {
         match Box::pin(self.target.update(&mut self.holding)).await {
             Ok(()) => {}
             Err(error) if error.code == Code::SessionExpired => {
-                let reason = session_end_reason(&self.holding.app, self.holding.session);
+                let reason = session_end_reason(&self.holding.app, self.holding.session).await;
                 self.holding.lost(reason.unwrap_or(SESSION_EXPIRED), None);
             }
             Err(error) => {
@@ -350,14 +350,15 @@ impl<H: HoldTarget> HoldStream<H> {
 }
 
 /// Why a session has ended, if it has.
-#[must_use]
-pub fn session_end_reason(app: &App, id: SessionId) -> Option<&'static str> {
-    let key = session::key(id);
-    let end = app.node.read(|store| {
-        let cause =
-            || store.key_history(&key).next().map(|it| it.2.cause).or_else(|| store.lease_end_cause(id));
-        store.session(id).is_none().then(cause)
-    })?;
+pub async fn session_end_reason(app: &App, id: SessionId) -> Option<&'static str> {
+    let (revision, of_lease) = app
+        .node
+        .read(|store| store.session(id).is_none().then(|| (store.revision(), store.lease_end_cause(id))))?;
+    // The end of a lease is not recorded in the history.
+    let end = match of_lease {
+        None => Box::pin(app.removal_event(&[&session::key(id)], revision)).await.map(|it| it.event().cause),
+        cause => cause,
+    };
     Some(match end {
         Some(Cause::SessionClosed) => "session_closed",
         // A private session ends with the last thing that hangs on it.

@@ -2,9 +2,10 @@
 //!
 //! A stream stores only a position. It reads the state and the history when the next frame is requested, so a slow
 //! client costs no memory. If unread changes are no longer retained, the client gets a `lagged` frame and the stream
-//! ends. A stream reads from a [`WatchSource`]: keys ([`KeySource`]) or topic messages
-//! ([`crate::resources::topic::TopicSource`]).
+//! ends. If only this node lacks them, it gets a `bye` frame. A stream reads from a [`WatchSource`]: keys
+//! ([`KeySource`]) or topic messages ([`crate::resources::topic::TopicSource`]).
 
+mod history_scan;
 mod keys;
 mod protection;
 mod resource_filter;
@@ -16,10 +17,11 @@ use coracle_raft::node::Watch;
 use coracle_store::Revision;
 use tokio::time::Instant;
 
-use crate::request::read::{Freshness, unchanged_up_to};
+use crate::request::read::{Freshness, first_change};
 use crate::wait::wakeup::{EvictionReason, WakeReason};
 use crate::{AdmissionSlot, App};
 
+pub(crate) use history_scan::check_readable;
 pub use keys::{
     KeySource, OnGap, ReadObjectFn, SavedWatchPosition, SerializeFn, SnapshotItems, WatchScope,
     WatchSnapshotKind, WatchStart,
@@ -57,11 +59,16 @@ pub enum SourceStep<I, C> {
     Frame(WatchFrame<I, C>),
     /// There is nothing to send yet, but more to scan.
     More,
+    /// Like `More`, in a scan of the archive, which can take longer than the client waits for a frame. There were no
+    /// relevant changes up to this revision.
+    Scanned(Revision),
     /// The source has nothing more at this revision.
     End(Revision),
     /// The next changes are no longer retained. The client can resume after this position, or must start over if it is
     /// 0.
     Lost(u64),
+    /// This node cannot read the next changes, but another node may.
+    Missing,
 }
 
 /// The data that a watch stream reads, and the stream's position in it.
@@ -70,6 +77,8 @@ pub trait WatchSource: Send + 'static {
     type Items: Send;
     /// The contents of a changes frame.
     type Changes: Send;
+    /// Whether the source scans the history, so that it gains from skipping the revisions before a notification.
+    const SCANS_HISTORY: bool = false;
 
     /// Reads the next step and advances past it. `is_live` means that the stream has caught up before.
     fn read_next(
@@ -136,9 +145,12 @@ impl<S: WatchSource> WatchStream<S> {
             return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
         }
         while self.stage != WatchStage::Ended {
-            match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
+            let read_up_to = match self.source.read_next(&self.app, self.stage == WatchStage::Live).await {
                 SourceStep::Frame(frame) => return Some(frame),
-                SourceStep::More => {
+                SourceStep::Scanned(revision) if Instant::now() >= quiet => {
+                    return Some(WatchFrame::Progress { revision, after: self.source.resume_position() });
+                }
+                SourceStep::More | SourceStep::Scanned(_) => {
                     tokio::task::yield_now().await;
                     continue;
                 }
@@ -146,35 +158,47 @@ impl<S: WatchSource> WatchStream<S> {
                     self.stage = WatchStage::Live;
                     return Some(WatchFrame::Synced { revision, after: self.source.resume_position() });
                 }
-                SourceStep::End(_) => {}
+                SourceStep::End(revision) => revision,
                 SourceStep::Lost(after) => {
                     self.stage = WatchStage::Ended;
                     return Some(WatchFrame::Lagged { after });
                 }
-            }
+                SourceStep::Missing => return Some(self.bye(EvictionReason::HistoryMissing)),
+            };
             self.tolerates_partition &= self.app.is_cut_off();
             match self.app.wait_for_wakeup(self.watch.changed(), Some(quiet)).await {
-                WakeReason::Changed(_) => {}
+                WakeReason::Changed(first) => self.skip_before(first, read_up_to),
                 WakeReason::Evicted(EvictionReason::CutOff) if self.tolerates_partition => {}
-                WakeReason::Evicted(why) => {
-                    self.stage = WatchStage::Ended;
-                    return Some(WatchFrame::Bye { why, after: self.source.resume_position() });
-                }
-                WakeReason::Timeout => match Box::pin(self.progress_revision()).await {
-                    Some(revision) => {
-                        self.source.skip_to(revision);
-                        return Some(WatchFrame::Progress { revision, after: self.source.resume_position() });
+                WakeReason::Evicted(why) => return Some(self.bye(why)),
+                WakeReason::Timeout => {
+                    match Box::pin(first_change(&self.app.node, &mut self.watch, self.app.deadline())).await {
+                        Ok((None, revision)) => {
+                            self.source.skip_to(revision);
+                            return Some(WatchFrame::Progress {
+                                revision,
+                                after: self.source.resume_position(),
+                            });
+                        }
+                        Ok((Some(first), _)) => self.skip_before(first, read_up_to),
+                        Err(_) => {}
                     }
-                    None => quiet = Instant::now() + PROGRESS_RETRY,
-                },
+                    quiet = Instant::now() + PROGRESS_RETRY;
+                }
             }
         }
         None
     }
 
-    /// The revision up to which all changes have been sent. `None` if there are unsent changes, or if that is unknown.
-    async fn progress_revision(&mut self) -> Option<Revision> {
-        let found = unchanged_up_to(&self.app.node, &mut self.watch, self.app.deadline()).await;
-        found.ok().filter(|(is_quiet, _)| *is_quiet).map(|(_, revision)| revision)
+    /// Skips the revisions before `first`, the first notification since the source was read up to `read_up_to`. They do
+    /// not concern this stream, and may have left the tail while it slept.
+    fn skip_before(&mut self, first: Revision, read_up_to: Revision) {
+        if S::SCANS_HISTORY && self.watch.imprecise_up_to() <= read_up_to {
+            self.source.skip_to(Revision(first.0.saturating_sub(1)));
+        }
+    }
+
+    fn bye(&mut self, why: EvictionReason) -> WatchFrame<S::Items, S::Changes> {
+        self.stage = WatchStage::Ended;
+        WatchFrame::Bye { why, after: self.source.resume_position() }
     }
 }

@@ -6,7 +6,7 @@ use std::task::Poll;
 use coracle_api::{ByeReason, Code};
 use coracle_raft::node::{Node, Watch};
 use coracle_raft::telemetry::request_trace::{self, TraceStage};
-use coracle_store::Selection;
+use coracle_store::{HistoryError, Selection};
 use tokio::time::Instant;
 
 use crate::{ApiError, App};
@@ -28,6 +28,8 @@ pub enum EvictionReason {
     Draining,
     /// The node has lost contact with its cluster.
     CutOff,
+    /// The node cannot read the next changes of a stream, although the cluster retains them.
+    HistoryMissing,
 }
 
 impl App {
@@ -94,6 +96,7 @@ impl From<EvictionReason> for ApiError {
             EvictionReason::CutOff => {
                 Self::new(Code::NoLeader, "the node has lost contact with its cluster; retry on another node")
             }
+            EvictionReason::HistoryMissing => HistoryError::Missing.into(),
         }
     }
 }
@@ -104,6 +107,7 @@ impl From<EvictionReason> for ByeReason {
         match why {
             EvictionReason::Draining => Self::Shutdown,
             EvictionReason::CutOff => Self::NoLeader,
+            EvictionReason::HistoryMissing => Self::Other,
         }
     }
 }

@@ -8,9 +8,8 @@ use super::{ConfigError, SETTINGS, SettingOrigin, file, paths, suggestions};
 
 const FILE_VARIABLE: &str = "CORACLE_CONFIG";
 
-/// The settings that `--etcd-history` implies. The age is the longest possible duration.
-const ETCD_HISTORY: [(&str, &str); 3] =
-    [("history_age", "876000h"), ("history_count", "4294967295"), ("history_bytes", "512MiB")];
+/// The settings that `--etcd-history` makes unlimited.
+const ETCD_HISTORY: [&str; 3] = ["history_age", "history_count", "history_bytes"];
 
 /// The unparsed value of one setting, and its origin.
 #[derive(Clone)]
@@ -67,10 +66,12 @@ impl Layers {
             );
         }
         if layers.read("etcd_history", bool::read) == Ok(true) {
-            for (name, text) in ETCD_HISTORY {
+            for name in ETCD_HISTORY {
                 if layers.of(name).origin == SettingOrigin::Default {
-                    let preset =
-                        RawSetting { text: text.into(), origin: SettingOrigin::Preset("--etcd-history") };
+                    let preset = RawSetting {
+                        text: "unlimited".into(),
+                        origin: SettingOrigin::Preset("--etcd-history"),
+                    };
                     errors.extend(layers.set(name.to_owned(), preset).err());
                 }
             }

@@ -21,7 +21,10 @@ fn layers_merge_setting_by_setting_and_remember_their_origin() {
         Some("name = 'from-file'\nquota = '1MiB'\nhistory_count = 7\nallowed_host = ['a', 'b']\n"),
     )
     .unwrap();
-    assert_eq!((config.name.as_str(), config.quota.0, config.history_count), ("from-flag", 1 << 30, 7));
+    assert_eq!(
+        (config.name.as_str(), config.quota.0, config.history_count.unwrap_or(0)),
+        ("from-flag", 1 << 30, 7)
+    );
     assert_eq!(config.allowed_host, ["a", "b"].map(|name| name.parse().unwrap()));
     assert_eq!(config.listen.to_string(), "127.0.0.1:7070");
     let displayed: Vec<_> = config
@@ -64,7 +67,15 @@ fn etcd_history_presets_the_unset_history_settings() {
     let config = load(&[("history_count", "7")], &[("CORACLE_ETCD_HISTORY", "true")], None).unwrap();
     let of_history = config.values().into_iter().filter(|(setting, ..)| setting.name.starts_with("history_"));
     let lines: Vec<_> = of_history.map(|(_, value, origin)| format!("{value} {origin}")).collect();
-    assert_eq!(lines, ["876000h preset of --etcd-history", "7 flag", "512MiB preset of --etcd-history"]);
+    assert_eq!(
+        lines,
+        [
+            "unlimited preset of --etcd-history",
+            "7 flag",
+            "unlimited preset of --etcd-history",
+            "4MiB default"
+        ]
+    );
     assert!(config.is_given("history_age"));
 }
 

@@ -1,6 +1,6 @@
 //! Validates individual settings beyond their type, and warns about accepted settings that are probably mistakes.
 
-use coracle_api::{ByteSize, Span};
+use coracle_api::{ByteSize, Limit, Span};
 
 use super::legacy::LegacySettings;
 use super::value::SettingValue;
@@ -113,11 +113,15 @@ pub fn warnings(config: &Config) -> Vec<String> {
         ("max-waiters", config.max_waiters == 0),
         ("max-streams", config.max_streams == 0),
         ("max-unsent", config.max_unsent == Some(ByteSize(0))),
-        ("history-age", config.history_age.is_zero()),
-        ("history-count", config.history_count == 0),
-        ("history-bytes", config.history_bytes.0 == 0),
     ] {
         warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use a large value"));
+    }
+    for (flag, is_zero) in [
+        ("history-age", config.history_age == Limit::At(Span::ZERO)),
+        ("history-count", config.history_count == Limit::At(0)),
+        ("history-bytes", config.history_bytes == Limit::At(ByteSize(0))),
+    ] {
+        warn(is_zero, &format!("--{flag} 0 means none, not unlimited; for no limit, use --{flag} unlimited"));
     }
     for name in ["sample", "headers", "resource", "ca"] {
         let is_idle = config.otlp.is_none() && config.is_given(&format!("otlp_{name}"));

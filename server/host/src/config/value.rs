@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::str::FromStr;
 
-use coracle_api::{ByteSize, Span};
+use coracle_api::{ByteSize, Limit, Span};
 
 use super::layers::unquote;
 use super::{address_syntax, paths};
@@ -96,6 +96,19 @@ impl<T: SettingValue> SettingValue for Option<T> {
     }
     fn show(&self) -> String {
         self.as_ref().map(T::show).unwrap_or_default()
+    }
+}
+
+impl<T: SettingValue> SettingValue for Limit<T> {
+    fn parse(text: &str) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("unlimited") {
+            Ok(Self::Unlimited)
+        } else {
+            T::parse(text).map(Self::At)
+        }
+    }
+    fn show(&self) -> String {
+        if let Self::At(limit) = self { limit.show() } else { "unlimited".to_owned() }
     }
 }
 

@@ -69,8 +69,11 @@ pub fn anchor(heading: &str) -> String {
 /// Rewrites one Markdown event. Links to files that are not served, such as source files, become plain text.
 fn rewrite_event<'a>(page: &str, event: Event<'a>, is_dead: &mut bool) -> Option<Event<'a>> {
     match event {
-        // Raw HTML in the pages holds notes for their authors.
-        Event::Html(_) | Event::InlineHtml(_) => None,
+        // Raw HTML in the pages holds notes for their authors. Images are not served, so their alternative text remains.
+        Event::Html(_)
+        | Event::InlineHtml(_)
+        | Event::Start(Tag::Image { .. })
+        | Event::End(TagEnd::Image) => None,
         Event::Start(Tag::Link { link_type, dest_url, title, id }) => {
             let Some(to) = resolve_link(page, &dest_url) else {
                 *is_dead = true;

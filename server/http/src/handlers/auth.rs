@@ -74,18 +74,21 @@ pub async fn init(mut call: HttpCall) -> HandlerResult {
 /// `PUT /v1/auth/roles/{name}`
 pub async fn set_role(mut call: HttpCall) -> HandlerResult {
     let (name, precondition) = (name(&call)?, precondition(&mut call)?);
-    let (config, bytes) = call.required_json::<api::RoleConfig>(ROLE_EXAMPLE).await?;
+    let (config, bytes) = call.required_json::<api::RoleConfigV2>(ROLE_EXAMPLE).await?;
     let parsed =
         |text: &String| rules::parse(text).map_err(|why| bad_body(format!("allow: {why} rule={text:?}")));
     let api::Limits { rate, streams, waits, sessions, bytes: most } = config.limits;
     if rate == Some(0) {
         return Err(bad_body("limits.rate: must be at least 1; omit it for no limit"));
     }
-    let limits = RoleLimits { rate, streams, waits, sessions, bytes: most };
+    let limits = RoleLimits { rate, streams, waits, sessions, bytes: most, write_rate: None };
     let role = Role { rules: config.allow.iter().map(parsed).collect::<HandlerResult<_>>()?, limits };
     let caller = call.write_caller(&bytes)?;
     let edit = |before: Option<(Role, Revision)>| {
-        check_precondition(before, &name, precondition).map(|_| role.clone())
+        // Clients that do not know the write rate must not remove it when they rewrite the role.
+        let stored = check_precondition(before, &name, precondition)?.and_then(|it| it.limits.write_rate);
+        let write_rate = config.write_rate.or(stored).filter(|rate| *rate > 0);
+        Ok(Role { rules: role.rules.clone(), limits: RoleLimits { write_rate, ..role.limits } })
     };
     written_response::<Role>(&call, &name, &admin::edit(&call.state, caller, &name, edit).await?)
 }

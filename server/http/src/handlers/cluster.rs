@@ -1,6 +1,6 @@
 //! Handlers for the cluster's status, settings, state hash and history compaction.
 
-use coracle_api::{self as api, Role, Span};
+use coracle_api::{self as api, Limit, Role, Span, UNLIMITED};
 use coracle_app::cluster::member;
 use coracle_app::cluster::{self as app, CompactionTarget};
 use coracle_raft::node::PartialSettings;
@@ -19,54 +19,58 @@ pub async fn show(mut call: HttpCall) -> HandlerResult {
     call.freshness()?;
     call.query.finish()?;
     let status = app::status(&call.state);
-    let body = api::Cluster {
-        cluster_id: cluster_id(status.cluster),
-        member_id: status.id.to_string(),
-        name: call.state.config.name.clone(),
-        role: member::read(&call.state, status.id).map_or(Role::Unknown, |own| members::role(&own)),
-        leader: status.leader.map(|id| id.to_string()),
-        term: status.term,
-        revision: status.revision.0,
-        compact_revision: status.compact_revision.0,
-        committed_index: status.committed,
-        applied_index: status.applied,
-        epoch: status.epoch,
-        feature_level: app::level(&call.state).0.into(),
-        newest_level: Some(FeatureLevel::NEWEST.0.into()),
-        hold_level: Some(call.state.config.hold_level),
-        version: env!("CARGO_PKG_VERSION").to_owned(),
-        state_hash: Some(format!("{:032x}", status.hash)),
-        settings: Some(settings(&status.settings)),
-    };
+    let level = app::level(&call.state);
+    let role = member::read(&call.state, status.id).map_or(Role::Unknown, |own| members::role(&own));
+    let mut body = api::ClusterV2::new(role);
+    body.cluster_id = cluster_id(status.cluster);
+    body.member_id = status.id.to_string();
+    body.name.clone_from(&call.state.config.name);
+    body.leader = status.leader.map(|id| id.to_string());
+    body.term = status.term;
+    body.revision = status.revision.0;
+    body.compact_revision = status.compact_revision.0;
+    body.committed_index = status.committed;
+    body.applied_index = status.applied;
+    body.epoch = status.epoch;
+    body.feature_level = level.0.into();
+    body.newest_level = Some(FeatureLevel::NEWEST.0.into());
+    body.hold_level = Some(call.state.config.hold_level);
+    env!("CARGO_PKG_VERSION").clone_into(&mut body.version);
+    body.state_hash = Some(format!("{:032x}", status.hash));
+    body.history = Some(app::history(&call.state));
+    body.settings = Some(settings(&status.settings, level));
     Ok(respond::json(StatusCode::OK, status.revision, &body))
 }
 
-fn settings(settings: &Settings) -> api::ClusterSettings {
-    api::ClusterSettings {
-        quota_bytes: settings.quota_bytes,
-        history_age: Span::from_millis_saturating(settings.history_age.0),
-        history_count: settings.history_count,
-        history_bytes: settings.history_bytes,
-    }
+fn settings(settings: &Settings, level: FeatureLevel) -> api::ClusterSettingsV2 {
+    let mut body = api::ClusterSettingsV2::default();
+    body.quota_bytes = settings.quota_bytes;
+    body.history_age = Span::from_millis_saturating(settings.history_age.0);
+    body.history_count = settings.history_count.min(UNLIMITED);
+    body.history_bytes = settings.history_bytes.min(UNLIMITED);
+    body.history_memory_bytes = level.archives_history().then(|| settings.history_memory().min(UNLIMITED));
+    body
 }
 
 /// `POST /v1/settings`
 pub async fn configure(mut call: HttpCall) -> HandlerResult {
-    let (body, bytes) = call.json::<api::SettingsChange>().await?;
-    if body == api::SettingsChange::default() {
+    let (body, bytes) = call.json::<api::SettingsChangeV2>().await?;
+    if body == api::SettingsChangeV2::default() {
         return Err(bad_body(
-            "at least one of quota_bytes, history_age, history_count and history_bytes is required",
+            "at least one of quota_bytes, history_age, history_count, history_bytes and history_memory_bytes is required",
         ));
     }
     let caller = call.write_caller(&bytes)?;
+    let stored = |limit: u64| Limit::from(limit).unwrap_or(u64::MAX);
     let requested = PartialSettings {
         quota_bytes: body.quota_bytes,
         history_age: body.history_age.map(|age| Millis(age.as_millis())),
-        history_count: body.history_count,
-        history_bytes: body.history_bytes,
+        history_count: body.history_count.map(stored),
+        history_bytes: body.history_bytes.map(stored),
+        history_memory: body.history_memory_bytes,
     };
     let done = app::configure(&call.state, caller, requested).await?;
-    Ok(respond::write_result(&done, StatusCode::OK, &settings(&done.outcome)))
+    Ok(respond::write_result(&done, StatusCode::OK, &settings(&done.outcome, app::level(&call.state))))
 }
 
 /// `GET /v1/maintenance/hash`: the hash is equal on all nodes at the same revision.

@@ -4,12 +4,14 @@ mod body;
 mod conditions;
 mod list;
 
+use std::sync::Arc;
+
 use coracle_api::{Code, Problem, Span};
 use coracle_app::error::rejection::key_not_found;
 use coracle_app::resources::kv as app;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::command::{Append, Attach, Delete, Precondition, Put};
-use coracle_store::{Key, ResourceType, Revision, Selection, SessionId, Value, limits};
+use coracle_store::{Key, Record, ResourceType, Revision, Selection, SessionId, Value, limits};
 use http::{Method, StatusCode, header};
 use percent_encoding::percent_decode_str;
 
@@ -94,7 +96,7 @@ async fn read(mut call: HttpCall, key: Key) -> HandlerResult {
     let if_none_match = EntityTags::parse(&mut call, "if_none_match", &header::IF_NONE_MATCH)?;
     let if_match = EntityTags::parse(&mut call, "if_match", &header::IF_MATCH)?;
     call.query.finish()?;
-    let wanted = KeyReadParams { key, at, format, if_match, if_none_match };
+    let wanted = KeyReadParams { key, format, if_match, if_none_match };
     match poll {
         Some(_) if at.is_some() => {
             Err(bad_query("wait", "cannot be combined with revision, because a past revision never changes"))
@@ -103,13 +105,16 @@ async fn read(mut call: HttpCall, key: Key) -> HandlerResult {
             let selection = Selection::Key(wanted.key.clone());
             let answer = move |state: &HttpState, quiet: Option<Revision>| match quiet {
                 Some(revision) => Ok(respond::not_modified(revision)),
-                None => wanted.response(state),
+                None => wanted.response(app::read_current(state, &wanted.key)),
             };
             Box::pin(call.respond_on_change(poll, selection, freshness, answer)).await
         }
         None => {
             call.await_freshness(&Selection::Key(wanted.key.clone()), freshness).await?;
-            wanted.response(&call.state)
+            wanted.response(match at {
+                None => app::read_current(&call.state, &wanted.key),
+                Some(_) => Box::pin(app::read(&call.state, &wanted.key, at)).await?,
+            })
         }
     }
 }
@@ -117,16 +122,14 @@ async fn read(mut call: HttpCall, key: Key) -> HandlerResult {
 /// The parameters of a single-key read, which is performed once this node is fresh enough.
 struct KeyReadParams {
     key: Key,
-    at: Option<Revision>,
     format: Option<ResponseFormat>,
     if_match: Option<EntityTags>,
     if_none_match: Option<EntityTags>,
 }
 
 impl KeyReadParams {
-    fn response(&self, state: &HttpState) -> HandlerResult {
+    fn response(&self, (found, revision): (Option<Arc<Record>>, Revision)) -> HandlerResult {
         let key = &self.key;
-        let (found, revision) = app::read(state, key, self.at)?;
         let Some(record) = found else { return Err(key_not_found(key, revision).into()) };
         if self.if_match.as_ref().is_some_and(|tags| !tags.matches(record.mod_revision)) {
             return Err(conditions::revision_mismatch(key, &record, revision));
@@ -156,7 +159,7 @@ async fn put(mut call: HttpCall, key: Key) -> HandlerResult {
     let otherwise = if keep { Attach::Keep } else { Attach::None };
     let SessionLifetime { attach, private, hold } = lifetime.unwrap_or(SessionLifetime::none(otherwise));
     let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let caller = call.write_caller(&bytes)?;
+    let caller = call.commented_caller(&bytes).await?;
     let put = Put { key, value: Value::from(&*bytes), content_type, attach, precondition, return_previous };
     let done = app::put(&call.state, caller, put).await?;
     if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {
@@ -188,7 +191,8 @@ async fn delete(mut call: HttpCall, key: Key) -> HandlerResult {
     if return_previous || precondition != Precondition::None {
         call.require(|| Verb::Read.on(NameSet::One(key.clone()))).await?;
     }
-    let caller = call.write_caller_no_body().await?;
+    let bytes = call.read_ignored_body().await?;
+    let caller = call.commented_caller(&bytes).await?;
     let delete = Delete { key: key.clone(), precondition, return_previous };
     Ok(body::deleted(&key, &app::delete(&call.state, caller, delete).await?, return_previous))
 }
@@ -214,7 +218,7 @@ async fn append(mut call: HttpCall, key: Key) -> HandlerResult {
     let content_type = content_type(&call.headers, &bytes)?;
     let SessionLifetime { attach, private, hold } = lifetime.unwrap_or(SessionLifetime::none(Attach::None));
     let prepared = hold.map(|hold| holds::prepare(&mut call, hold)).transpose()?;
-    let caller = call.write_caller(&bytes)?;
+    let caller = call.commented_caller(&bytes).await?;
     let append = Append { directory, value: Value::from(&*bytes), content_type, attach };
     let done = app::append(&call.state, caller, append).await?;
     if let (Some(prepared), Some(session)) = (prepared, done.outcome.session) {

@@ -59,6 +59,7 @@ pub async fn limits(call: HttpCall) -> HandlerResult {
     body.waiters_per_object_max = coracle_recipes::lock::MAX_WAITERS;
     body.waiting_requests_max = config.max_waiters as u64;
     body.instances_per_service_max = coracle_recipes::service::MAX_INSTANCES;
+    body.instance_note_bytes_max = Some(coracle_recipes::service::MAX_NOTE_BYTES as u64);
     body.pick_instances_max = crate::handlers::services::pick::COUNT_MAX;
     body.send_messages_max = queue::MAX_SEND_BATCH as u64;
     body.receive_messages_max = queue::MAX_RECEIVE_BATCH as u64;
@@ -80,6 +81,12 @@ pub async fn limits(call: HttpCall) -> HandlerResult {
     body.lock_delay_max = Span::from_millis_saturating(coracle_recipes::lock::MAX_LOCK_DELAY_MS);
     body.semaphore_permits_max = coracle_recipes::semaphore::MAX_PERMITS;
     body.election_value_bytes_max = coracle_recipes::election::MAX_VALUE_BYTES as u64;
+    body.versions_per_key_max = Some(limits::KEY_VERSIONS);
+    body.versioned_prefixes_max = Some(limits::VERSIONED_PREFIXES as u64);
+    body.keep_deleted_max = Some(crate::handlers::versions::KEEP_DELETED_MAX);
+    body.comment_bytes_max = Some(limits::COMMENT_BYTES as u64);
+    body.rollback_keys_max = Some(limits::ROLLBACK_KEYS as u64);
+    body.rollback_bytes_max = Some(limits::ROLLBACK_BYTES as u64);
     body.idempotency_key_bytes_max = limits::IDEMPOTENCY_KEY_BYTES as u64;
     body.idempotency_retention = Span::from_millis_saturating(limits::IDEMPOTENCY_MS);
     body.idempotency_bytes_max = limits::idempotency_bytes(quota);

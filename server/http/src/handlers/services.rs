@@ -10,7 +10,7 @@ pub mod read;
 use coracle_api::{self as api, Span};
 use coracle_app::resources::service as app;
 use coracle_recipes::service::{
-    InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Settings, Status, settings,
+    InstanceRef, InstanceUpdate, MAX_DURATION_MS, Register, SCALE, Settings, settings,
 };
 use coracle_store::{Attach, ClaimId, Millis, Revision};
 use http::{StatusCode, header};
@@ -20,7 +20,7 @@ use crate::handlers::shared::holds;
 use crate::request::call::HttpCall;
 use crate::request::lifetime::parse_lifetime;
 use crate::request::names::NAME_SEGMENT;
-use crate::response::problem::{HandlerResult, bad_query};
+use crate::response::problem::{HandlerResult, bad_body, bad_query};
 use crate::response::respond;
 
 /// Index of the ID segment in `/v1/services/{name}/instances/{id}`.
@@ -51,8 +51,10 @@ async fn put(mut call: HttpCall, named: Option<InstanceRef>) -> HandlerResult {
     if permanent && lifetime.is_some() {
         return Err(bad_query("permanent", "cannot be combined with session, ttl or hold"));
     }
-    let (registration, bytes) = call.json::<api::Registration>().await?;
-    let status = registration.status.map_or(Status::Passing, parse::status);
+    let (registration, bytes) = call.json::<api::RegistrationV2>().await?;
+    let unverified = registration.unverified.filter(|unverified| *unverified);
+    let status = parse::initial_status(&registration)?;
+    let note = parse::note(registration.note.as_deref(), |detail| bad_body(format!("note: {detail}")))?;
     let description = parse::description(registration)?;
     let (attach, hold) = match lifetime {
         Some(lifetime) => (lifetime.attach, lifetime.hold),
@@ -67,7 +69,7 @@ async fn put(mut call: HttpCall, named: Option<InstanceRef>) -> HandlerResult {
         id: app::generate_instance_id(&caller),
         generation: None,
     });
-    let register = Register { named: named.clone(), description, status, attach };
+    let register = Register { named: named.clone(), description, status, attach, note, unverified };
     let (done, mut undo_guard) = app::register(&call.state, caller, register).await?;
     let app::InstanceRegistered { snapshot: current_state, is_new } = &done.outcome;
     if let (Some(prepared), Some(session)) = (prepared, current_state.instance.session()) {
@@ -99,7 +101,11 @@ pub async fn renew(mut call: HttpCall) -> HandlerResult {
             .one_of("status", &api::Status::WORDS.map(|(word, it)| (word, parse::status(it))))?,
         weight: call.query.number("weight", 0..=SCALE.into())?.and_then(|weight| weight.try_into().ok()),
         load: parse::ratio(&mut call, "load")?,
+        note: parse::note(call.query.text("note")?.as_deref(), |detail| bad_query("note", detail))?,
     };
+    if news.note.is_some() && news.status.is_none() {
+        return Err(bad_query("note", "requires status"));
+    }
     let caller = call.write_caller_no_body().await?;
     let done = app::renew(&call.state, caller, &named, news).await?;
     Ok(respond::write_result(&done, StatusCode::OK, &body::renewed(&done.outcome)))

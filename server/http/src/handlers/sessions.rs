@@ -277,13 +277,13 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
         let all = ObjectLister { names, read: SessionSnapshot::brief_by_id, scanned_recipe: None };
         let mut page = filter.page(&call, pagination, all, |(snapshot, _)| body::size(snapshot)).await?;
         let (mut snapshots, counts): (Vec<_>, Vec<_>) = std::mem::take(&mut page.items).into_iter().unzip();
-        app::fill_in(&call.state, &mut snapshots, page.revision).await;
+        app::fill_in(&call.state, &mut snapshots, page.revision).await?;
         let brief = |(snapshot, counts)| api::SessionBrief::new(body::session(snapshot), counts);
         return Ok(page.with_items(snapshots.into_iter().zip(counts).map(brief).collect()).into_response());
     }
     let all = ObjectLister { names, read: SessionSnapshot::by_id, scanned_recipe: None };
     let mut page = filter.page(&call, pagination, all, body::size).await?;
-    app::fill_in(&call.state, &mut page.items, page.revision).await;
+    app::fill_in(&call.state, &mut page.items, page.revision).await?;
     let sessions = std::mem::take(&mut page.items).into_iter().map(body::session).collect();
     Ok(page.with_items::<api::Session>(sessions).into_response())
 }

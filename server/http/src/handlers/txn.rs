@@ -48,7 +48,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         then: parts::operations(&call.state, txn.then)?,
         otherwise: parts::operations(&call.state, txn.otherwise)?,
     };
-    let caller = call.write_caller(&bytes)?;
+    let caller = call.commented_caller(&bytes).await?;
     if app::is_oversized(&call.state, &caller, &transaction).await? {
         // The error reveals something about the size of the values.
         for key in app::gets(&transaction) {

@@ -6,14 +6,14 @@ use coracle_app::App;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::{self, health};
 use coracle_app::metrics::object_counts::{
-    FinishedCount, LockTotals, ObjectCounts, QueueTotals, SubscriptionTotals,
+    FinishedCount, InstanceTotals, LockTotals, ObjectCounts, QueueTotals, SubscriptionTotals,
 };
 use coracle_raft::runtime::files::DiskSpace;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 
 use super::samples::Samples;
-use super::{contents, node, process};
+use super::{contents, dns, node, process};
 
 /// The collector of one scrape. A [`Collector`] can neither wait nor take arguments, so this holds the values that
 /// must be awaited and the caller's read filter.
@@ -23,6 +23,7 @@ pub struct NodeCollector {
     locks: Option<FinishedCount<LockTotals>>,
     queues: Option<FinishedCount<QueueTotals>>,
     subscriptions: Option<FinishedCount<SubscriptionTotals>>,
+    instances: Option<FinishedCount<InstanceTotals>>,
     disk: Option<DiskSpace>,
 }
 
@@ -31,26 +32,43 @@ impl NodeCollector {
         let locks = counts.locks(app).await;
         let queues = counts.queues(app, health::figures(app).now).await;
         let subscriptions = counts.subscriptions(app, health::figures(app).now).await;
+        let instances = counts.instances(app).await;
         let disk = health::disk(app).await;
-        Self { app: app.clone(), read_filter: read_filter.clone(), locks, queues, subscriptions, disk }
+        Self {
+            app: app.clone(),
+            read_filter: read_filter.clone(),
+            locks,
+            queues,
+            subscriptions,
+            instances,
+            disk,
+        }
     }
 }
 
 impl Collector for NodeCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let Self { app, read_filter, locks, queues, subscriptions, disk } = self;
+        let Self { app, read_filter, locks, queues, subscriptions, instances, disk } = self;
         let (status, figures) = (cluster::status(app), health::figures(app));
         let page = &mut Samples(encoder);
         node::consensus(page, &status, &figures)?;
         node::members(page, &figures)?;
         node::storage(page, &status, &figures)?;
         contents::state(page, &status, &figures, &health::state_size(app))?;
-        contents::object_counts(page, locks.as_ref(), queues.as_ref(), subscriptions.as_ref(), read_filter)?;
+        contents::object_counts(
+            page,
+            locks.as_ref(),
+            queues.as_ref(),
+            subscriptions.as_ref(),
+            instances.as_ref(),
+            read_filter,
+        )?;
         process::machine(page, &status, &figures, *disk)?;
         process::load(page, app)?;
         process::rejections(page, app)?;
         process::unauthenticated_ports(page, app)?;
         process::access(page, app)?;
+        dns::listener(page, app)?;
         process::backups(page, app)
     }
 }

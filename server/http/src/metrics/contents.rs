@@ -8,7 +8,7 @@ use std::fmt;
 use coracle_app::auth::ReadFilter;
 use coracle_app::cluster::health::StateSize;
 use coracle_app::metrics::object_counts::{
-    Backlog, FinishedCount, LockTotals, QueueTotals, SubscriptionTotals,
+    Backlog, FinishedCount, InstanceTotals, LockTotals, QueueTotals, SubscriptionTotals,
 };
 use coracle_raft::node::{NodeMetrics, NodeStatus};
 use coracle_recipes::{auth, topic};
@@ -31,7 +31,24 @@ pub fn state(
     page.gauge("quota_bytes", "Storage quota", status.settings.quota_bytes)?;
     page.gauge("history_changes", "Changes retained in the history", contents.history.changes)?;
     page.gauge("history_bytes", "Size of the retained history", contents.history.bytes)?;
+    page.gauge("history_memory_bytes", "Size of the history in memory", contents.history.memory_bytes)?;
+    page.gauge("history_disk_bytes", "Size of the history's files", contents.history.disk_bytes)?;
+    page.gauge(
+        "history_age_seconds",
+        "Age of the oldest retained change",
+        contents.history_age.as_secs_f64(),
+    )?;
+    let help = "Retained changes that this node has yet to fetch from other members";
+    page.gauge("history_missing_changes", help, contents.history.missing_changes)?;
+    let help = "Reads of the history's files that found damage";
+    page.counter("history_damaged_blocks", help, contents.history.damaged_blocks)?;
+    page.counter(
+        "history_write_errors",
+        "Failed writes to the history's files",
+        contents.history.write_errors,
+    )?;
     page.gauge("keys", "Keys in the key-value store", contents.keys)?;
+    page.gauge("versioned_prefixes", "Prefixes whose keys keep versions", contents.versioned_prefixes)?;
     page.gauge("sessions", "Live sessions", contents.sessions)?;
     page.counter("sessions_expired", "Sessions this node has expired as leader", figures.sessions_expired)
 }
@@ -41,18 +58,20 @@ pub fn object_counts(
     locks: Option<&FinishedCount<LockTotals>>,
     queues: Option<&FinishedCount<QueueTotals>>,
     subscriptions: Option<&FinishedCount<SubscriptionTotals>>,
+    instances: Option<&FinishedCount<InstanceTotals>>,
     read_filter: &ReadFilter,
 ) -> fmt::Result {
     let began = [
         ("locks", locks.map(|count| count.began)),
         ("queues", queues.map(|count| count.began)),
         ("subscriptions", subscriptions.map(|count| count.began)),
+        ("services", instances.map(|count| count.began)),
     ];
     let ages = began.into_iter();
     let ages = ages.filter_map(|(family, at)| Some(([("family", family)], at?.elapsed().as_secs_f64())));
     page.gauges(
         "census_age_seconds",
-        "Time since the reported count of locks, queues or subscriptions started",
+        "Time since the reported count of locks, queues, subscriptions or service instances started",
         ages,
     )?;
     if let Some(FinishedCount { sum, .. }) = locks {
@@ -66,6 +85,10 @@ pub fn object_counts(
     if let Some(FinishedCount { sum, .. }) = subscriptions {
         all_subscriptions(page, sum)?;
         named_subscriptions(page, sum, read_filter)?;
+    }
+    if let Some(FinishedCount { sum, .. }) = instances {
+        let counts = sum.by_status().map(|(status, count)| ([("status", status)], count));
+        page.gauges("service_instances", "Instances of all services", counts)?;
     }
     Ok(())
 }

@@ -104,6 +104,8 @@ pub fn access(page: &mut Samples<'_>, app: &App) -> fmt::Result {
     page.counter("access_unauthenticated", "Requests rejected as unauthenticated", unauthenticated)?;
     page.counter("access_denied", "Requests rejected for a missing permission", denied)?;
     page.counter("access_limited", "Requests rejected by a role's limit or after wrong passwords", limited)?;
+    let write_rate = app.auth.write_rate_limited.load(Ordering::Relaxed);
+    page.counter("access_write_rate_limited", "Writes rejected by a role's write rate", write_rate)?;
     let dry_run = app.auth.dry_run.total.load(Ordering::Relaxed);
     page.counter(
         "access_would_reject",

@@ -9,6 +9,7 @@ use std::time::Duration;
 use coracle_api::{Problem, Span, ValueEncoding};
 use coracle_app::auth::{AuthContext, ClientIdentity};
 use coracle_app::request::body_budget::BudgetReservation;
+use coracle_app::resources::versions;
 use coracle_app::{AdmissionSlot, Caller};
 use coracle_store::command::Condition;
 use coracle_store::{ClaimId, IdempotencyKey, SessionId, limits};
@@ -248,6 +249,20 @@ impl HttpCall {
         let waits = || self.query.canonical().iter().any(|(name, _)| *name == "wait");
         let former_fingerprint = (idempotency.is_some() && waits()).then(|| self.fingerprint(body, true));
         Ok(Caller { guards, idempotency, legacy_fingerprint: former_fingerprint, ..self.plain_caller() })
+    }
+
+    /// Like [`Self::write_caller`], for a write of plain keys, which accepts `comment`.
+    pub async fn commented_caller(&mut self, body: &[u8]) -> HandlerResult<Caller> {
+        let comment = self.query.text("comment")?.filter(|comment| !comment.is_empty());
+        if let Some(comment) = &comment {
+            if comment.len() > limits::COMMENT_BYTES {
+                let detail =
+                    format!("must be at most {} bytes actual={}", limits::COMMENT_BYTES, comment.len());
+                return Err(bad_query("comment", detail));
+            }
+            Box::pin(self.state.require_level(versions::LEVEL, self.deadline)).await?;
+        }
+        Ok(Caller { comment: comment.map(Into::into), ..self.write_caller(body)? })
     }
 
     /// Like [`Self::write_caller`], for a write that has no body.

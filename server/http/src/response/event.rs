@@ -158,7 +158,7 @@ pub fn named_event(out: &mut Vec<u8>, event: &Event, described: &EventDescriptio
 }
 
 /// Adds the author, cause and other details of the event at `index` in `change` to the JSON object at the end of `out`.
-pub fn add_details(out: &mut Vec<u8>, attribution: &mut Attribution<'_>, change: &Change, index: usize) {
+pub fn add_details(out: &mut Vec<u8>, attribution: &Attribution, change: &Change, index: usize) {
     let EventDetails { cause, reason, owner, status } = attribution.details(change, index);
     // The store's own cause has been written already.
     let cause = cause.filter(|_| change.events[index].cause == Cause::Command);

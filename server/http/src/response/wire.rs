@@ -61,6 +61,7 @@ pub fn bye_reason(why: EvictionReason) -> &'static str {
     match why {
         EvictionReason::Draining => "shutdown",
         EvictionReason::CutOff => "no_leader",
+        EvictionReason::HistoryMissing => "history_unavailable",
     }
 }
 

@@ -4,8 +4,9 @@ use coracle_api::Code::{
     AlreadyExists, LastAdmin, NotImplemented, RevisionMismatch, RoleNotFound, TokenNotFound, UserNotFound,
 };
 use coracle_api::auth::{
-    Check, DryRun, Init, LoggedIn, Login, LoginInfo, MeV2 as Me, OwnTokenConfig, PasswordChange, RoleConfig,
-    RoleDeleted, RoleV2 as Role, Rotation, Status, TokenConfig, TokenV2 as Token, User, UserConfig,
+    Check, DryRun, Init, LoggedIn, Login, LoginInfo, MeV2 as Me, OwnTokenConfig, PasswordChange,
+    RoleConfigV2 as RoleConfig, RoleDeleted, RoleV2 as Role, Rotation, Status, TokenConfig, TokenV2 as Token,
+    User, UserConfig,
 };
 use coracle_api::{Deleted, Page};
 

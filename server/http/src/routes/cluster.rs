@@ -5,8 +5,8 @@ use coracle_api::Code::{
     TooManyStreams, WouldLoseQuorum,
 };
 use coracle_api::{
-    Cluster, ClusterSettings, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChange, Span,
-    StateHash, Summary, SummaryFrame, Version,
+    ClusterSettingsV2, ClusterV2, HistoryCompacted, LimitsV2, Member, MemberAdded, Page, SettingsChangeV2,
+    Span, StateHash, Summary, SummaryFrame, Version,
 };
 
 use crate::docs;
@@ -73,7 +73,7 @@ pub fn operations_group() -> RouteGroup {
 fn cluster_rows() -> Vec<Endpoint> {
     vec![
         get("/v1/cluster", cluster::show).summary("Get this node's view of the cluster, even without a leader.")
-            .with_consistency().responses::<Cluster>(200),
+            .with_consistency().responses::<ClusterV2>(200),
         get("/v1/summary", summary::show).operation_id("summary").summary("Get how many voters may fail and what needs attention, even without a leader.")
             .description("The node queries all members for each request. The consistency parameters have no effect. \
                 With `watch=true`, it sends a summary at once and then about every 2 seconds.")
@@ -92,7 +92,7 @@ fn cluster_rows() -> Vec<Endpoint> {
             .params(&[ID]).mutating().responses::<Member>(200).problems(&[MemberNotFound, NotCaughtUp]),
         post("/v1/settings", cluster::configure).summary("Change the cluster's settings.")
             .description("Give at least one setting; the others keep their values. If all voters set a value with a flag, change the flag instead.")
-            .json_required::<SettingsChange>().example_body(r#"{"history_count":50000}"#).mutating().responses::<ClusterSettings>(200).problems(&[SetByFlags]),
+            .json_required::<SettingsChangeV2>().example_body(r#"{"history_count":50000}"#).mutating().responses::<ClusterSettingsV2>(200).problems(&[SetByFlags]),
         post("/v1/maintenance/compact", cluster::compact).summary("Compact the history.")
             .description("Exactly one of `revision` and `keep` is required.")
             .params(&[REVISION, KEEP]).example_query("keep=1000").mutating().responses::<HistoryCompacted>(200).problems(&[Compacted]),

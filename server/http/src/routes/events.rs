@@ -1,6 +1,6 @@
 //! The routes that report the activity of all resource types.
 
-use coracle_api::{ChangesFrame, Event, History};
+use coracle_api::{ChangesFrame, Code, Event, History};
 
 use crate::handlers::events::{self, changes, history};
 use crate::routes::endpoint::{Endpoint, get};
@@ -28,6 +28,11 @@ const SEARCH: &[ParamSpec] = &[
     nonempty("principal")
         .description("Include only changes that this user or token made.")
         .example("user:ann"),
+    nonempty("until")
+        .description(
+            "Start with the events at or before this time, in RFC 3339 with a UTC offset. Defaults to now.",
+        )
+        .example("2100-01-01T03:12:00Z"),
     LIMIT,
     CURSOR,
 ];
@@ -51,6 +56,6 @@ pub fn rows() -> Vec<Endpoint> {
         get("/v1/history", history::list).summary("List past events, newest first.")
             .description("Events have the `size` of a stored value instead of the value. Each request searches a \
                 bounded part of the history, so a page can be short or empty and still have a `next_cursor`.")
-            .params(FILTER).params(SEARCH).with_consistency().responses::<History>(200),
+            .params(FILTER).params(SEARCH).with_consistency().responses::<History>(200).problems(&[Code::Compacted]),
     ]
 }

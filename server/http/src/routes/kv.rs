@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use crate::handlers::{keys, txn};
 use crate::routes::endpoint::{Endpoint, ResponseContent, RouteGroup, delete, get, head, post, put};
 use crate::routes::params::{
-    CONTAINS, CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
+    COMMENT, CONTAINS, CURSOR, IF_ABSENT, IF_MATCH, IF_NONE_MATCH, LIMIT, ParamKind, ParamSpec, REVISION,
 };
 
 const KEY: ParamSpec = ParamSpec::new("key", ParamKind::Text(1, 512))
@@ -74,31 +74,31 @@ fn rows() -> Vec<Endpoint> {
         put("/v1/kv/{*key}", keys::serve).with_values().summary("Write a key.")
             .description("The body is the value, and its content type is stored with it. With `hold=true`, the key exists as \
                 long as the connection stays open.")
-            .params(&[KEY, IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).with_lifetime().mutating().value_body()
+            .params(&[KEY, IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION, COMMENT]).with_lifetime().mutating().value_body()
             .responses::<Put>(200).responses::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch]),
         delete("/v1/kv/{*key}", keys::serve).with_values().summary("Delete a key.")
-            .params(&[ANY_KEY, IF_MATCH, IF_ABSENT, RETURN]).mutating()
+            .params(&[ANY_KEY, IF_MATCH, IF_ABSENT, RETURN, COMMENT]).mutating()
             .responses::<Deleted>(200).problems(&[RevisionMismatch]),
         post("/v1/kv/{*key}", keys::serve).operation_id("kv.append").summary("Create a sequential key under a folder.")
             .description("The path must end with a slash. The server appends twenty digits to it.")
-            .params(&[FOLDER]).with_lifetime().mutating().value_body()
+            .params(&[FOLDER, COMMENT]).with_lifetime().mutating().value_body()
             .responses::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[MethodNotAllowed]),
         get("/v1/kv", keys::serve).with_values().summary("List keys, or read the key given in `key`.")
             .description("With `key`, this behaves like `GET /v1/kv/{key}` and does not accept the list parameters.")
             .params(&[PREFIX]).params(RANGE).params(LISTING).paginated().with_long_poll().with_watch::<Entry>()
             .responses::<Listed>(200).response_with(200, ResponseContent::Value).problems(&[KeyNotFound, RevisionMismatch]),
         put("/v1/kv", keys::serve).with_values().operation_id("kv.put_exact").summary("Write a key that cannot be written in a URL path.")
-            .params(&[EXACT.required(), IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION]).with_lifetime().mutating().value_body()
+            .params(&[EXACT.required(), IF_MATCH, IF_ABSENT, RETURN, KEEP_SESSION, COMMENT]).with_lifetime().mutating().value_body()
             .responses::<Put>(200).responses::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[RevisionMismatch, MethodNotAllowed]),
         delete("/v1/kv", keys::serve).with_values().operation_id("kv.delete_range").summary("Delete a range of keys, or the key given in `key`.")
-            .params(&[PREFIX]).params(RANGE).params(&[ALL, ANY_EXACT, IF_MATCH.requires("key=a"), IF_ABSENT.requires("key=a"), RETURN.requires("key=a")]).example_query("prefix=app/").mutating()
+            .params(&[PREFIX]).params(RANGE).params(&[ALL, ANY_EXACT, IF_MATCH.requires("key=a"), IF_ABSENT.requires("key=a"), RETURN.requires("key=a"), COMMENT]).example_query("prefix=app/").mutating()
             .responses::<Deleted>(200).problems(&[RevisionMismatch]),
         post("/v1/kv", keys::serve).operation_id("kv.append_exact").summary("Create a sequential key under a folder that cannot be written in a URL path.")
-            .params(&[EXACT.required().example("jobs/")]).with_lifetime().mutating().value_body()
+            .params(&[EXACT.required().example("jobs/"), COMMENT]).with_lifetime().mutating().value_body()
             .responses::<Put>(201).streams::<HoldFrame>("hold=true").problems(&[MethodNotAllowed]),
         post("/v1/txn", txn::run).with_values().summary("Change several keys atomically if all comparisons succeed.")
             .description("A failed comparison is not an error: `succeeded` is false, and the `else` operations are applied.")
-            .json_required::<Txn>().example_body(r#"{"then":[{"op":"get","key":"a"}]}"#).problems(&[QueueKindMismatch, SubscriptionNotFound]).mutating().responses::<TxnResult>(200)
+            .params(&[COMMENT]).json_required::<Txn>().example_body(r#"{"then":[{"op":"get","key":"a"}]}"#).problems(&[QueueKindMismatch, SubscriptionNotFound]).mutating().responses::<TxnResult>(200)
             .problems(&[DuplicateKey, SessionExpired, NotHolder, NotLeader, OutOfRange, QueueFull, ReceiptStale, TopicFull]),
     ]
 }

@@ -24,6 +24,7 @@ mod queues;
 mod services;
 mod sessions;
 mod topics;
+mod versions;
 
 use crate::routes::endpoint::RouteGroup;
 
@@ -31,6 +32,7 @@ use crate::routes::endpoint::RouteGroup;
 pub fn route_groups() -> Vec<RouteGroup> {
     vec![
         kv::group(),
+        versions::group(),
         sessions::group(),
         services::group(),
         locks::group(),

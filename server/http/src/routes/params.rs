@@ -235,6 +235,8 @@ pub const KEEP: ParamSpec =
     ParamSpec::flag("keep").description("If the wait times out, return 202 and keep the position in the wait queue, instead of returning 409.").requires("ttl=1m");
 pub const NOTE: ParamSpec = ParamSpec::new("note", ParamKind::Text(0, limits::NAME_BYTES))
     .description("Free-form description of this claim, visible to clients that inspect the object.");
+pub const COMMENT: ParamSpec = ParamSpec::new("comment", ParamKind::Text(0, limits::COMMENT_BYTES))
+    .description("Why the change is made. It is stored with the versions of keys under a versioned prefix, and nowhere else.");
 pub const OWNER: ParamSpec = ParamSpec::new("owner", ParamKind::Text(0, limits::NAME_BYTES))
     .description("Human-readable name of the client.");
 pub const MERGE: ParamSpec = ParamSpec::flag("merge")

@@ -46,7 +46,7 @@ impl RoutePermission {
             | ("DELETE", ["v1", "sessions", _])
             | (
                 _,
-                ["v1", "kv", ..]
+                ["v1", "kv" | "versions", ..]
                 | ["v1", "txn" | "events" | "changes" | "history" | "limits" | "sessions"]
                 | ["v1", "auth", "me" | "logout" | "rotate"]
                 | ["v1", "auth", "own-tokens", ..],

@@ -4,8 +4,8 @@ use coracle_api::Code::{
     InstanceNotFound, InstanceReplaced, NoHealthyInstance, ServiceNotFound, SessionExpired, TooManyWaiters,
 };
 use coracle_api::{
-    Deleted, HoldFrame, Instance, InstanceRenewed, Page, PageV2, Picked, PrometheusGroup, Registration,
-    Service, ServiceConfig, ServiceInstances, Span,
+    Deleted, HoldFrame, InstanceRenewed, InstanceV2, Page, PageV2, PickedV2, PrometheusGroup, RegistrationV2,
+    Service, ServiceConfig, ServiceInstancesV2, Span,
 };
 use coracle_recipes::service::{MAX_DURATION_MS, MAX_INSTANCES, SCALE};
 use schemars::JsonSchema;
@@ -53,6 +53,12 @@ const PERMANENT: ParamSpec =
     ParamSpec::flag("permanent").description("Keep the instance until it is deregistered.");
 const RENEW_PARAMS: &[ParamSpec] = &[
     ParamSpec::word("status", STATUSES).description("The instance's health status."),
+    ParamSpec::text("note")
+        .description(
+            "The reason for `status`: at most 256 bytes, without control characters. It is stored only if the status \
+                changes. A change of status without a note removes the stored one.",
+        )
+        .requires("status=critical"),
     ParamSpec::new("weight", ParamKind::Number(0, SCALE as u64))
         .description("The instance's relative share of the traffic."),
     ParamSpec::new("load", ParamKind::Pattern(r"^([01]\.?|0?\.[0-9]{1,3}|1\.0{1,3})$"))
@@ -96,7 +102,7 @@ enum Listed {
 #[schemars(inline)]
 #[allow(dead_code, reason = "for its schema only")]
 enum One {
-    Instances(ServiceInstances),
+    Instances(ServiceInstancesV2),
     Prometheus(Vec<PrometheusGroup>),
 }
 
@@ -118,7 +124,7 @@ fn rows() -> Vec<Endpoint> {
             .params(&LIST_FILTERS).paginated().with_long_poll().formats(&["prometheus"]).with_watch::<Service>().responses::<Listed>(200),
         get("/v1/services/{name}", read::show).summary("Get the instances of a service.")
             .description("`format=prometheus` returns them for Prometheus HTTP service discovery. An unknown service then gives an empty list.")
-            .params(FILTERS).params(&[ZONE, MIN]).with_long_poll().formats(&["prometheus"]).with_watch::<Instance>()
+            .params(FILTERS).params(&[ZONE, MIN]).with_long_poll().formats(&["prometheus"]).with_watch::<InstanceV2>()
             .responses::<One>(200).problems(&[ServiceNotFound]),
         put("/v1/services/{name}", services::configure).summary("Configure a service.")
             .params(&[MERGE]).json::<ServiceConfig>().mutating().responses::<Service>(200).responses::<Service>(201),
@@ -127,20 +133,20 @@ fn rows() -> Vec<Endpoint> {
         get("/v1/services/{name}/pick", pick::pick).summary("Pick an instance to call.")
             .description("`format=raw` returns one `host:port` line per instance. Each node keeps its own `round_robin` position.")
             .params(PICK_PARAMS).params(FILTERS).params(READ).params(&[WAIT]).formats(&["json", "raw"])
-            .responses::<Picked>(200).response_with(200, ResponseContent::Text("text/plain; charset=utf-8"))
+            .responses::<PickedV2>(200).response_with(200, ResponseContent::Text("text/plain; charset=utf-8"))
             .problems(&[NoHealthyInstance, TooManyWaiters]),
         get("/v1/services/{name}/instances", read::instances).summary("List the instances of a service in pages.")
-            .paginated().with_long_poll().with_watch::<Instance>().responses::<Page<Instance>>(200),
+            .paginated().with_long_poll().with_watch::<InstanceV2>().responses::<Page<InstanceV2>>(200),
         post("/v1/services/{name}/instances", services::create).summary("Register an instance with a server-generated ID.")
-            .params(&[PERMANENT]).with_lifetime().json_required::<Registration>().example_body(SAMPLE).with_claim_name().mutating()
-            .responses::<Instance>(201).streams::<HoldFrame>("hold=true"),
+            .params(&[PERMANENT]).with_lifetime().json_required::<RegistrationV2>().example_body(SAMPLE).with_claim_name().mutating()
+            .responses::<InstanceV2>(201).streams::<HoldFrame>("hold=true"),
         get("/v1/services/{name}/instances/{id}", read::instance).summary("Get an instance.")
-            .params(&[ID]).with_long_poll().with_watch::<Instance>().responses::<Instance>(200).problems(&[InstanceNotFound]),
+            .params(&[ID]).with_long_poll().with_watch::<InstanceV2>().responses::<InstanceV2>(200).problems(&[InstanceNotFound]),
         put("/v1/services/{name}/instances/{id}", services::register).summary("Register an instance, or replace its registration.")
             .description("An existing instance keeps its lifetime unless `session`, `ttl`, `hold=true` or `permanent` is \
                 given. Without any of them, a new instance is permanent.")
-            .params(&[ID, GENERATION, PERMANENT]).with_lifetime().json_required::<Registration>().example_body(SAMPLE).with_claim_name().mutating()
-            .responses::<Instance>(200).responses::<Instance>(201).streams::<HoldFrame>("hold=true").problems(&[InstanceNotFound, InstanceReplaced]),
+            .params(&[ID, GENERATION, PERMANENT]).with_lifetime().json_required::<RegistrationV2>().example_body(SAMPLE).with_claim_name().mutating()
+            .responses::<InstanceV2>(200).responses::<InstanceV2>(201).streams::<HoldFrame>("hold=true").problems(&[InstanceNotFound, InstanceReplaced]),
         delete("/v1/services/{name}/instances/{id}", services::deregister).summary("Deregister an instance.")
             .params(&[ID, GENERATION, CLAIM_SESSION]).with_claim_name().mutating().responses::<Deleted>(200).problems(&[InstanceNotFound, InstanceReplaced]),
         post("/v1/services/{name}/instances/{id}/renew", services::renew).summary("Renew an instance, and optionally update its status, weight or load.")
@@ -148,10 +154,10 @@ fn rows() -> Vec<Endpoint> {
             .params(&[ID, GENERATION]).params(RENEW_PARAMS).mutating().responses::<InstanceRenewed>(200)
             .problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
         post("/v1/services/{name}/instances/{id}/drain", services::drain).summary("Stop picking an instance, and remove it after a deadline.")
-            .params(&[ID, GENERATION, DEADLINE]).mutating().responses::<Instance>(200).problems(&[InstanceNotFound, InstanceReplaced]),
+            .params(&[ID, GENERATION, DEADLINE]).mutating().responses::<InstanceV2>(200).problems(&[InstanceNotFound, InstanceReplaced]),
         post("/v1/services/{name}/instances/{id}/report", services::report).summary("Report the outcome of a call to an instance.")
             .description("Consecutive errors temporarily eject an instance for all clients.")
-            .params(&[ID, GENERATION, RESULT]).mutating().responses::<Instance>(200).problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
+            .params(&[ID, GENERATION, RESULT]).mutating().responses::<InstanceV2>(200).problems(&[InstanceNotFound, InstanceReplaced, SessionExpired]),
     ]
 }
 

@@ -15,6 +15,7 @@ mod sessions;
 mod summary;
 mod tokens;
 mod waiters;
+mod write_rate;
 
 use std::net::SocketAddr;
 

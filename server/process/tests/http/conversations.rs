@@ -306,6 +306,7 @@ conversations! {
     kv
     kv_lists
     kv_history
+    versions
     txn
     sessions
     session_deliveries
@@ -335,6 +336,7 @@ conversations! {
     never_delivered
     groups
     services
+    service_health
     barriers
     topics
     topic_streams

@@ -3,6 +3,7 @@
 mod auth;
 mod capacity;
 mod conversations;
+mod dns;
 mod etcd;
 mod legacy_clients;
 mod openapi;

@@ -327,9 +327,9 @@ async fn wrong_parameters(
             let request = example(path, operation, Some(param), extra, session);
             answers.push(asked_alone(address, method, &request).await);
         }
-        // A cursor is opaque: no example can be a good one.
-        let taken =
-            |answer: &String| answer.is_empty() || answer.contains("invalid cursor; pass the next_cursor");
+        // A cursor is opaque: no example can be a good one. A prefix's policy is looked up after all parameters are read.
+        let excused = ["invalid cursor; pass the next_cursor", r#""reason":"not_versioned""#];
+        let taken = |answer: &String| answer.is_empty() || excused.iter().any(|text| answer.contains(text));
         let refused = !answers.iter().any(taken);
         refused.then(|| format!("{method} {path}: {param}: {answers:#?}"))
     });

@@ -1,10 +1,14 @@
 //! Tests of lists, change streams and the encoding of values.
 
+mod archived_causes;
+mod archived_changes;
 mod attention;
 mod change_streams;
 mod changed_names;
 mod filters;
 mod history;
 mod lists;
+mod past_revisions;
 mod streams;
 mod value_encoding;
+mod versions;

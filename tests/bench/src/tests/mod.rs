@@ -2,6 +2,7 @@
 
 mod background_work;
 mod clusters;
+mod dns;
 mod etcd;
 mod fake;
 mod fake_etcd;

@@ -107,11 +107,11 @@ fn records_round_trip_through_json() {
 #[test]
 fn report_replaces_previous_report() {
     let document = "# Speed\n<!-- bench:begin -->\nold\n<!-- bench:end -->\nMethod.\n";
-    let once = replace_in(document, "new\n").unwrap();
+    let once = replace_in(document, "bench", "new\n").unwrap();
     assert_eq!(once, "# Speed\n<!-- bench:begin -->\nnew\n<!-- bench:end -->\nMethod.\n");
-    assert_eq!(replace_in(&once, "new\n").unwrap(), once);
-    assert!(replace_in("# Speed\n", "new\n").is_err());
-    assert!(replace_in("<!-- bench:end --><!-- bench:begin -->", "new\n").is_err());
+    assert_eq!(replace_in(&once, "bench", "new\n").unwrap(), once);
+    assert!(replace_in("# Speed\n", "bench", "new\n").is_err());
+    assert!(replace_in("<!-- bench:end --><!-- bench:begin -->", "bench", "new\n").is_err());
 }
 
 #[test]

@@ -1,117 +1,102 @@
-//! Tests for the `as-etcd` results table.
+//! Tests for the table and the chart of the comparison with etcd.
 
 use super::tables::record;
-use crate::as_etcd::targets::{MemoryAfterFill, Row, Side, render};
 use crate::record::Record;
-use crate::workload::Workload;
+use crate::targets::chart;
+use crate::targets::report::{Outcome, Results};
+use crate::targets::row::Row;
 
-fn measured(workload: Workload, side: Side, round: u32, per_second: f64) -> Record {
-    let record = serde_json::from_str(&record("2026-01-01", side.title(), round, per_second)).unwrap();
-    Record { workload, ..record }
+fn measured(service: &str, per_second: f64) -> Record {
+    serde_json::from_str(&record("2026-01-01", service, 1, per_second)).unwrap()
 }
 
-fn pair(workload: Workload, [ours, theirs]: [f64; 2]) -> Vec<Record> {
-    vec![measured(workload, Side::Grpc, 1, ours), measured(workload, Side::Etcd, 1, theirs)]
+fn results(outcomes: Vec<Outcome>) -> Results {
+    let results = Results { method: String::new(), stored: 300_000, outcomes };
+    serde_json::from_str(&serde_json::to_string(&results).unwrap()).unwrap()
 }
 
-fn lines(rows: &[Row], records: &[Record], stored: Option<MemoryAfterFill>) -> Vec<String> {
-    render(rows, records, stored)
+fn lines(outcomes: Vec<Outcome>) -> Vec<String> {
+    results(outcomes)
+        .table()
         .lines()
-        .skip(2)
         .filter(|line| line.starts_with('|'))
+        .skip(2)
         .map(str::to_owned)
         .collect()
 }
 
 #[test]
-fn throughput_is_compared_with_targets() {
-    let mut records = Vec::new();
-    for (round, ours, theirs) in [(1, 20_000.0, 10_000.0), (2, 30_000.0, 10_000.0), (3, 4_000.0, 1_000.0)] {
-        records.push(measured(Workload::Put, Side::Grpc, round, ours));
-        records.push(measured(Workload::Put, Side::Http, round, 1.0));
-        records.push(measured(Workload::Put, Side::Etcd, round, theirs));
-    }
-    records.extend(pair(Workload::Get, [290.0, 100.0]));
-    records.extend(pair(Workload::Update, [400.0, 100.0]));
-    records.extend(pair(Workload::Renew, [250.0, 100.0]));
+fn rows_are_compared_with_their_targets() {
     assert_eq!(
-        lines(&[Row::Put, Row::Range, Row::Txn, Row::KeepAlive], &records, None),
+        lines(vec![
+            Outcome::new(Row::HttpPut, vec![30_000.0, 40_000.0, 5_000.0], vec![10_000.0, 10_000.0, 1_000.0]),
+            Outcome::new(Row::GrpcGet, vec![290.0], vec![100.0]),
+            Outcome::new(Row::Watch, vec![3000.0], vec![10_000.0]),
+            Outcome::new(Row::KeysMemory, vec![120.0], vec![200.0]),
+            Outcome::new(Row::KeyBytes, vec![460.0], vec![920.0]),
+            Outcome::new(Row::MessageBytes, vec![650.0], Vec::new()),
+        ]),
         [
-            "| put | 20 000/s | etcd: 10 000/s | 3.00 (2.00 … 4.00) | ≥ 3 | met |",
-            "| linearizable range | 290/s | etcd: 100/s | 2.90 | ≥ 3 | **missed** |",
-            "| Kubernetes-style transaction | 400/s | etcd: 100/s | 4.00 | ≥ 3 | met |",
-            "| lease keep-alives | 250/s | etcd: 100/s | 2.50 | ≥ 2 | met |",
+            "| HTTP put | 30 000/s | 10 000/s | 4.00 (3.00 … 5.00) | ≥ 4 | met |",
+            "| gRPC linearizable get | 290/s | 100/s | 2.90 | ≥ 3 | missed |",
+            "| p99 of watch delivery, 100 watchers, 200 writes/s | 3.00 ms | 10.00 ms | 0.30 | ≤ 0.33 | met |",
+            "| Peak memory with 300 000 keys | 120 MiB | 200 MiB | 0.60 | ≤ 0.5 | missed |",
+            "| Memory per key | 460 B | 920 B | 0.50 | ≤ 450 B | missed |",
+            "| Memory per queued message | 650 B | – | – | ≤ 700 B | met |",
         ]
     );
 }
 
 #[test]
-fn grpc_cpu_is_compared_with_http() {
-    let mut records = Vec::new();
-    for (workload, cost) in [(Workload::Put, 60.0), (Workload::Get, 75.0)] {
-        records.push(Record { server_cpu_us: Some(cost), ..measured(workload, Side::Grpc, 1, 1.0) });
-        records.push(measured(workload, Side::Http, 1, 1.0));
-        records.push(Record { server_cpu_us: Some(500.0), ..measured(workload, Side::Etcd, 1, 1.0) });
+fn each_row_takes_its_own_value_from_a_round() {
+    let record = measured("etcd", 123.0);
+    let shown = [Row::GrpcTxn, Row::Watch, Row::PutTail].map(|row| row.with_unit(row.value(&record)));
+    assert_eq!(shown, ["123/s", "9.00 ms", "9.50 ms"]);
+}
+
+#[test]
+fn one_bad_round_invalidates_a_row() {
+    let good = measured("Coracle", 900.0);
+    let reason = |bad: Record| {
+        let mut outcome = Outcome::new(Row::Watch, Vec::new(), Vec::new());
+        outcome.add_round(&good, &bad);
+        outcome.add_round(&good, &good);
+        lines(vec![outcome])[0].split_once("**invalid**: ").map(|(_, reason)| reason.to_owned())
+    };
+    let etcd = || measured("etcd", 2000.0);
+    assert_eq!(reason(Record { clients: 2, rate: Some(1000.0), ..etcd() }), None);
+    assert_eq!(
+        reason(Record { clients: 3, rate: Some(1000.0), ..etcd() }).unwrap(),
+        "etcd did not sustain the target rate |"
+    );
+    assert_eq!(reason(Record { operations: 0, ..etcd() }).unwrap(), "etcd completed no operations |");
+    let errors = [("a key is gone".to_owned(), 1)].into();
+    assert_eq!(reason(Record { errors, ..etcd() }).unwrap(), "etcd: a key is gone |");
+}
+
+#[test]
+fn writes_without_background_work_are_invalid() {
+    let reason = |row, has_run| {
+        let mut outcome = Outcome::new(row, vec![1.0], vec![1.0]);
+        outcome.check_background_work(has_run);
+        outcome.invalid
+    };
+    assert_eq!(reason(Row::HttpPut, [true, true]), None);
+    assert_eq!(reason(Row::HttpGet, [false, false]), None);
+    assert!(reason(Row::PutTail, [false, true]).unwrap().starts_with("no checkpoint"));
+    assert!(reason(Row::GrpcTxn, [true, false]).unwrap().starts_with("no compaction"));
+}
+
+#[test]
+fn chart_inverts_latency_and_omits_invalid_rows() {
+    let svg = chart::svg(&results(vec![
+        Outcome::new(Row::HttpPut, vec![400.0], vec![100.0]),
+        Outcome { invalid: Some("failed".to_owned()), ..Outcome::new(Row::GrpcPut, vec![9.0], vec![1.0]) },
+        Outcome::new(Row::Watch, vec![1000.0], vec![2000.0]),
+        Outcome::new(Row::MessageBytes, vec![650.0], Vec::new()),
+    ]));
+    for expected in [r#"width="410""#, ">4.0×<", r#"width="205""#, ">2.0×<"] {
+        assert!(svg.contains(expected), "{expected} in {svg}");
     }
-    assert_eq!(
-        lines(&[Row::PutCost, Row::GetCost], &records, None),
-        [
-            "| CPU per put | 60.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.20 | ≤ 1.4 | met |",
-            "| CPU per get | 75.0 µs | Coracle by HTTP/1.1: 50.0 µs | 1.50 | ≤ 1.4 | **missed** |",
-        ]
-    );
-}
-
-#[test]
-fn watch_row_requires_the_target_rate() {
-    let mut records = pair(Workload::WatchRate, [3000.0, 2990.0]);
-    for record in &mut records {
-        (record.clients, record.rate) = (3, Some(1000.0));
-    }
-    records[0].latency_us.p99 = 3000;
-    assert_eq!(
-        lines(&[Row::Watch], &records, None),
-        ["| watch p99 latency at 1 000 writes/s | 3.00 ms | etcd: 9.00 ms | 0.33 | ≤ 0.5 | met |"]
-    );
-    records[1].per_second = 2000.0;
-    assert!(
-        lines(&[Row::Watch], &records, None)[0]
-            .ends_with("| **invalid**: etcd did not sustain the target rate |")
-    );
-}
-
-#[test]
-fn errors_or_no_operations_invalidate_a_row() {
-    let mut records = pair(Workload::Put, [900.0, 100.0]);
-    records[1].operations = 0;
-    assert!(lines(&[Row::Put], &records, None)[0].ends_with("| **invalid**: etcd completed no operations |"));
-    records[0].errors.insert("a key is gone".to_owned(), 1);
-    assert!(
-        lines(&[Row::Put], &records, None)[0].ends_with("| **invalid**: Coracle by gRPC: a key is gone |")
-    );
-}
-
-#[test]
-fn memory_rows_use_the_largest_node() {
-    let stored = Some(MemoryAfterFill { keys: 100_000, peak_mib: [80, 160] });
-    let written =
-        "| peak memory per node, 100 000 keys written | 80 MiB | etcd: 160 MiB | 0.50 | < 1 | met |";
-    assert_eq!(lines(&[Row::Memory], &[], stored), [written]);
-    let mut records = pair(Workload::Put, [900.0, 100.0]);
-    records.extend(pair(Workload::Get, [900.0, 100.0]));
-    records[2].peak_rss_mib = vec![60, 100, 70];
-    assert_eq!(
-        lines(&[Row::Memory, Row::Put, Row::Range], &records, stored)[..2],
-        [written, "| peak memory per node, under load | 100 MiB | etcd: 50 MiB | 2.00 | < 1 | **missed** |"]
-    );
-}
-
-#[test]
-fn row_measures_only_the_sides_it_needs() {
-    let sides =
-        |row: Row, workload| [Side::Grpc, Side::Http, Side::Etcd].map(|side| row.needs(workload, side));
-    assert_eq!(sides(Row::Put, Workload::Put), [true, false, true]);
-    assert_eq!(sides(Row::PutCost, Workload::Put), [true, true, false]);
-    assert_eq!(sides(Row::GetCost, Workload::Put), [false; 3]);
-    assert_eq!(sides(Row::Memory, Workload::Put), [false; 3]);
+    assert_eq!(svg.matches('×').count(), 2, "{svg}");
 }

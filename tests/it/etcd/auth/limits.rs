@@ -118,3 +118,31 @@ async fn requests_without_bodies_do_not_occupy_admission_slots() {
     }
     refused(&team, "lease/keepalive", json!({"ID": 1}), 429).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn write_rate_is_shared_by_all_protocols() {
+    let node = Node::closed().await;
+    let team = node.add("team", json!({"allow": ["admin *"]})).await;
+    v3(&team, "lease/grant", json!({"ID": 7, "TTL": 600})).await;
+    let held = v3(&team, "lock/lock", json!({"name": b64("lock"), "lease": 7})).await;
+    team.put("/v2/keys/leader?value=me&ttl=600", "").expect(201).await;
+    node.set_role("team", json!({"allow": ["admin *"], "write_rate": 10})).await;
+    put(&team, "a", &"x".repeat(100_000), 0).await;
+    let small = json!({"key": b64("b"), "value": b64("x")});
+    assert_eq!(refused(&team, "kv/put", small.clone(), 429).await, TOO_MANY);
+    for request in [
+        team.post("/v3/kv/put", small.to_string()),
+        team.put("/v2/keys/b?value=x", ""),
+        team.put("/v1/kv/b", "x"),
+    ] {
+        let reply = request.expect(429).await;
+        assert!(reply.header("retry-after").parse::<u64>().unwrap() > 1, "{}", reply.text());
+    }
+    v3(&team, "lease/keepalive", json!({"ID": 7})).await;
+    v3(&team, "lease/grant", json!({"ID": 8, "TTL": 600})).await;
+    v3(&team, "lock/unlock", json!({"key": held["key"]})).await;
+    v3(&team, "lease/revoke", json!({"ID": 7})).await;
+    v3(&team, "kv/deleterange", json!({"key": b64("a")})).await;
+    team.put("/v2/keys/leader?refresh=true&ttl=600&prevValue=me", "").expect(200).await;
+    team.delete("/v2/keys/leader?prevValue=me").expect(200).await;
+}

@@ -165,6 +165,11 @@ const HTTP: &[(&str, &str, Worst)] = &[
     ("POST", "/v1/topics/{topic}/subscriptions/{name}/renew", Small),
     ("POST", "/v1/topics/{topic}/subscriptions/{name}/seek", Small),
     ("POST", "/v1/txn", Large("transactions")),
+    ("DELETE", "/v1/versions", Small),
+    ("GET", "/v1/versions", Paged),
+    ("GET", "/v1/versions/diff", Paged),
+    ("DELETE GET PUT", "/v1/versions/policies", Small),
+    ("POST", "/v1/versions/rollback", Small),
     ("GET", "/version", Small),
 ];
 

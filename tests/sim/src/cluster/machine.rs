@@ -21,6 +21,7 @@ use coracle_recipes::Recipes;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::archive::AllowedHoles;
 use super::{Cluster, until};
 use crate::trace;
 use crate::verdict::Violation;
@@ -42,6 +43,7 @@ pub struct Machine {
     pub holds_level: Cell<bool>,
     /// `--heartbeat-interval` and `--election-timeout`, from its next start on.
     pub timing: Cell<Timing>,
+    pub allowed_holes: AllowedHoles,
     /// The number of active faults that may cause the node to exit.
     excuses: Cell<u32>,
     /// Whether such a fault has affected the current process.
@@ -70,6 +72,7 @@ impl Machine {
             loss,
             holds_level,
             timing: Cell::default(),
+            allowed_holes: AllowedHoles::default(),
             excuses,
             is_excused,
             held_down,
@@ -178,6 +181,7 @@ impl Machine {
                 continue;
             }
             let has_crashed = process.disk.has_crashed();
+            self.allowed_holes.note_failure(&process.disk);
             self.end_process();
             match ended {
                 Ok(reason) if !has_crashed => {
@@ -210,6 +214,7 @@ impl Machine {
         self.serving.replace(Rc::downgrade(&serving));
         self.listens.set(true);
         let _counted = StatsOnDrop(node.clone());
+        self.allowed_holes.note_start(&node);
         node.stopped().await.to_string()
     }
 
@@ -256,5 +261,12 @@ impl Drop for StatsOnDrop {
         trace::count("nodes: starts", 1);
         trace::count("nodes: checkpoints", figures.checkpoint.written.load(Ordering::Relaxed));
         trace::count("nodes: snapshots installed", figures.snapshots.installed.load(Ordering::Relaxed));
+        let archive = self.0.archive().stats();
+        trace::count("archive: blocks read", archive.blocks_read);
+        trace::count("archive: segments sealed", archive.sealed_segments);
+        trace::count("archive: segments deleted", archive.deleted_segments);
+        trace::count("archive: changes backfilled", archive.fetched_changes);
+        trace::count("archive: failed reads", archive.damaged_blocks);
+        trace::count("archive: failed writes", archive.write_errors);
     }
 }

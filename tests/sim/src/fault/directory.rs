@@ -115,6 +115,7 @@ pub async fn copied_directory(injection: &FaultContext) {
     let host = injection.cluster.host(original.host.build.get());
     host.disk.replace(disk);
     let twin = injection.cluster.switch_on(Machine::new(original.name.clone(), host, original.start.clone()));
+    twin.allowed_holes.note_damage();
     twin.with_exit_allowed(injection.announce_and_wait(format_args!("{} runs on that copy", twin.host.name)))
         .await;
     injection.cluster.switch_off(&twin);

@@ -61,9 +61,53 @@ pub async fn full_disk(injection: &FaultContext) {
     if victim.disk().contents(&Path::new(DATA).join("state/CURRENT")).is_none() {
         return;
     }
+    injection.cluster.world.ledger.borrow_mut().allow_early_compaction();
     victim.disk().set_capacity(Some(victim.disk().used() + room));
     injection.announce_and_wait(format_args!("the disk of {} has {room} bytes left", victim.host.name)).await;
     victim.disk().set_capacity(None);
+}
+
+/// A file of the history on disk gets flipped bits, loses its end, or is deleted, while the node is up or down.
+pub async fn damaged_history(injection: &FaultContext) {
+    let (victim, rng) = (injection.victim(), &injection.rng);
+    let (disk, directory) = (victim.disk(), Path::new(DATA).join("history"));
+    let mut files = disk.paths();
+    files.retain(|path| path.starts_with(&directory) && disk.contents(path).is_some_and(|it| !it.is_empty()));
+    if files.is_empty() {
+        return;
+    }
+    let path = rng.pick(&files);
+    let mut bytes = disk.contents(&path).unwrap_or_default();
+    injection.cluster.allow_history_loss();
+    victim.allowed_holes.note_damage();
+    let is_down = rng.chance(0.5);
+    let what = match rng.draw(0..4) {
+        0 if is_down => {
+            victim.hold_down();
+            disk.force_remove(&path);
+            "is deleted"
+        }
+        1 if is_down => {
+            victim.hold_down();
+            bytes.truncate(rng.draw(0..bytes.len()));
+            disk.set_contents(&path, &bytes);
+            "is truncated"
+        }
+        _ => {
+            for _ in 0..rng.draw(1..=8) {
+                disk.flip_bit(&path, rng.draw(0..bytes.len() * 8));
+            }
+            if is_down {
+                victim.hold_down();
+            }
+            "has flipped bits"
+        }
+    };
+    trace_fault(format_args!("{} on {} {what}", path.display(), victim.host.name));
+    rng.sleep_millis(1..=200).await;
+    if is_down {
+        victim.allow_start();
+    }
 }
 
 pub async fn stalled_disk(injection: &FaultContext) {

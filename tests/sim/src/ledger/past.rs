@@ -6,6 +6,7 @@ use std::sync::Arc;
 use coracle_store::{Change, Key, Record, Revision, Selection};
 
 use super::{Entry, Ledger};
+use crate::rng::SeededRng;
 use crate::trace::Time;
 
 impl Ledger {
@@ -18,6 +19,14 @@ impl Ledger {
     /// The highest revision that any node may have compacted.
     pub fn compacted(&self) -> Revision {
         self.entries.last().map_or(Revision(0), |entry| entry.compacted)
+    }
+
+    /// Picks any retained revision. It favors the oldest ones, and sometimes picks one that was just compacted.
+    pub fn any_revision(&self, rng: &SeededRng) -> Revision {
+        let (oldest, newest) = (self.compacted().0, self.revision().0);
+        let range =
+            if rng.chance(0.3) { oldest.saturating_sub(2)..=newest.min(oldest + 2) } else { oldest..=newest };
+        Revision(rng.draw(range))
     }
 
     /// The changes after a revision that concern some keys.

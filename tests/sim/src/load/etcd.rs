@@ -186,8 +186,12 @@ async fn read(load_context: &LoadContext, client: &Client) -> Verdict {
     while load_context.is_running() {
         rest_or_rush(&client.rng, 500).await;
         let newest = load_context.ledger().revision_before(crate::trace::now());
-        let at =
-            client.rng.chance(0.3).then(|| Revision(newest.0.saturating_sub(client.rng.draw(0..20)).max(1)));
+        let at = match client.rng.draw(0..10) {
+            0 | 1 => Some(Revision(newest.0.saturating_sub(client.rng.draw(0..20)))),
+            2 | 3 => Some(load_context.ledger().any_revision(&client.rng)),
+            _ => None,
+        };
+        let at = at.map(|at| at.max(Revision(1)));
         let query = RangeQuery { at, ..RangeQuery::all(all()) };
         let range = async move |app, caller| kv::range(&app, &caller, &query, false).await;
         let call = client.call(SUBJECT, format!("range at {at:?}"), random_timeout(&client.rng), range).await;

@@ -60,10 +60,10 @@ pub async fn run(load_context: LoadContext) -> Verdict {
 pub async fn compact(load_context: &LoadContext, subject: &str) -> Verdict {
     let client = load_context.client("compactor");
     let pace = client.rng.pick(&[500, 3000]);
+    let lags = client.rng.pick(&[[0, 3, 30], [0, 3, 30], [30, 100, 300]]);
     while load_context.is_running() {
         client.rng.sleep_millis(0..=pace).await;
-        let target =
-            Revision(load_context.ledger().revision().0.saturating_sub(client.rng.pick(&[0, 3, 30])));
+        let target = Revision(load_context.ledger().revision().0.saturating_sub(client.rng.pick(&lags)));
         let request =
             async move |app, caller| cluster::compact(&app, caller, CompactionTarget::UpTo(target)).await;
         let call =

@@ -27,10 +27,16 @@ const NAME: &str = "web";
 const IDS: [&str; 6] = ["a", "b", "c", "d", "e", "f"];
 const ZONES: [&str; 2] = ["east", "west"];
 const STATUSES: [Status; 4] = [Status::Passing, Status::Passing, Status::Warning, Status::Critical];
+const NOTES: [Option<&str>; 3] = [None, Some("connection refused"), Some("HTTP 503")];
 const RULES: ExpiryRules = ExpiryRules { early: "D1", late: "D2", over: "D3" };
 
 fn keys() -> Selection {
     Selection::Prefix(prefix(NAME))
+}
+
+/// Whether the cluster has reached the feature level of notes and unverified instances.
+fn has_notes(load_context: &LoadContext) -> bool {
+    load_context.ledger().entries.last().is_some_and(|entry| entry.level.instance_health_details())
 }
 
 pub async fn run(load_context: LoadContext) -> Verdict {
@@ -83,9 +89,19 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
     let (address, zone) = (client.name.as_str().into(), rng.pick(&ZONES).into());
     let description =
         InstanceDescription { address, zone, weight: rng.draw(1..=3), ..InstanceDescription::default() };
+    let (note, unverified) = (rng.pick(&NOTES), rng.chance(0.5).then_some(true));
+    let (note, unverified) = if has_notes(load_context) { (note, unverified) } else { (None, None) };
     let request = async move |app, caller| {
+        let note = note.map(Into::into);
         let attach = Attach::Private(OpenSession::new(generate_session_id(Epoch::FIRST), ttl));
-        let register = Register { named: named(None), description: description.clone(), status, attach };
+        let register = Register {
+            named: named(None),
+            description: description.clone(),
+            status,
+            attach,
+            note,
+            unverified,
+        };
         let (done, mut undo_guard) = service::register(&app, caller, register).await?;
         undo_guard.disarm();
         let snapshot = done.outcome.snapshot;
@@ -105,11 +121,11 @@ async fn register<'a>(load_context: &'a LoadContext, client: &Client) -> Option<
 
 async fn renew(client: &Client, named: InstanceRef, lease: &mut Lease<'_>) -> Verdict {
     let status = client.rng.chance(0.3).then(|| client.rng.pick(&STATUSES));
-    let what = format!("renew {named:?} status={status:?}");
+    let note = status.filter(|_| has_notes(lease.scene)).and_then(|_| client.rng.pick(&NOTES));
+    let what = format!("renew {named:?} status={status:?} note={note:?}");
     let request = async move |app, caller| {
-        let done =
-            service::renew(&app, caller, &named, InstanceUpdate { status, ..InstanceUpdate::default() })
-                .await?;
+        let update = InstanceUpdate { status, note: note.map(Into::into), ..InstanceUpdate::default() };
+        let done = service::renew(&app, caller, &named, update).await?;
         Ok(done.outcome.valid_for.unwrap_or(Span::ZERO).as_duration())
     };
     let call = client.call(NAME, what, random_timeout(&client.rng), request).await;

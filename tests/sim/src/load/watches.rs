@@ -52,6 +52,7 @@ pub async fn watch(client: &Client, mut position: Position<'_>) -> Verdict {
             0 => position.after = Revision(newest.0 + rng.draw(1..=10)),
             1 => position.after = Revision(newest.0.saturating_sub(rng.draw(0..=50))),
             2 => position.after = Revision(0),
+            3 | 4 => position.after = position.scene.ledger().any_revision(rng),
             _ => begin.ahead = position.after > newest,
         }
         begin.after = Some(position.after).filter(|after| after.0 > 0);

@@ -89,8 +89,14 @@ fn registration_is_removed_if_client_disconnects_before_response() {
                     weight: 1,
                     ..InstanceDescription::default()
                 };
-                let register =
-                    Register { named, description, status: Status::Passing, attach: Attach::Session(id) };
+                let register = Register {
+                    named,
+                    description,
+                    status: Status::Passing,
+                    attach: Attach::Session(id),
+                    note: None,
+                    unverified: None,
+                };
                 let reported =
                     async { service::register(&app, ann(&app), register).await.map(|mut it| it.1.disarm()) };
                 let is_gone = is_given_up(polls, reported).await?;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
-use coracle_client::api::auth::{Limits, RoleConfig, RoleV2 as RoleInfo};
+use coracle_client::api::auth::{Limits, RoleConfig, RoleConfigV2, RoleV2 as RoleInfo};
 use coracle_client::api::{ByteSize, Code};
 use coracle_client::curl::escape;
 use coracle_client::{Auth, Expect};
@@ -17,7 +17,7 @@ use crate::support::script;
 
 const EXAMPLES: &str = "Examples:
   coracle role set team-a --allow 'write locks/team-a.*' --allow 'read,write kv/team-a/*'
-  coracle role set team-a --add 'read services/*' --rate 500 --bytes 64MiB
+  coracle role set team-a --add 'read services/*' --rate 500 --bytes 64MiB --write-rate 16KiB
   coracle role set team-a --rate none
 
 A rule has verbs (read, write, break, purge, configure, admin) and a name pattern. `admin */team-a.*` covers the locks, queues,
@@ -75,6 +75,9 @@ pub struct RoleSetArgs {
     /// Limit on the bytes stored under the names that the role may write; `none` removes it
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     bytes: Option<LimitArg>,
+    /// Limit on bytes written per second, for all principals with this role together; `none` removes it
+    #[arg(long, value_name = "SIZE", value_parser = parse_write_rate)]
+    write_rate: Option<LimitArg>,
     /// Remove all rules and limits that this command does not specify
     #[arg(long)]
     reset: bool,
@@ -94,16 +97,30 @@ fn parse_size(text: &str) -> Result<LimitArg, String> {
     most.map(|most| LimitArg(most.map(|it| it.0))).map_err(|error| error.to_string())
 }
 
+/// The API takes 0 for no limit, which is the opposite of what `--write-rate 0` suggests.
+fn parse_write_rate(text: &str) -> Result<LimitArg, String> {
+    match parse_size(text)? {
+        LimitArg(Some(0)) => Err("must be at least 1 byte; use `none` to remove the limit".to_owned()),
+        limit => Ok(limit),
+    }
+}
+
 pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failure> {
     let auth = connection.client()?.auth();
     match role {
         RoleCommand::Set(set) if connection.curl && !set.reset => set.print_curl(connection),
+        RoleCommand::Set(set) if connection.curl => {
+            // The printed request cannot depend on the current role, so it always names the write rate.
+            let mut config = set.apply_to(RoleInfo::default())?;
+            config.write_rate.get_or_insert(0);
+            print_role(connection, &auth.set_role_v2(&set.name, &config, Expect::Anything).await?)
+        }
         RoleCommand::Set(set) => print_role(connection, &set.send(&auth).await?),
         RoleCommand::Show { name } => print_role(connection, &auth.role_v2(&name).await?),
         RoleCommand::Ls => {
             connection.output().list(&auth.roles_v2().await?, &["ROLE", "LIMITS", "ALLOWS"], |role| {
                 let limits: Vec<_> =
-                    limit_fields(&role.limits).map(|(name, most)| format!("{name}={most}")).collect();
+                    limit_fields(role).map(|(name, most)| format!("{name}={most}")).collect();
                 vec![
                     readable(role.name.as_bytes()),
                     limits.join(" "),
@@ -127,11 +144,6 @@ pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failu
 impl RoleSetArgs {
     /// Reads the role, applies the flags and writes it back. Retries if another client changes the role in between.
     async fn send(&self, auth: &Auth) -> Result<RoleInfo, Failure> {
-        if self.reset {
-            return Ok(auth
-                .set_role_v2(&self.name, &self.apply_to(RoleInfo::default())?, Expect::Anything)
-                .await?);
-        }
         loop {
             let (expect, before) = match auth.role_v2(&self.name).await {
                 Ok(role) => (Expect::Revision(role.revision), role),
@@ -163,7 +175,10 @@ impl RoleSetArgs {
         let limits: BTreeMap<_, _> =
             limits.into_iter().filter_map(|(name, most)| Some((name, most?.0))).collect();
         let allow = Some(&self.allow).filter(|rules| !rules.is_empty());
-        let change = json!({"allow": allow, "add": self.add, "remove": self.remove, "limits": limits});
+        let mut change = json!({"allow": allow, "add": self.add, "remove": self.remove, "limits": limits});
+        if let Some(LimitArg(rate)) = self.write_rate {
+            change["write_rate"] = rate.unwrap_or(0).into();
+        }
         script::show(
             connection,
             script::ROLE,
@@ -172,7 +187,11 @@ impl RoleSetArgs {
         )
     }
 
-    fn apply_to(&self, before: RoleInfo) -> Result<RoleConfig, Failure> {
+    fn apply_to(&self, before: RoleInfo) -> Result<RoleConfigV2, Failure> {
+        // The server keeps a write rate that is omitted. Older servers reject the field, so send it only if needed.
+        let removal = before.write_rate.map(|_| 0);
+        let write_rate = self.write_rate.map_or(removal.filter(|_| self.reset), |rate| rate.0.or(removal));
+        let before = if self.reset { RoleInfo::default() } else { before };
         let mut allow = if self.allow.is_empty() { before.allow } else { self.allow.clone() };
         if let Some(absent) = self.remove.iter().find(|rule| !allow.contains(rule)) {
             return Err(Failure::Coded(
@@ -194,15 +213,18 @@ impl RoleSetArgs {
             sessions: either(self.sessions, before.limits.sessions),
             bytes: either(self.bytes, before.limits.bytes),
         };
-        Ok(RoleConfig { allow, limits })
+        let mut config = RoleConfigV2::from(RoleConfig { allow, limits });
+        config.write_rate = write_rate;
+        Ok(config)
     }
 }
 
-fn limit_fields(limits: &Limits) -> impl Iterator<Item = (&'static str, String)> {
-    let Limits { rate, streams, waits, sessions, bytes } = *limits;
+fn limit_fields(role: &RoleInfo) -> impl Iterator<Item = (&'static str, String)> {
+    let Limits { rate, streams, waits, sessions, bytes } = role.limits;
     let counts = [("rate", rate), ("streams", streams), ("waits", waits), ("sessions", sessions)];
     let counts = counts.into_iter().filter_map(|(name, most)| Some((name, most?.to_string())));
-    counts.chain(bytes.map(|most| ("bytes", ByteSize(most).to_string())))
+    let sizes = [("bytes", bytes), ("write_rate", role.write_rate)];
+    counts.chain(sizes.into_iter().filter_map(|(name, most)| Some((name, ByteSize(most?).to_string()))))
 }
 
 fn print_role(connection: &Connection, role: &RoleInfo) -> Result<(), Failure> {
@@ -211,6 +233,6 @@ fn print_role(connection: &Connection, role: &RoleInfo) -> Result<(), Failure> {
     }
     let mut fields = vec![("role", readable(role.name.as_bytes()))];
     fields.extend(role.allow.iter().map(|rule| ("allow", readable(rule.as_bytes()))));
-    fields.extend(limit_fields(&role.limits).chain(role.bytes.map(|used| ("bytes used", used.to_string()))));
+    fields.extend(limit_fields(role).chain(role.bytes.map(|used| ("bytes used", used.to_string()))));
     connection.output().item(role, &fields)
 }

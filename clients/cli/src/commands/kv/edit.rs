@@ -6,6 +6,7 @@ use coracle_client::api::Value;
 
 use crate::supervisor::SupervisedCommand;
 use crate::support::bytes_arg::bytes;
+use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
 use crate::support::script;
@@ -14,12 +15,15 @@ use crate::support::script;
 pub struct KvEditArgs {
     /// Key to edit; created if it does not exist
     key: OsString,
+    #[command(flatten)]
+    comment: CommentArg,
 }
 
 pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failure> {
     if connection.curl {
         let key = coracle_client::curl::escape(script::text(&args.key)?);
-        return script::show(connection, script::EDIT, &[("key", key.as_str())], &[]);
+        let comment = coracle_client::curl::escape(args.comment.text());
+        return script::show(connection, script::EDIT, &[("key", &key), ("comment", &comment)], &[]);
     }
     let kv = connection.client()?.kv();
     let key = bytes(&args.key);
@@ -54,7 +58,7 @@ pub async fn run(connection: &Connection, args: KvEditArgs) -> Result<(), Failur
         Some(entry) => kv.put(key, value).if_match(entry.mod_revision).keep_session(),
         None => kv.put(key, value).if_absent(),
     };
-    match put.await {
+    match put.comment(args.comment.text()).await {
         Ok(done) => {
             let fields = [("revision", done.revision.to_string()), ("version", done.version.to_string())];
             connection.output().item(&done, &fields)

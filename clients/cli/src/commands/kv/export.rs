@@ -13,10 +13,11 @@ use futures::StreamExt;
 use serde::Serialize;
 
 use crate::commands::kv::content_types::ContentTypes;
+use crate::commands::kv::export_manifest::{self, Manifest, NeededPaths};
 use crate::commands::kv::file_tree::{ExportTarget, Unmappable, export_target};
 use crate::support::bytes_arg::{bytes, readable};
 use crate::support::connection::Connection;
-use crate::support::exit::{ERROR, Failure};
+use crate::support::exit::{CONDITION_FAILED, ERROR, Failure};
 use crate::support::progress::{ItemProgress, human_bytes};
 use crate::support::script;
 
@@ -27,6 +28,11 @@ pub const EXAMPLES: &str = "Examples:
 The key PREFIXa/b becomes the file DIR/a/b, and a key that ends with / becomes a directory. All keys are read \
 at the same revision. Each file is written atomically, and files that already have the right content are not \
 rewritten, so it is safe to repeat an interrupted export. Files without a matching key are left unchanged.
+
+With --delete, the exported files are recorded in DIR/..coracle-export.json. A later export of the same prefix \
+with --delete removes those whose keys are gone, unless they were edited. It never removes a file or directory that \
+no export wrote. If the node's revision is older than that of the last export, as in a new cluster, nothing is \
+changed and the exit code is 4, unless --revision is given.
 
 Keys that cannot be files are reported, and the exit code is 1. These are keys with a zero byte, with a path \
 segment that is empty, . or .., that are too long, or that would be both a file and a directory.
@@ -48,6 +54,12 @@ pub struct KvExportArgs {
     /// Revision at which to read the keys [default: the latest]
     #[arg(long, value_name = "REVISION")]
     revision: Option<u64>,
+    /// Delete the files of an earlier export with --delete whose keys no longer exist
+    #[arg(long)]
+    delete: bool,
+    /// Minimum number of keys; with fewer, nothing is written or deleted, and the exit code is 4
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    min: usize,
     /// Number of concurrent requests
     #[arg(long, default_value_t = 16, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     parallel: u16,
@@ -60,6 +72,9 @@ struct KvExportSummary {
     bytes: u64,
     written: u64,
     unchanged: u64,
+    /// Only with `--delete`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    deleted: Option<u64>,
     /// Keys that cannot be files.
     unmappable: u64,
     revision: u64,
@@ -67,6 +82,9 @@ struct KvExportSummary {
 
 pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Failure> {
     if connection.curl {
+        if args.delete || args.min > 0 {
+            return Err(Failure::Usage("--curl cannot be combined with --delete or --min".into()));
+        }
         report!("coracle: the printed command does not save content types");
         let folder = std::path::absolute(&args.directory)?;
         let revision = args.revision.map(|revision| revision.to_string()).unwrap_or_default();
@@ -81,20 +99,82 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
     let client = connection.client()?;
     let kv = client.kv();
     let prefix = bytes(&args.prefix);
-    let mut list = kv.list(prefix).keys_only().limit(1000);
+    // Once there is a manifest, every export keeps it current. It is opened before the keys are read, so that of two
+    // concurrent exports the later one writes the newer revision.
+    let open_manifest = || Manifest::open(&args.directory, prefix);
+    let mut manifest = args.directory.join(export_manifest::FILE).exists().then(open_manifest).transpose()?;
+    let (mut keys, mut revision) = list_keys(&kv, &args).await?;
+    let mut writer = TreeWriter::new(&args.directory)?;
+    if args.delete && manifest.is_none() {
+        // The directory, which is the lock, is created only once there are enough keys.
+        manifest = Some(open_manifest()?);
+        (keys, revision) = list_keys(&kv, &args).await?;
+    }
+    let previous = manifest.as_ref().map_or(0, Manifest::revision);
+    if args.delete && args.revision.is_none() && revision < previous {
+        let message = format!(
+            "the directory has a newer revision than this node, and is left unchanged; if this is the right cluster, pass --revision revision={revision} exported={previous}"
+        );
+        return Err(Failure::Coded(CONDITION_FAILED, message));
+    }
+
+    let mut summary = KvExportSummary { revision, ..KvExportSummary::default() };
+    writer.manifest = manifest;
+    let exported = export(&kv, &args, &keys, &mut writer, &mut summary).await;
+    // The files that a failed export wrote are recorded too.
+    let saved = writer.manifest.as_ref().map_or(Ok(()), Manifest::save);
+    exported.and(saved)?;
+    make_durable(&args.directory)?;
+    let mut fields = vec![
+        ("files", summary.files.to_string()),
+        ("directories", summary.directories.to_string()),
+        ("bytes", human_bytes(summary.bytes)),
+        ("written", summary.written.to_string()),
+        ("unchanged", summary.unchanged.to_string()),
+    ];
+    fields.extend(summary.deleted.map(|deleted| ("deleted", deleted.to_string())));
+    fields.extend([("unmappable", summary.unmappable.to_string()), ("revision", revision.to_string())]);
+    connection.output().item(&summary, &fields)?;
+    if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
+}
+
+/// Returns the keys to export and their revision. Fails if there are fewer than `--min`.
+async fn list_keys(kv: &Kv, args: &KvExportArgs) -> Result<(Vec<Vec<u8>>, u64), Failure> {
+    let mut list = kv.list(bytes(&args.prefix)).keys_only().limit(1000);
     if let Some(revision) = args.revision {
         list = list.revision(revision);
     }
     let KvList { items, revision, .. } = list.all().await?;
-    let keys: Vec<Vec<u8>> = items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect();
+    if items.len() < args.min {
+        let message =
+            format!("too few keys; the directory is left unchanged keys={} min={}", items.len(), args.min);
+        return Err(Failure::Coded(CONDITION_FAILED, message));
+    }
+    Ok((items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect(), revision))
+}
 
-    let mut summary = KvExportSummary { revision, ..KvExportSummary::default() };
-    let mut writer = TreeWriter::new(&args.directory)?;
-    let files = writer.plan(&keys, prefix.len(), &mut summary)?;
+/// Makes the directory match `keys`, as of the summary's revision.
+async fn export(
+    kv: &Kv,
+    args: &KvExportArgs,
+    keys: &[Vec<u8>],
+    writer: &mut TreeWriter<'_>,
+    summary: &mut KvExportSummary,
+) -> Result<(), Failure> {
+    let (prefix, revision) = (bytes(&args.prefix), summary.revision);
+    let needed = writer.needed_paths(keys, prefix.len());
+    // Only what is in the way is deleted first, so that an export that fails leaves the old files.
+    if let Some(manifest) = writer.manifest.as_mut().filter(|_| args.delete) {
+        summary.deleted = Some(manifest.delete_stale(&needed, |path| needed.conflicts_with(path))?);
+    }
+    if let Some(manifest) = &mut writer.manifest {
+        manifest.begin(revision, &needed)?;
+    }
+    let files = writer.plan(keys, prefix.len(), &needed, summary)?;
     let is_directory =
         |key: &&Vec<u8>| matches!(writer.target(&key[prefix.len()..]), Ok(ExportTarget::Directory(_)));
     for key in keys.iter().filter(is_directory) {
-        if !read(&kv, key, revision).await?.bytes.is_empty() {
+        if !read(kv, key, revision).await?.bytes.is_empty() {
             report!(
                 "coracle: the key becomes a directory, so its value is not exported key={}",
                 readable(key)
@@ -108,14 +188,17 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
     }
     let mut types = ContentTypes::default();
     let mut progress = ItemProgress::new("exporting", files.len() as u64);
-    let reads = files.into_iter().map(|(key, path)| {
-        let kv = &kv;
-        async move { Ok::<_, Failure>((path, read(kv, &key, revision).await?)) }
-    });
+    let reads = files
+        .into_iter()
+        .map(|(key, path)| async move { Ok::<_, Failure>((path, read(kv, &key, revision).await?)) });
     let mut reads = futures::stream::iter(reads).buffer_unordered(args.parallel.into());
     while let Some(read) = reads.next().await {
         let (path, Value { bytes: content, content_type }) = read?;
-        *(if writer.write(&path, &content)? { &mut summary.written } else { &mut summary.unchanged }) += 1;
+        let was_written = writer.write(&path, &content)?;
+        *(if was_written { &mut summary.written } else { &mut summary.unchanged }) += 1;
+        if let Some(manifest) = &mut writer.manifest {
+            manifest.record_file(&path, &content, was_written);
+        }
         let is_plain = content_type == Value::untyped(content.clone()).content_type;
         types.set(&args.directory.join(&path), (!is_plain).then_some(content_type))?;
         summary.files += 1;
@@ -123,19 +206,11 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
         progress.step(content.len() as u64);
     }
     writer.write_content_types(types)?;
-    make_durable(&args.directory)?;
     progress.finish();
-    let fields = [
-        ("files", summary.files.to_string()),
-        ("directories", summary.directories.to_string()),
-        ("bytes", human_bytes(summary.bytes)),
-        ("written", summary.written.to_string()),
-        ("unchanged", summary.unchanged.to_string()),
-        ("unmappable", summary.unmappable.to_string()),
-        ("revision", summary.revision.to_string()),
-    ];
-    connection.output().item(&summary, &fields)?;
-    if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
+    if let (Some(manifest), Some(deleted)) = (&mut writer.manifest, &mut summary.deleted) {
+        *deleted += manifest.delete_stale(&needed, |_| true)?;
+    }
+    Ok(())
 }
 
 /// Syncs the export to disk, so that a backup that was reported as complete survives a power failure. It syncs the
@@ -172,13 +247,15 @@ struct TreeWriter<'a> {
     root_bytes: usize,
     /// Paths, relative to the root, that are known to be directories and not symbolic links.
     checked: HashSet<PathBuf>,
+    /// `None` unless this or an earlier export to the directory used `--delete`.
+    manifest: Option<Manifest>,
 }
 
 impl<'a> TreeWriter<'a> {
     fn new(root: &'a Path) -> Result<Self, Failure> {
         private_dir_builder().recursive(true).create(root).map_err(|error| path_error(root, &error))?;
         let root_bytes = std::path::absolute(root)?.as_os_str().len();
-        Ok(Self { root, root_bytes, checked: HashSet::new() })
+        Ok(Self { root, root_bytes, checked: HashSet::new(), manifest: None })
     }
 
     fn target(&self, name: &[u8]) -> Result<ExportTarget, Unmappable> {
@@ -189,27 +266,33 @@ impl<'a> TreeWriter<'a> {
         }
     }
 
+    /// Returns the files and directories that `keys` become. A path that is needed as both is a directory.
+    fn needed_paths(&self, keys: &[Vec<u8>], prefix: usize) -> NeededPaths {
+        let mut needed = NeededPaths::default();
+        for target in keys.iter().filter_map(|key| self.target(&key[prefix..]).ok()) {
+            let (ExportTarget::File(path) | ExportTarget::Directory(path)) = &target;
+            let is_file = matches!(target, ExportTarget::File(_));
+            let directories = path.ancestors().skip(is_file.into()).filter(|it| !it.as_os_str().is_empty());
+            needed.directories.extend(directories.map(Path::to_owned));
+            needed.files.extend(is_file.then(|| path.clone()));
+        }
+        needed.blocked = needed.files.extract_if(.., |path| needed.directories.contains(path)).collect();
+        needed
+    }
+
     /// Returns the keys that become files, with their paths. Creates the directories for keys that end with `/`, and
     /// reports keys that cannot be files.
     fn plan(
         &mut self,
         keys: &[Vec<u8>],
         prefix: usize,
+        needed: &NeededPaths,
         summary: &mut KvExportSummary,
     ) -> Result<Vec<(Vec<u8>, PathBuf)>, Failure> {
-        let targets: Vec<_> = keys.iter().map(|key| self.target(&key[prefix..])).collect();
-        let folders: HashSet<&Path> = targets
-            .iter()
-            .flatten()
-            .flat_map(|target| match target {
-                ExportTarget::File(path) => path.parent().unwrap_or(path).ancestors(),
-                ExportTarget::Directory(path) => path.ancestors(),
-            })
-            .collect();
         let mut files = Vec::new();
-        for (key, target) in keys.iter().zip(&targets) {
-            match target {
-                Ok(ExportTarget::File(path)) if !folders.contains(path.as_path()) => {
+        for key in keys {
+            match &self.target(&key[prefix..]) {
+                Ok(ExportTarget::File(path)) if needed.files.contains(path) => {
                     files.push((key.clone(), path.clone()));
                 }
                 Ok(ExportTarget::Directory(path)) => {
@@ -352,7 +435,8 @@ mod tests {
         let mut summary = KvExportSummary::default();
         let keys: Vec<Vec<u8>> =
             ["p/a", "p/a/b", "p/../x", "p/d/", "p/e"].iter().map(|key| key.as_bytes().to_vec()).collect();
-        let files = writer.plan(&keys, 2, &mut summary).unwrap();
+        let needed = writer.needed_paths(&keys, 2);
+        let files = writer.plan(&keys, 2, &needed, &mut summary).unwrap();
         let paths: Vec<_> = files.iter().map(|(_, path)| path.to_str().unwrap()).collect();
         assert_eq!(paths, ["a/b", "e"]);
         assert_eq!((summary.unmappable, summary.directories), (2, 1));

@@ -10,11 +10,16 @@ use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 
-use crate::commands::kv::content_types;
 use crate::commands::kv::exclude::ImportFilter;
+use crate::commands::kv::{content_types, export_manifest};
 
 /// Content type of the key of an empty directory.
 pub const DIRECTORY: &str = "application/x-directory";
+
+/// Whether a file name is one that an export uses for its own records.
+fn is_reserved(name: &[u8]) -> bool {
+    [content_types::FILE, export_manifest::FILE].iter().any(|file| file.as_bytes() == name)
+}
 
 /// A file or empty directory to import.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,7 +51,7 @@ pub fn walk(root: &Path, prefix: &[u8], filter: &ImportFilter) -> io::Result<Sca
         let mut empty = true;
         for item in fs::read_dir(&folder).map_err(|error| with_path(&folder, &error))? {
             let item = item.map_err(|error| with_path(&folder, &error))?;
-            if item.file_name() == content_types::FILE {
+            if is_reserved(item.file_name().as_bytes()) {
                 continue;
             }
             empty = false;
@@ -154,7 +159,7 @@ impl std::fmt::Display for Unmappable {
             Unmappable::Empty => "it is empty after removing the prefix",
             Unmappable::EmptyPart => "it has an empty path segment",
             Unmappable::DotPart => "it has a path segment . or ..",
-            Unmappable::Reserved => "that name is reserved for the content types file",
+            Unmappable::Reserved => "that name is reserved for the content types file or the manifest",
             Unmappable::Nul => "it contains a zero byte",
             Unmappable::LongPath => "it exceeds the maximum path length",
             Unmappable::LongPart => "it has a path segment longer than 255 bytes",
@@ -176,7 +181,7 @@ pub fn export_target(key: &[u8]) -> Result<ExportTarget, Unmappable> {
         match part {
             b"" => return Err(Unmappable::EmptyPart),
             b"." | b".." => return Err(Unmappable::DotPart),
-            part if part == content_types::FILE.as_bytes() => return Err(Unmappable::Reserved),
+            part if is_reserved(part) => return Err(Unmappable::Reserved),
             part if part.contains(&0) => return Err(Unmappable::Nul),
             part if part.len() > 255 => return Err(Unmappable::LongPart),
             _ => {}

@@ -14,6 +14,7 @@ use crate::commands::kv::exclude::ImportFilter;
 use crate::commands::kv::file_tree::{DIRECTORY, ImportEntry, ScannedTree, walk};
 use crate::commands::kv::import_write::{self, FileChange};
 use crate::support::bytes_arg::{bytes, readable};
+use crate::support::comment_arg::CommentArg;
 use crate::support::connection::Connection;
 use crate::support::exit::{ERROR, Failure};
 use crate::support::progress::{ItemProgress, human_bytes};
@@ -51,6 +52,8 @@ pub struct KvImportArgs {
     skip_too_large: bool,
     #[command(flatten)]
     filter: ImportFilter,
+    #[command(flatten)]
+    comment: CommentArg,
     /// List the keys that would be written, and write nothing
     #[arg(long)]
     dry_run: bool,
@@ -137,7 +140,8 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
             .output()
             .list(&planned, &["KEY", "BYTES"], |it| vec![it.key.clone(), it.bytes.to_string()]);
     }
-    let written = import_write::write(connection, &client, changes, args.parallel.into()).await?;
+    let written =
+        import_write::write(connection, &client, changes, args.parallel.into(), args.comment.text()).await?;
     if connection.curl {
         return Ok(());
     }

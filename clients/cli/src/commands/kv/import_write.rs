@@ -34,9 +34,10 @@ pub async fn write(
     client: &Coracle,
     changes: impl Stream<Item = Result<FileChange, Failure>>,
     parallel: usize,
+    comment: &str,
 ) -> Result<KvImportTotals, Failure> {
     let mut changes = std::pin::pin!(changes.fuse());
-    let (mut first, mut txn, mut bytes, mut fits) = (Vec::new(), client.txn(), 0, true);
+    let (mut first, mut txn, mut bytes, mut fits) = (Vec::new(), client.txn().comment(comment), 0, true);
     while fits && let Some(change) = changes.try_next().await? {
         let (key, value) = (change.key[..].into(), change.value.clone());
         let put = Operation::Put { key, value, session: None, keep_session: false };
@@ -60,7 +61,8 @@ pub async fn write(
     report!(
         "coracle: the import is too large for one transaction, so readers will see the keys appear one by one"
     );
-    let puts = stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change));
+    let puts =
+        stream::iter(first).map(Ok).chain(changes).map_ok(|change| put(connection, client, change, comment));
     let count = async |before: KvImportTotals, revision: u64| {
         Ok(KvImportTotals {
             keys: before.keys + 1,
@@ -71,8 +73,13 @@ pub async fn write(
     puts.try_buffer_unordered(parallel).try_fold(KvImportTotals::default(), count).await
 }
 
-async fn put(connection: &Connection, client: &Coracle, change: FileChange) -> Result<u64, Failure> {
-    match client.kv().put(change.key, change.value).await {
+async fn put(
+    connection: &Connection,
+    client: &Coracle,
+    change: FileChange,
+    comment: &str,
+) -> Result<u64, Failure> {
+    match client.kv().put(change.key, change.value).comment(comment).await {
         Err(Error::Shown(line)) => {
             output::value(
                 (curl::add_connection_options(connection, line, Some(&change.file)) + "\n").as_bytes(),

@@ -1,13 +1,12 @@
-//! The `kv ls`, `kv tree` and `kv history` commands, which list keys and their past versions.
+//! The `kv ls` and `kv tree` commands, and `kv history` for a key without versions.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
 use coracle_client::api::{EntryV2, Prefix};
 
-use crate::support::bytes_arg::{bytes, readable};
+use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::exit::Failure;
 use crate::support::list_args::print_count;
@@ -46,15 +45,6 @@ pub struct KvLsArgs {
 pub struct KvTreeArgs {
     #[command(flatten)]
     prefix: PrefixArg,
-}
-
-#[derive(Debug, clap::Args)]
-pub struct KvHistoryArgs {
-    /// Key whose versions to show
-    key: OsString,
-    /// Maximum number of versions to show
-    #[arg(long, value_name = "N")]
-    limit: Option<u64>,
 }
 
 pub async fn ls(connection: &Connection, args: KvLsArgs) -> Result<(), Failure> {
@@ -158,12 +148,9 @@ pub fn truncate_value(value: &[u8]) -> String {
     }
 }
 
-pub async fn history(connection: &Connection, args: KvHistoryArgs) -> Result<(), Failure> {
-    let mut history = connection.client()?.kv().history(bytes(&args.key));
-    if let Some(limit) = args.limit {
-        history = history.limit(limit);
-    }
-    let versions = history.await?.items;
+/// Prints a key's newest changes that are still in the cluster's history.
+pub async fn history(connection: &Connection, key: &[u8], limit: u64) -> Result<(), Failure> {
+    let versions = connection.client()?.kv().history(key).limit(limit).await?.items;
     connection.output().list(&versions, &["REVISION", "TIME", "VERSION", "VALUE"], |version| {
         let value = version.entry.as_ref().and_then(|entry| entry.value.as_ref());
         vec![

@@ -4,7 +4,7 @@ use std::ffi::OsString;
 use std::fmt::Write as _;
 use std::io::Write as _;
 
-use coracle_client::api::{Entry, EventV2, Frame, Instant};
+use coracle_client::api::{Entry, EventV2, Frame, Instant, Span};
 use coracle_client::{Update, UpdateV2};
 use futures::{Stream, StreamExt};
 use serde::Serialize;
@@ -22,6 +22,7 @@ pub const EXAMPLES: &str = "Examples:
   coracle kv watch app/color                       print the value, then each change
   coracle kv watch --prefix app/ --after 41 -o ndjson
   coracle kv watch app/config -- ./reload.sh       run the script at startup and on each change
+  coracle kv watch --prefix app/ --settle 1s --min 1 -- coracle kv export ./etc --prefix app/ --delete --min 1
 
 The command gets the value on standard input, and the variables CORACLE_KV_KEY and CORACLE_KV_EXISTS (true or \
 false). With --prefix, it gets all entries as JSON, and CORACLE_KV_PREFIX. Only one command runs at a time, \
@@ -45,6 +46,12 @@ pub struct KvWatchArgs {
     /// Show the current state first (the default)
     #[arg(long, group = "begin")]
     snapshot: bool,
+    /// Time without changes to wait for before each run; continuous changes delay it by at most four times this
+    #[arg(long, value_name = "DURATION", default_value = "0s", requires = "command")]
+    pub settle: Span,
+    /// Minimum number of keys; with fewer, the command does not run
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "command")]
+    pub min: usize,
     /// Command to run on each change
     #[arg(index = 2, last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
@@ -80,7 +87,13 @@ pub async fn run(connection: &Connection, mut args: KvWatchArgs) -> Result<(), F
         (None, true) => watch.from_now(),
         (None, false) => watch.from_snapshot(),
     };
-    watch_exec::run_on_each_change(&kv, key, is_prefix, watch, &args.command).await
+    if args.min > 1 && !is_prefix {
+        return Err(Failure::Usage(format!(
+            "one key cannot reach the minimum; use --prefix min={}",
+            args.min
+        )));
+    }
+    watch_exec::run_on_each_change(&kv, key, is_prefix, watch, &args).await
 }
 
 /// Prints updates until the stream ends or the process is interrupted.

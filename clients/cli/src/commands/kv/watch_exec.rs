@@ -5,35 +5,42 @@ use std::os::unix::ffi::OsStrExt;
 
 use coracle_client::api::Entry;
 use coracle_client::{Error, Kv, Update, Watch};
-use futures::StreamExt;
 
+use super::watch::KvWatchArgs;
 use crate::supervisor::SupervisedCommand;
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{Failure, NO_SUCH_COMMAND, NOT_EXECUTABLE};
 use crate::support::output;
+use crate::support::settle::{MinimumItems, next_settled};
 
 pub async fn run_on_each_change(
     kv: &Kv,
     key: &[u8],
     is_prefix: bool,
     mut watch: Watch<Entry>,
-    argv: &[OsString],
+    args: &KvWatchArgs,
 ) -> Result<(), Failure> {
     let (mut last_entries, mut read_at) = (None, 0);
-    while let Some(update) = watch.next().await {
-        match update.inspect(output::report_stream_status)? {
-            Update::Snapshot { more: false, .. } => {}
-            Update::Change { revision, .. } if revision > read_at => {}
-            _ => continue,
-        }
+    let mut minimum = MinimumItems::new("keys", args.min);
+    while next_settled(&mut watch, args.settle, |update| Ok(needs_read(&update?, read_at))).await? {
         let (entries, revision) = retry_while_unavailable(|| read(kv, key, is_prefix)).await?;
         read_at = revision;
-        if last_entries.as_ref() != Some(&entries) {
-            execute(OsStr::from_bytes(key), is_prefix, &entries, argv).await?;
+        if minimum.admits(entries.len()) && last_entries.as_ref() != Some(&entries) {
+            execute(OsStr::from_bytes(key), is_prefix, &entries, &args.command).await?;
             last_entries = Some(entries);
         }
     }
     Ok(())
+}
+
+/// Returns whether an update can make the entries that were read at `read_at` out of date.
+fn needs_read(update: &Update<Entry>, read_at: u64) -> bool {
+    output::report_stream_status(update);
+    match update {
+        Update::Snapshot { more, .. } => !more,
+        Update::Change { revision, .. } => *revision > read_at,
+        _ => false,
+    }
 }
 
 /// Reads the current entries. Also returns a revision up to which they reflect all changes.

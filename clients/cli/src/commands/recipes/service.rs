@@ -1,14 +1,17 @@
 //! The `service` command, which registers, lists, picks, watches and drains service instances.
 
+mod check;
+mod dns;
 mod exec;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 
 use clap::Subcommand;
-use coracle_client::api::{self, Instance, Ratio, Span};
+use coracle_client::api::{self, InstanceV2, Ratio, Span};
 use coracle_client::{Coracle, Pick};
 
+use self::check::{CheckedInstance, HealthCheckArgs};
 use crate::support::bytes_arg::readable;
 use crate::support::connection::Connection;
 use crate::support::curl::CurlRequest;
@@ -64,12 +67,21 @@ pub enum ServiceCommand {
 const REGISTER: &str = "Examples:
   coracle service register web --port 8080 -- ./serve --port 8080
   coracle service register web --address 10.0.0.7 --port 8080 --id web-1 --tag blue --meta owner=ann
+  coracle service register web --port 8080 --check http://localhost:8080/health -- ./serve --port 8080
+  coracle service register db --address db.example --port 5432 --check-command 'pg_isready -h db.example'
   coracle service register db --address db.example --port 5432 --permanent
 
 The command runs in its own process group, and gets the variables CORACLE_SERVICE_NAME and CORACLE_SERVICE_ID. \
 When it exits, the instance is deregistered and its exit code is returned. On a stop signal, the instance is \
 deregistered before the command gets the signal. A registration that is lost is restored automatically. If no \
-node responds within 3 s, the command starts anyway, and is registered as soon as one does.";
+node responds within 3 s, the command starts anyway, and is registered as soon as one does.
+
+With a health check, the instance is not picked until the first success. Three consecutive failures make it \
+critical, and two consecutive successes restore it. `service show` gives the reason, such as the last line of \
+a check command's output. A failing check never stops the command.
+
+Without --address, the instance also gets this machine's IP address as the metadata dns_ip, which DNS serves in \
+place of the host name. To choose another, pass --meta dns_ip=IP.";
 
 const PERMANENT: &str = "a permanent instance keeps its status until `coracle service deregister`, even if its process \
     dies; `coracle service register NAME --port PORT -- CMD` registers one that ends with its process";
@@ -82,6 +94,7 @@ const PICK: &str = "Examples:
 const WATCH: &str = "Examples:
   coracle service watch web                        print one line of JSON on each change
   coracle service watch web -- ./reload.sh         run the script at startup and on each change
+  coracle service watch web --settle 1s --min 1 -- ./reload.sh
 
 The command gets the instances as JSON on standard input, and the variables CORACLE_SERVICE_NAME and \
 CORACLE_SERVICE_ADDRESSES (host:port, separated by spaces). Only one command runs at a time, always with the \
@@ -128,6 +141,8 @@ pub struct ServiceRegisterArgs {
     /// Delay between deregistering and passing a stop signal to the command, so that callers can switch away
     #[arg(long, value_name = "DURATION", default_value = "0s", requires = "command")]
     pub linger: Span,
+    #[command(flatten)]
+    pub check: HealthCheckArgs,
     /// Command that runs the instance; without one, the instance stays registered until interrupted
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
@@ -182,6 +197,12 @@ pub struct ServiceWatchArgs {
     /// Include all instances, not only the healthy ones that callers should use
     #[arg(long)]
     pub all: bool,
+    /// Time without changes to wait for before each update; continuous changes delay it by at most four times this
+    #[arg(long, value_name = "DURATION", default_value = "0s")]
+    pub settle: Span,
+    /// Minimum number of instances; with fewer, nothing is printed and the command does not run
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub min: usize,
     /// Command to run on each change
     #[arg(last = true, value_name = "CMD")]
     pub command: Vec<OsString>,
@@ -225,7 +246,7 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
         }
         ServiceCommand::Ls(args) => list(connection, &args).await,
         ServiceCommand::Show { name } => {
-            let service_info = connection.client()?.service(name).show().await?;
+            let service_info = connection.client()?.service(name).show_v2().await?;
             if service_info.degraded {
                 report!(
                     "coracle: too few instances are healthy, so callers also get unhealthy ones healthy={}",
@@ -240,10 +261,10 @@ pub async fn run(connection: &Connection, service: ServiceCommand) -> Result<(),
         ServiceCommand::Pick(args) => pick(connection, args).await,
         ServiceCommand::Watch(args) => {
             let service = connection.client()?.service(args.name.clone());
-            exec::watch(service, &args.name, args.all, &args.command).await
+            exec::watch(service, &args).await
         }
         ServiceCommand::Drain { name, id, deadline } => {
-            let draining = connection.client()?.service(name).drain(&id, deadline.into()).await?;
+            let draining = connection.client()?.service(name).drain_v2(&id, deadline.into()).await?;
             let leaves = draining.leaves.map(|at| at.to_string()).unwrap_or_default();
             connection.output().item(&draining, &[("leaves", leaves)])
         }
@@ -259,7 +280,13 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         None if !args.permanent => format!("{address}/{}", std::process::id()),
         port => api::authority(&address, port),
     });
-    let registration = api::Registration {
+    let check = args.check.build(&CheckedInstance {
+        service: &args.name,
+        id: &id,
+        address: &address,
+        port: args.port,
+    })?;
+    let mut registration = api::Registration {
         address,
         port: args.port,
         ports: BTreeMap::new(),
@@ -271,17 +298,25 @@ async fn register(connection: &Connection, args: ServiceRegisterArgs) -> Result<
         meta: args.meta.into_iter().collect(),
         status: None,
     };
+    dns::warn_about_names(&args.name, &registration);
+    if args.address.is_none() {
+        dns::add_own_ip(&mut registration).await;
+    }
     if args.permanent {
         let instance = client.service(args.name).put(&id, &registration, None).await?;
         report!("coracle: {PERMANENT}");
         return connection.output().item(&instance, &[("id", instance.id.clone())]);
     }
     if connection.curl {
+        if check.is_some() {
+            report!("coracle: the printed command does not run the health check");
+        }
         let request = CurlRequest::new("PUT", &["services", &args.name, "instances", &id]);
         return request.hold_while_connected(Some(args.ttl)).json(&registration)?.show(connection);
     }
     let instance =
         coracle_client::Instance::from_registration(registration).id(id.clone()).ttl(args.ttl.into());
+    let instance = check.into_iter().fold(instance, coracle_client::Instance::check);
     // A command keeps running, so its registration keeps trying. Without one, exiting lets a supervisor notice.
     let instance =
         if args.command.is_empty() { instance.give_up_after(connection.rotation_grace()) } else { instance };
@@ -304,9 +339,9 @@ async fn list(connection: &Connection, args: &AttentionListArgs) -> Result<(), F
     .await
 }
 
-const HEADER: [&str; 8] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS"];
+const HEADER: [&str; 9] = ["ID", "ADDRESS", "STATUS", "ZONE", "WEIGHT", "LOAD", "LIVENESS", "TAGS", "NOTE"];
 
-fn row(instance: &Instance) -> Vec<String> {
+fn row(instance: &InstanceV2) -> Vec<String> {
     let status = match instance.ejected_until {
         Some(until) => format!("{} (ejected until {until})", instance.status.as_str()),
         None => instance.status.as_str().to_owned(),
@@ -324,6 +359,7 @@ fn row(instance: &Instance) -> Vec<String> {
             _ => "session".to_owned(),
         },
         instance.tags.join(","),
+        instance.note.as_deref().map(|note| readable(note.as_bytes())).unwrap_or_default(),
     ]
 }
 
@@ -331,7 +367,7 @@ async fn pick(connection: &Connection, args: PickArgs) -> Result<(), Failure> {
     if (args.strategy == Some(PickStrategyArg::Sticky)) != args.key.is_some() {
         return Err(Failure::Usage("--for and --strategy sticky must be used together".to_owned()));
     }
-    let picked = build_pick(&connection.client()?, &args).several(args.n).await?;
+    let picked = build_pick(&connection.client()?, &args).several_v2(args.n).await?;
     if picked.degraded {
         report!("coracle: too few instances are healthy, so the pick may be an unhealthy one");
     }

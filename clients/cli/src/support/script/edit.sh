@@ -7,6 +7,6 @@ case $code in
 esac;
 cp "$tmp/old" "$tmp/new" && sh -c "${VISUAL:-${EDITOR:-vi}}"' "$1"' sh "$tmp/new" && {
   { [ "$code" = 200 ] && cmp -s "$tmp/old" "$tmp/new"; } ||
-    call -X PUT "$url/v1/kv?key=$key" -H "$guard" -H "content-type: $kind" --data-binary "@$tmp/new";
+    call -X PUT "$url/v1/kv?key=$key${comment:+&comment=$comment}" -H "$guard" -H "content-type: $kind" --data-binary "@$tmp/new";
 } || { echo "your text is kept in $tmp/new" >&2; exit 1; };
 rm -r "$tmp";

@@ -65,6 +65,12 @@ function fromAddress(text, { params }) {
   }
 }
 
+/** @type {(text: string) => number} */
+export function parseRevision(text) {
+  if (/^\d{1,15}$/.test(text)) return Number(text);
+  throw new ApiError(400, { code: 'invalid_argument', detail: `"${text}" is not a revision number` });
+}
+
 /** @type {(key: Uint8Array) => { text: string, base64: boolean }} */
 function toAddress(key) {
   const text = toText(key);
@@ -77,10 +83,10 @@ export function keyHref(key, params) {
   return href(['keys', text], { base64, ...params });
 }
 
-/** @type {(prefix: Uint8Array) => string} */
-export function folderHref(prefix) {
+/** @type {(prefix: Uint8Array, params?: import('../../api/http.js').Params) => string} */
+export function folderHref(prefix, params) {
   const { text, base64 } = toAddress(prefix);
-  return href(['keys'], { prefix: text || null, base64 });
+  return href(['keys'], { prefix: text || null, base64, ...params });
 }
 
 /** The title of a key or folder: its last segment, after links to the folders above. @type {(key: Uint8Array, actions?: View) => View} */

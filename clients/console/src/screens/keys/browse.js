@@ -58,11 +58,13 @@ export const browseScreen = defineScreen({
     const [text, contains] = [toText(prefix), route.params.get('contains')];
     const start = writablePrefix(text ?? '');
     const create = start !== null && button('New key', () => location.assign(href(['keys'], { new: start })));
+    const versions = !isRestricted && button('Versions', () => location.assign(folderHref(prefix, { versions: true })));
+    const actions = [versions, create];
     const example = `${start}${start ? '' : 'config/'}color`;
     const isEmpty =
       rows.length === 0 && !isRestricted && !['contains', 'cursor', 'start', 'end'].some((it) => route.params.has(it));
     return [
-      prefix.length > 0 ? keyHeading(prefix, create) : heading('Keys', { actions: create }),
+      prefix.length > 0 ? keyHeading(prefix, actions) : heading('Keys', { actions }),
       answer(
         isRestricted
           ? restrictedSentence(folder)

@@ -21,6 +21,11 @@ import { fromField, toField } from './line-endings.js';
 
 /** A text field with more than this responds slowly to typing. */
 export const EDITABLE_BYTES = 256 * 1024;
+export const COMMENT_INPUT = {
+  label: 'Comment (stored only under a versioned prefix)',
+  maxLength: 512,
+  isOptional: true,
+};
 const TEXT_TYPE = 'text/plain; charset=utf-8';
 const CONTENT_TYPES = [TEXT_TYPE, 'application/json', 'application/yaml', 'application/toml', 'application/xml'];
 
@@ -131,8 +136,15 @@ export async function reviewAndSave(key, draft, current, handles) {
     ],
     label,
     isDestructive: overwrites,
-    requests: () => [
-      { method: 'PUT', path: 'v1/kv', params: { key, keep_session: Boolean(current?.session) }, headers, body },
+    input: COMMENT_INPUT,
+    requests: (comment) => [
+      {
+        method: 'PUT',
+        path: 'v1/kv',
+        params: { key, keep_session: Boolean(current?.session), comment: comment || null },
+        headers,
+        body,
+      },
     ],
     handles,
   });

@@ -5,7 +5,7 @@ import { defineScreen } from '../../live/visit.js';
 import { h } from '../../ui/dom.js';
 import { answer, button, hint, name, notice, objectLink, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
-import { SLASH, folderHref, keyHeading, keyOf, labelOf } from './address.js';
+import { SLASH, folderHref, keyHeading, keyHref, keyOf, labelOf } from './address.js';
 import { entryDiff } from './diff-view.js';
 import {
   EDITABLE_BYTES,
@@ -86,6 +86,7 @@ function reading(data, { route, local, redraw }) {
   const folder = key.at(-1) === SLASH ? key : Uint8Array.of(...key, SLASH);
   return [
     keyHeading(key, [
+      button('Versions', () => location.assign(keyHref(key, { versions: true }))),
       entry && downloadButton(key, entry),
       isEditable && button(entry ? 'Edit' : 'Create', edit, 'primary'),
     ]),

@@ -1,12 +1,11 @@
 // The screen of a key at a past revision: what the change did, and the value that it left.
 
-import { ApiError } from '../../api/http.js';
 import { defineScreen } from '../../live/visit.js';
 import { href } from '../../router.js';
 import { h } from '../../ui/dom.js';
 import { answer, heading, hint, name, section } from '../../ui/text.js';
 import { valueBlock } from '../../ui/value.js';
-import { keyHref, keyOf, labelOf } from './address.js';
+import { keyHref, keyOf, labelOf, parseRevision } from './address.js';
 import { entryDiff } from './diff-view.js';
 import { downloadButton, entryFacts, mayAffect, readEntry, readPastEntry } from './entry.js';
 import { historySection, loadKeyHistory, whenAndWho } from './history.js';
@@ -77,9 +76,3 @@ export const versionScreen = defineScreen({
     ];
   },
 });
-
-/** @type {(text: string) => number} */
-function parseRevision(text) {
-  if (/^\d{1,15}$/.test(text)) return Number(text);
-  throw new ApiError(400, { code: 'invalid_argument', detail: `"${text}" is not a revision number` });
-}

@@ -4,7 +4,7 @@
 
 import { h } from '../../ui/dom.js';
 import { count, durationMs, elapsed } from '../../ui/format.js';
-import { age, badge, relativeTime } from '../../ui/text.js';
+import { age, badge, name, relativeTime } from '../../ui/text.js';
 
 /** @typedef {import('../../api/http.js').Schemas} Schemas */
 /** @typedef {Schemas['Instance']} Instance */
@@ -13,7 +13,7 @@ import { age, badge, relativeTime } from '../../ui/text.js';
  * @typedef {object} Pool
  * @property {Schemas['ServiceInstances']} service
  * @property {'healthy' | 'up' | 'expected'} scope Which instances are eligible: the healthy ones, also the ejected ones
- *   because none is healthy, or all but those draining or in maintenance because of `protect`.
+ *   because none is healthy, or all but those draining, in maintenance or unverified because of `protect`.
  * @property {Set<Instance>} picked The instances that a pick can return.
  * @property {number} totalWeight Of the picked instances.
  * @property {number} medianWeight Of the picked instances.
@@ -37,7 +37,7 @@ export function isHealthy(instance) {
 const IS_ELIGIBLE = {
   healthy: isHealthy,
   up: isUp,
-  expected: ({ status }) => status !== 'draining' && status !== 'maintenance',
+  expected: ({ status, unverified }) => status !== 'draining' && status !== 'maintenance' && !unverified,
 };
 
 /** @type {(service: Schemas['ServiceInstances']) => Pool} */
@@ -103,14 +103,16 @@ export function joinReasons(reasons) {
 
 /** @type {(instance: Instance) => View[]} */
 function healthProblems(instance) {
-  const { status, lost, leaves, liveness, ejected_until: ejected } = instance;
+  const { status, lost, leaves, liveness, note, unverified, ejected_until: ejected } = instance;
+  const reason = note && [' (', name(note, 256), ')'];
   const removal = leaves && [', and it will be removed ', deadline(leaves)];
   /** @type {View[]} */
   const problems = [];
   if (lost) problems.push([`its ${liveness === 'ttl' ? 'TTL' : 'session'} expired `, age(lost), ' ago', removal]);
   else if (status === 'draining') problems.push(['it is draining', removal]);
-  else if (status === 'maintenance') problems.push('it is in maintenance');
-  else if (!isUp(instance)) problems.push(`it reports the status ${status}`);
+  else if (status === 'maintenance') problems.push(['it is in maintenance', reason]);
+  else if (unverified) problems.push(['its health check has not succeeded yet', reason]);
+  else if (!isUp(instance)) problems.push([`it reports the status ${status}`, reason]);
   if (ejected) problems.push(['callers reported errors, and its ejection ends ', deadline(ejected)]);
   return problems;
 }

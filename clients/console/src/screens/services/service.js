@@ -62,7 +62,7 @@ export const serviceScreen = defineScreen({
     heading(filter.name, { parents: [['Services', href(['services'])]] }),
     answer(pool?.service.items.length ? serviceSentence(pool) : [name(filter.name), ' has no instances.']),
     h('div', { role: 'status' }, context.local.result),
-    pool && [scopeNotice(pool), settings(pool)],
+    pool && [scopeNotice(pool), serviceFacts(pool)],
     pool?.service.items.length ? instancesSection(pool, context) : registration(filter.name),
     recentEvents(history, filter),
   ],
@@ -138,15 +138,18 @@ function scopeNotice({ service, scope, picked }) {
     scope === 'expected' &&
     notice(
       'bad',
-      `The service is degraded: fewer than ${threshold} of the instances are healthy (protect), so unhealthy ones are picked too. Instances that are draining or in maintenance do not count, and are not picked.`,
+      `The service is degraded: fewer than ${threshold} of the instances are healthy (protect), so unhealthy ones are picked too. Instances that are draining, in maintenance or waiting for their first successful health check do not count, and are not picked.`,
     )
   );
 }
 
 /** @type {(pool: Pool) => View} */
-function settings({ service: { config } }) {
-  if (!config) return null;
+function serviceFacts({ service: { config, dns_name: dnsName } }) {
+  /** @type {[string, View]} */
+  const dns = ['DNS name', dnsName && name(dnsName, 253)];
+  if (!config) return dnsName && facts([dns]);
   return facts([
+    dns,
     ['Protection threshold', Boolean(config.protect) && percent(config.protect ?? 0)],
     ['Slow start', durationMs(config.slow_start ?? '') > 0 && config.slow_start],
     ['Errors that eject', config.eject_errors === 0 ? 'never ejected' : config.eject_errors],
@@ -167,7 +170,7 @@ function instancesSection(pool, context) {
   /** @type {(instance: Instance) => boolean} */
   const matches = (it) =>
     !text ||
-    [it.id, addressOf(it), it.zone, it.version, it.status, ...(it.tags ?? [])].some((field) =>
+    [it.id, addressOf(it), it.zone, it.version, it.status, it.note, ...(it.tags ?? [])].some((field) =>
       field?.toLowerCase().includes(text),
     );
   /** @type {(instance: Instance) => boolean} */
@@ -232,6 +235,7 @@ function instanceFacts(pool, instance) {
   const share = shareOf(pool, instance);
   return facts([
     ['Status', statusBadges(instance)],
+    ['Note', instance.note && name(instance.note, 256)],
     ['Address', name((scheme ? `${scheme}://` : '') + addressOf(instance), 300)],
     ['Weight', count(instance.weight)],
     ['Share by weight', [meter(share), percent(share)]],

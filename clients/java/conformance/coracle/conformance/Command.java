@@ -3,6 +3,7 @@ package coracle.conformance;
 import static java.nio.charset.StandardCharsets.UTF_8;
 
 import coracle.client.Claim;
+import coracle.client.Health;
 import coracle.client.Job;
 import coracle.client.Message;
 import coracle.client.Value;
@@ -26,6 +27,9 @@ final class Command {
     final CompletableFuture<Object> handle = new CompletableFuture<>();
 
     final CompletableFuture<Void> cancelled = new CompletableFuture<>();
+    /** The latest {@code health} command for this registration. */
+    volatile Command health;
+
     private final Map<Long, CompletableFuture<Void>> finished = new ConcurrentHashMap<>();
     private final AtomicLong jobs = new AtomicLong();
     private final Map<String, Object> fields;
@@ -60,6 +64,19 @@ final class Command {
             message = message.header((String) header.getKey(), (String) header.getValue());
         }
         return message;
+    }
+
+    Health probe() throws InterruptedException {
+        Command latest = health;
+        return switch (latest == null ? "critical" : latest.text("result")) {
+            case "passing" -> Health.passing();
+            case "warning" -> Health.warning(latest.text("note"));
+            case "hang" -> {
+                Thread.sleep(Long.MAX_VALUE);
+                yield Health.passing();
+            }
+            default -> throw new IllegalStateException(latest == null ? "not yet" : latest.text("note"));
+        };
     }
 
     /** Completes with the {@code finish} of a job, or of the block for job 0. */

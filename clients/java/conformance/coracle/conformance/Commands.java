@@ -4,6 +4,7 @@ import coracle.client.Claim;
 import coracle.client.Claimable;
 import coracle.client.Config;
 import coracle.client.Coracle;
+import coracle.client.HealthCheck;
 import coracle.client.Inbox;
 import coracle.client.Kv;
 import coracle.client.Mirror;
@@ -69,9 +70,11 @@ abstract class Commands {
             case "update" -> {
                 var registration = handle(command, "target", Registration.class);
                 registration.setStatus(
-                        Registration.Status.valueOf(command.text("status").toUpperCase(Locale.ROOT)));
+                        Registration.Status.valueOf(command.text("status").toUpperCase(Locale.ROOT)),
+                        command.has("note") ? command.text("note") : "");
                 registration.setWeight((int) command.number("weight"));
             }
+            case "health" -> target(command).health = command;
             case "deregister" -> handle(command, "target", Registration.class).close();
             case "watch" -> follow(
                     command,
@@ -201,7 +204,12 @@ abstract class Commands {
     }
 
     private Registration register(Command command) {
-        Service service = client.service(command.text("service")).ttl(command.millis("ttl_ms"));
+        Service plain = client.service(command.text("service")).ttl(command.millis("ttl_ms"));
+        Service service = command.has("check_ms")
+                ? plain.check(HealthCheck.of(command::probe)
+                        .interval(command.millis("check_ms"))
+                        .timeout(command.millis("check_ms").multipliedBy(10)))
+                : plain;
         var instance = new Requests.Registration().address("127.0.0.1").port(command.number("port"));
         return call(() -> service.register(command.text("instance"), instance), () -> service.async()
                 .register(command.text("instance"), instance));

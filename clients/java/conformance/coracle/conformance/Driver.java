@@ -28,7 +28,8 @@ public final class Driver {
                     case "async" -> new AsyncCommands();
                     default -> throw new IllegalArgumentException("the variant is sync or async, not " + arguments[0]);
                 };
-        Command.print(Map.of("hello", "java-" + arguments[0], "capabilities", List.of("cancel_acquire", "mirror")));
+        Command.print(Map.of(
+                "hello", "java-" + arguments[0], "capabilities", List.of("cancel_acquire", "mirror", "health_check")));
         var input = new BufferedReader(new InputStreamReader(System.in, UTF_8));
         for (String line = input.readLine(); line != null; line = input.readLine()) {
             var command = new Command(line);

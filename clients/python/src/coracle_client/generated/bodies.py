@@ -220,11 +220,13 @@ class Registration(TypedDict, total=False):
     """Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance."""
     address: str
     meta: Mapping[str, str]
+    note: str
     port: int
     ports: Mapping[str, int]
     scheme: str
     status: str
     tags: Sequence[str]
+    unverified: bool
     version: str
     weight: int
     zone: str
@@ -234,6 +236,7 @@ class RoleConfig(TypedDict, total=False):
     """Body of `PUT /v1/auth/roles/{name}`."""
     allow: Sequence[str]
     limits: RoleLimitsRequest
+    write_rate: int
 
 
 class RoleLimitsRequest(TypedDict, total=False):
@@ -280,6 +283,7 @@ class SettingsChange(TypedDict, total=False):
     history_age: Duration
     history_bytes: int
     history_count: int
+    history_memory_bytes: int
     quota_bytes: int
 
 

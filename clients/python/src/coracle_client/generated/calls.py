@@ -613,44 +613,46 @@ class AsyncApi(PlainCalls):
 
     async def history(
         self, *, family: str | None = None, prefix: str | None = None, name: str | None = None, item: str | None = None,
-        op: str | None = None, principal: str | None = None, limit: int | None = None, cursor: str | None = None,
-        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        op: str | None = None, principal: str | None = None, until: str | None = None, limit: int | None = None,
+        cursor: str | None = None, consistency: str | None = None, max_stale: Duration | None = None,
+        min_revision: int | None = None,
     ) -> models.History:
         """List past events, newest first."""
         return await self._call(
             "GET", "/v1/history", models.History, {"family": family, "prefix": prefix, "name": name, "item": item,
-            "op": op, "principal": principal, "limit": limit, "cursor": cursor, "consistency": consistency,
-            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
+            "op": op, "principal": principal, "until": until, "limit": limit, "cursor": cursor,
+            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
+            "min_revision": min_revision},
         )
 
     async def kv_append(
-        self, body: ValueLike | None = None, *, key: str, session: str | None = None, ttl: Duration | None = None,
-        if_held: Sequence[str] | None = None,
+        self, body: ValueLike | None = None, *, key: str, comment: str | None = None, session: str | None = None,
+        ttl: Duration | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Put:
         """Create a sequential key under a folder."""
         return await self._call(
-            "POST", "/v1/kv", models.Put, {"key": key, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held}, value=body, needs_key=True,
+            "POST", "/v1/kv", models.Put, {"key": key, "comment": comment, "session": session,
+            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
         )
 
     async def kv_delete(
         self, *, key: str, if_match: str | None = None, if_none_match: str | None = None, return_: str | None = None,
-        if_held: Sequence[str] | None = None,
+        comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Delete a key."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "if_held": if_held}, needs_key=True,
+            "return": return_, "comment": comment, "if_held": if_held}, needs_key=True,
         )
 
     async def kv_delete_range(
         self, *, prefix: str | None = None, start: str | None = None, end: str | None = None, all: bool | None = None,
-        if_held: Sequence[str] | None = None,
+        comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Deleted:
         """Delete a range of keys."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"prefix": prefix, "start": start, "end": end, "all": all,
-            "if_held": if_held}, needs_key=True,
+            "comment": comment, "if_held": if_held}, needs_key=True,
         )
 
     async def kv_get(
@@ -697,14 +699,14 @@ class AsyncApi(PlainCalls):
 
     async def kv_put(
         self, body: ValueLike | None = None, *, key: str, if_match: str | None = None, if_none_match: str | None = None,
-        return_: str | None = None, keep_session: bool | None = None, session: str | None = None,
-        ttl: Duration | None = None, if_held: Sequence[str] | None = None,
+        return_: str | None = None, keep_session: bool | None = None, comment: str | None = None,
+        session: str | None = None, ttl: Duration | None = None, if_held: Sequence[str] | None = None,
     ) -> models.Put:
         """Write a key."""
         return await self._call(
             "PUT", "/v1/kv", models.Put, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "keep_session": keep_session, "session": session, "ttl": milliseconds(ttl, "ttl"),
-            "if_held": if_held}, value=body, needs_key=True,
+            "return": return_, "keep_session": keep_session, "comment": comment, "session": session,
+            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
         )
 
     async def latches_await(
@@ -1334,13 +1336,14 @@ class AsyncApi(PlainCalls):
         )
 
     async def services_instances_renew(
-        self, name: str, id: str, *, generation: int | None = None, status: str | None = None,
+        self, name: str, id: str, *, generation: int | None = None, status: str | None = None, note: str | None = None,
         weight: int | None = None, load: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.InstanceRenewed:
         """Renew an instance, and optionally update its status, weight or load."""
         return await self._call(
             "POST", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/renew", models.InstanceRenewed,
-            {"generation": generation, "status": status, "weight": weight, "load": load, "if_held": if_held},
+            {"generation": generation, "status": status, "note": note, "weight": weight, "load": load,
+            "if_held": if_held},
         )
 
     async def services_instances_report(
@@ -1674,11 +1677,11 @@ class AsyncApi(PlainCalls):
         )
 
     async def txn(
-        self, body: bodies.Txn, *, if_held: Sequence[str] | None = None,
+        self, body: bodies.Txn, *, comment: str | None = None, if_held: Sequence[str] | None = None,
     ) -> models.TxnResult:
         """Change several keys atomically if all comparisons succeed."""
         return await self._call(
-            "POST", "/v1/txn", models.TxnResult, {"if_held": if_held}, json=body, needs_key=True,
+            "POST", "/v1/txn", models.TxnResult, {"comment": comment, "if_held": if_held}, json=body, needs_key=True,
         )
 
     async def version(
@@ -1687,6 +1690,76 @@ class AsyncApi(PlainCalls):
         """Get the server and API versions."""
         return await self._call(
             "GET", "/version", models.ServerVersion, {}, authenticated=False,
+        )
+
+    async def versions_delete_policy(
+        self, *, prefix: str, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Stop keeping versions under a prefix, and remove them."""
+        return await self._call(
+            "DELETE", "/v1/versions/policies", models.Deleted, {"prefix": prefix, "if_held": if_held}, needs_key=True,
+        )
+
+    async def versions_diff(
+        self, *, from_: int, key: str | None = None, prefix: str | None = None, to: int | None = None,
+        limit: int | None = None, cursor: str | None = None, consistency: str | None = None,
+        max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.KeyDiff:
+        """List the keys that differ between two revisions."""
+        return await self._call(
+            "GET", "/v1/versions/diff", models.KeyDiff, {"from": from_, "key": key, "prefix": prefix, "to": to,
+            "limit": limit, "cursor": cursor, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
+        )
+
+    async def versions_list(
+        self, *, key: str | None = None, prefix: str | None = None, revision: int | None = None,
+        keys_only: bool | None = None, limit: int | None = None, cursor: str | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.KeyVersions:
+        """List the versions of a key or a prefix, newest first."""
+        return await self._call(
+            "GET", "/v1/versions", models.KeyVersions, {"key": key, "prefix": prefix, "revision": revision,
+            "keys_only": keys_only, "limit": limit, "cursor": cursor, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
+        )
+
+    async def versions_policies(
+        self, *, consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+    ) -> models.VersionPolicies:
+        """List the versioned prefixes."""
+        return await self._call(
+            "GET", "/v1/versions/policies", models.VersionPolicies, {"consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision},
+        )
+
+    async def versions_purge(
+        self, *, key: str | None = None, prefix: str | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.Deleted:
+        """Remove all versions of a key or a prefix except the current ones."""
+        return await self._call(
+            "DELETE", "/v1/versions", models.Deleted, {"key": key, "prefix": prefix, "if_held": if_held},
+            needs_key=True,
+        )
+
+    async def versions_rollback(
+        self, *, revision: int, key: str | None = None, prefix: str | None = None,
+        if_unchanged_since: int | None = None, comment: str | None = None, if_held: Sequence[str] | None = None,
+    ) -> models.RolledBack:
+        """Restore a key or a prefix to its state at a revision, atomically."""
+        return await self._call(
+            "POST", "/v1/versions/rollback", models.RolledBack, {"revision": revision, "key": key, "prefix": prefix,
+            "if_unchanged_since": if_unchanged_since, "comment": comment, "if_held": if_held}, needs_key=True,
+        )
+
+    async def versions_set_policy(
+        self, *, prefix: str, keep: int | None = None, keep_deleted: Duration | None = None,
+        if_held: Sequence[str] | None = None,
+    ) -> models.VersionPolicy:
+        """Keep the last versions of each key under a prefix."""
+        return await self._call(
+            "PUT", "/v1/versions/policies", models.VersionPolicy, {"prefix": prefix, "keep": keep,
+            "keep_deleted": milliseconds(keep_deleted, "keep_deleted"), "if_held": if_held}, needs_key=True,
         )
 
 
@@ -1855,3 +1928,10 @@ class Api(PlainCalls):
     topics_subscriptions_seek = blocking(AsyncApi.topics_subscriptions_seek)
     txn = blocking(AsyncApi.txn)
     version = blocking(AsyncApi.version)
+    versions_delete_policy = blocking(AsyncApi.versions_delete_policy)
+    versions_diff = blocking(AsyncApi.versions_diff)
+    versions_list = blocking(AsyncApi.versions_list)
+    versions_policies = blocking(AsyncApi.versions_policies)
+    versions_purge = blocking(AsyncApi.versions_purge)
+    versions_rollback = blocking(AsyncApi.versions_rollback)
+    versions_set_policy = blocking(AsyncApi.versions_set_policy)

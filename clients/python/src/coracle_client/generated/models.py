@@ -101,6 +101,7 @@ class AuthRole(Model):
     revision: int
     bytes: int | None
     warnings: list[str] | None
+    write_rate: int | None
 
 
 class AuthRolePage(Model):
@@ -200,6 +201,7 @@ class Cluster(Model):
     role: str
     term: int
     version: str
+    history: HistoryStatus | None
     hold_level: bool | None
     leader: str | None
     newest_level: int | None
@@ -213,6 +215,7 @@ class ClusterSettings(Model):
     history_bytes: int
     history_count: int
     quota_bytes: int
+    history_memory_bytes: int | None
 
 
 class Counted(Model):
@@ -444,6 +447,16 @@ class HistoryEvent(Model):
     version: int | None
 
 
+class HistoryStatus(Model):
+    """The retained history on one node."""
+    bytes: int
+    changes: int
+    disk_bytes: int
+    memory_bytes: int
+    missing_changes: int
+    oldest_at: datetime | None
+
+
 class Holder(Model):
     """A current holder of a lock."""
     count: int
@@ -472,12 +485,14 @@ class Instance(Model):
     load: float | None
     lost: datetime | None
     meta: dict[str, str] | None
+    note: str | None
     port: int | None
     ports: dict[str, int] | None
     scheme: str | None
     session: str | None
     tags: list[str] | None
     ttl: timedelta | None
+    unverified: bool | None
     up_since: datetime | None
     valid_for: timedelta | None
     version: str | None
@@ -508,6 +523,41 @@ class Joined(Model):
     size: int
     valid_for: timedelta
     view: int
+
+
+class KeyDiff(Model):
+    """One page of the differences between two revisions of a key or a prefix."""
+    from_: int
+    items: list[KeyDifference]
+    revision: int
+    to: int
+    next_cursor: str | None
+
+
+class KeyDifference(Model):
+    """A key whose value or content type differs between two revisions."""
+    after: Entry | None
+    before: Entry | None
+    key: str
+
+
+class KeyVersion(Model):
+    """The state of a key after one change."""
+    revision: int
+    cause: str | None
+    comment: str | None
+    entry: Entry | None
+    key: str
+    principal: str | None
+    time: datetime | None
+
+
+class KeyVersions(Model):
+    """One page of the versions of a key or a prefix."""
+    items: list[KeyVersion]
+    policy: VersionPolicy
+    revision: int
+    next_cursor: str | None
 
 
 class KvHistory(Model):
@@ -626,9 +676,16 @@ class Limits(Model):
     waiters_per_object_max: int
     waiting_requests_max: int
     body_items_max: int | None
+    comment_bytes_max: int | None
+    instance_note_bytes_max: int | None
+    keep_deleted_max: timedelta | None
     page_bytes_max: int | None
+    rollback_bytes_max: int | None
+    rollback_keys_max: int | None
     transaction_response_bytes_max: int | None
     transaction_scan_keys_max: int | None
+    versioned_prefixes_max: int | None
+    versions_per_key_max: int | None
 
 
 class Lock(Model):
@@ -1130,6 +1187,14 @@ class RoleLimits(Model):
     waits: int | None
 
 
+class RolledBack(Model):
+    """Response to a rollback."""
+    deleted: int
+    revision: int
+    skipped: int
+    written: int
+
+
 class Semaphore(Model):
     """Response of `GET /v1/semaphores/{name}`: the current state of a semaphore."""
     free: int
@@ -1185,6 +1250,7 @@ class ServiceInstances(Model):
     name: str
     revision: int
     config: ServiceConfig | None
+    dns_name: str | None
     warning: str | None
 
 
@@ -1385,6 +1451,7 @@ class Summary(Model):
     time: datetime
     voters: int
     counted_at: datetime | None
+    history: HistoryStatus | None
     leader: str | None
     samples: list[ActivitySample] | None
     token_expiry: TokenExpiry | None
@@ -1539,6 +1606,20 @@ class UserPage(Model):
     items: list[User]
     revision: int
     next_cursor: str | None
+
+
+class VersionPolicies(Model):
+    """The versioned prefixes that the caller may read."""
+    items: list[VersionPolicy]
+    revision: int
+
+
+class VersionPolicy(Model):
+    """How many versions the keys under a prefix keep."""
+    complete_since: int
+    keep: int
+    keep_deleted: timedelta
+    prefix: str
 
 
 class Waiter(Model):

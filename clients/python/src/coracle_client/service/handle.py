@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 from collections.abc import Mapping, Sequence
 from typing import Literal, Unpack
@@ -17,6 +18,7 @@ from ..runtime.opening import opening
 from ..stream import AsyncStream, Stream
 from ..transport.request import read, segment, write
 from ..watch import Update, open_watch
+from .health import HealthCheck, Probe
 from .registration import AsyncRegistration, Registrar, Registration
 from .resolver import AsyncResolver, InstanceCopy, Resolver
 
@@ -38,17 +40,28 @@ class AsyncService(_Service):
         id: str | None = None,
         ttl: Duration = DEFAULT_TTL,
         linger: Duration = 1,
+        check: Probe | None = None,
+        check_interval: Duration = 5,
+        check_timeout: Duration = 2,
         **instance: Unpack[bodies.Registration],
     ) -> AsyncRegistration:
-        """Registers an `address` and `port`. Call it once the port accepts connections.
+        """Registers an `address` and `port`. Without a `check`, call it once the port is listening.
 
         The default `id` is random. `linger` is how long closing waits after it has deregistered.
+
+        `check` decides the status, and the instance is not picked until it first succeeds. It fails
+        by raising, by returning a false value other than `None`, or by exceeding `check_timeout`.
+        Raising `HealthWarning` sets the status `warning`. The sync client calls it in a thread, and
+        the asyncio client on the event loop, where it can be async.
         """
         engine, pause = self._core.engine, seconds(linger, "linger")
         engine.check_open()
         id = os.urandom(8).hex() if id is None else id
         path = self._instance_path(id)
-        registrar = Registrar(engine, path, id, dict(instance), seconds(ttl, "ttl"))
+        # The sync client shares this code.
+        loop = asyncio.get_running_loop() if isinstance(self, AsyncService) else None
+        health = None if check is None else HealthCheck(check, check_interval, check_timeout, loop)
+        registrar = Registrar(engine, path, id, dict(instance), seconds(ttl, "ttl"), health)
         try:
             await engine.wait(registrar.registered, registrar.task.done)
         except BaseException as error:

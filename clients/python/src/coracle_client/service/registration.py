@@ -27,6 +27,7 @@ from ..runtime.signal import Signal, wait_async
 from ..transport.hedge import send_hedged
 from ..transport.request import renewal, write
 from ..transport.retry import Backoff
+from .health import HealthCheck, overrides_check, to_note
 
 Status = Literal["starting", "passing", "warning", "critical", "draining", "maintenance"]
 State = Literal[
@@ -38,7 +39,13 @@ class Registrar(Lease):
     """Runs on the keep-alive thread, so that a cancelled caller leaves no instance behind."""
 
     def __init__(
-        self, engine: Engine, path: str, id: str, fields: dict[str, object], ttl: float
+        self,
+        engine: Engine,
+        path: str,
+        id: str,
+        fields: dict[str, object],
+        ttl: float,
+        check: HealthCheck | None,
     ) -> None:
         super().__init__(engine)
         self.id, self._path, self._fields, self._ttl = id, path, fields, ttl
@@ -48,13 +55,17 @@ class Registrar(Lease):
         self._updates: dict[str, object] = {}
         self._renew_now = Signal()
         self._is_gone = False
+        self._check = check
+        self._needs_correction = False
+        """Whether the last renewal returned a status that the check's status should replace."""
         self.task = engine.background.spawn(self._run)
 
     def update(self, changes: dict[str, object]) -> None:
         """Sends `changes` with the next renewal, and keeps them for a new registration."""
         self.check()
         kept = {name: it for name, it in changes.items() if name != "load"}
-        self._fields = self._fields | kept
+        is_up = changes.get("status") in ("passing", "warning")
+        self._fields = self._fields | kept | ({"unverified": None} if is_up else {})
         self._updates = self._updates | changes
         if kept:
             self._renew_now.set()
@@ -69,6 +80,9 @@ class Registrar(Lease):
         try:
             due = await self._register()
             self.registered.set()
+            if check := self._check:
+                aborts = (self.ended, self.engine.closed)
+                self.engine.background.spawn(lambda: check.run(aborts, self._on_check_change))
             await self._keep_renewing(due)
         finally:
             self.end("closed")
@@ -82,9 +96,23 @@ class Registrar(Lease):
                 if error.code not in (codes.INSTANCE_NOT_FOUND, codes.INSTANCE_REPLACED):
                     raise
 
+    def _on_check_change(self) -> None:
+        # The status follows in a second renewal, unless the first reveals a maintenance or drain.
+        self._renew_now.set()
+
+    def _with_check(self, fields: dict[str, object]) -> dict[str, object]:
+        """Replaces the status and note with those of the check, unless the status overrides it."""
+        if self._check is None or overrides_check(fields.get("status")):
+            return fields
+        return fields | self._check.health._asdict()
+
     async def _register(self) -> float:
         """Returns when the first renewal is due. It is not aborted, to learn the generation."""
-        request = write("PUT", self._path, {"ttl": milliseconds(self._ttl)}).with_json(self._fields)
+        fields = self._with_check(self._fields)
+        if self._check:
+            fields = fields | {"unverified": None if self._check.has_succeeded else True}
+        body = {name: it for name, it in fields.items() if it is not None}
+        request = write("PUT", self._path, {"ttl": milliseconds(self._ttl)}).with_json(body)
         timeout = max(self._ttl, 6.0) if self.registered.is_set else None
         response = await self.engine.keepalive.send(request, timeout=timeout)
         instance = response.decode(Instance)
@@ -111,13 +139,18 @@ class Registrar(Lease):
 
     async def _renew(self) -> float:
         updates, aborts = self._updates, (self.ended, self.engine.closed)
-        request = renewal(f"{self._path}/renew", {"generation": self.generation, **updates})
+        has_status, self._needs_correction = "status" in updates or self._needs_correction, False
+        sent = self._with_check(updates) if has_status else updates
+        request = renewal(f"{self._path}/renew", {"generation": self.generation, **sent})
         response = await send_hedged(self.engine.keepalive, request, self._ttl, self._ttl, aborts)
         renewed = response.decode(InstanceRenewed)
         if self._updates is updates:
             self._updates = {}
         self.state = "draining" if renewed.leaves else "registered"
-        return response.sent + self._ttl / 3
+        if self._check and not overrides_check(renewed.status):
+            known = (renewed.status, sent.get("status"))
+            self._needs_correction = self._check.health.status not in known
+        return response.sent + (0 if self._needs_correction else self._ttl / 3)
 
     def _handle_failure(self, error: CoracleError) -> None:
         was_draining = self.state == "draining"
@@ -155,22 +188,33 @@ class BaseRegistration:
         return self._registrar.state
 
     def update(
-        self, *, status: Status | None = None, weight: int | None = None, load: float | None = None
+        self,
+        *,
+        status: Status | None = None,
+        note: str | None = None,
+        weight: int | None = None,
+        load: float | None = None,
     ) -> None:
-        """Sends a status or weight in the background, and a load with the next renewal."""
+        """Sends a status or weight in the background, and a load with the next renewal.
+
+        `note` is the reason for `status`. It is shortened to 256 bytes, and stored only if the
+        status changes. With a health check, `maintenance` and `draining` override the check, and
+        any other status returns control to it.
+        """
         # An invalid value would make every renewal fail.
         if status not in (None, *get_args(Status)):
             raise InvalidError(f"status must be one of {get_args(Status)}, not {status!r}")
+        if note is not None and not (status and isinstance(note, str)):
+            raise InvalidError(f"note must be a str, and needs a status, not {note!r}")
         if weight is not None and not (type(weight) is int and 0 <= weight <= 1000):
             raise InvalidError(f"weight must be an int from 0 to 1000, not {weight!r}")
         if load is not None and not (type(load) in (int, float) and 0 <= load <= 1):
             raise InvalidError(f"load must be a number from 0 to 1, not {load!r}")
-        changes = {
-            "status": status,
-            "weight": weight,
-            "load": None if load is None else f"{load:.3f}",
-        }
-        self._registrar.update({name: it for name, it in changes.items() if it is not None})
+        given = {"weight": weight, "load": None if load is None else f"{load:.3f}"}
+        changes: dict[str, object] = {name: it for name, it in given.items() if it is not None}
+        if status:
+            changes |= {"status": status, "note": to_note(note or "")}
+        self._registrar.update(changes)
 
     async def _close(self, limit: float | None = None) -> None:
         registrar, engine = self._registrar, self._registrar.engine

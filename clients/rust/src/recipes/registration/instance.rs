@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use coracle_api::{Registration as RegistrationBody, Status};
+use coracle_api::{Registration as RegistrationBody, RegistrationV2, Status};
+
+use super::HealthCheck;
 
 /// The default TTL of an instance.
 const DEFAULT_TTL: Duration = Duration::from_secs(15);
@@ -13,7 +15,8 @@ const DEFAULT_TTL: Duration = Duration::from_secs(15);
 pub struct Instance {
     pub(super) id: Option<String>,
     pub(super) ttl: Duration,
-    pub(super) body: RegistrationBody,
+    pub(super) body: RegistrationV2,
+    pub(super) check: Option<HealthCheck>,
     pub(super) give_up_after: Duration,
 }
 
@@ -26,7 +29,12 @@ impl Instance {
 
     /// Creates an instance from an API request body.
     pub fn from_registration(body: RegistrationBody) -> Self {
-        Self { id: None, ttl: DEFAULT_TTL, body, give_up_after: Duration::MAX }
+        Self::from_registration_v2(body.into())
+    }
+
+    /// Like [`Self::from_registration`], for a body that can have a `note`.
+    pub fn from_registration_v2(body: RegistrationV2) -> Self {
+        Self { id: None, ttl: DEFAULT_TTL, body, check: None, give_up_after: Duration::MAX }
     }
 
     /// Sets the instance's ID, which must be unique in the service. The default is random.
@@ -78,6 +86,13 @@ impl Instance {
     /// Adds a named port.
     pub fn port(mut self, name: impl Into<String>, port: u16) -> Self {
         self.body.ports.insert(name.into(), port);
+        self
+    }
+
+    /// Lets a health check decide the status. The instance is not picked until the check first succeeds. This needs
+    /// feature level 7.
+    pub fn check(mut self, check: HealthCheck) -> Self {
+        self.check = Some(check);
         self
     }
 

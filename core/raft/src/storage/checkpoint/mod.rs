@@ -60,7 +60,7 @@ pub struct Options {
 
 impl Default for Options {
     fn default() -> Self {
-        Self { cache_bytes: 16 * 1024 * 1024, unsynced_bytes: 1024 * 1024, reserve_bytes: 0 }
+        Self { cache_bytes: 4 * 1024 * 1024, unsynced_bytes: 1024 * 1024, reserve_bytes: 0 }
     }
 }
 

@@ -68,7 +68,7 @@ pub struct Options {
     /// Memory for the newest entries, in bytes.
     pub tail_bytes: usize,
     /// A new segment is zero-filled this many bytes ahead of the records, so that most syncs need no metadata update.
-    /// A recycled segment needs no filling.
+    /// A recycled segment needs no filling. Writes wait for the sync of the zeros, so more of them raise the p99.
     pub fill_bytes: u32,
     /// How many purged segments are kept for reuse. At least one spare is always kept if the disk has space.
     pub spares: usize,
@@ -89,7 +89,7 @@ impl Options {
             identity,
             segment_bytes: 64 << 20,
             tail_bytes: 8 << 20,
-            fill_bytes: 1 << 20,
+            fill_bytes: 128 << 10,
             spares: 2,
             high_water: None,
             high_water_interval: Duration::from_secs(1),

@@ -1,7 +1,7 @@
 //! Caches the newest log entries in memory.
 //!
-//! The cache is bounded in bytes, except that an entry stays until it is durable, because it cannot be read from
-//! anywhere else. Cloning an entry shares its command.
+//! The cache is bounded in bytes and in entries, except that an entry stays until it is durable, because it cannot be
+//! read from anywhere else. Cloning an entry shares its command.
 
 use std::collections::VecDeque;
 
@@ -10,6 +10,8 @@ use crate::types::{Entry, LogId};
 
 /// The memory that an entry takes in addition to its encoded length, in bytes.
 const OVERHEAD: usize = 96;
+/// The maximum number of durable entries. A follower that lags by more is served from the segments.
+const MAX_ENTRIES: usize = 4096;
 
 #[derive(Debug)]
 struct CachedEntry {
@@ -46,9 +48,11 @@ impl TailCache {
         self.entries.push_back(CachedEntry { entry, bytes, batch });
     }
 
-    /// Evicts the oldest entries while the cache exceeds its limit, but only those whose batch is `durable` or older.
+    /// Evicts the oldest entries while the cache exceeds a limit, but only those whose batch is `durable` or older.
     pub fn trim(&mut self, durable: u64) {
-        while self.bytes > self.limit && self.entries.front().is_some_and(|held| held.batch <= durable) {
+        while (self.bytes > self.limit || self.entries.len() > MAX_ENTRIES)
+            && self.entries.front().is_some_and(|held| held.batch <= durable)
+        {
             self.pop_front();
         }
     }

@@ -33,15 +33,15 @@ impl RowVerifier {
         let loader = &mut self.loader;
         loader.row(table, key, value)?;
         let inconsistent = |reason: &str| LoadError::Row { table, reason: reason.into() };
-        let compacted = loader.head.as_ref().ok_or(LoadError::MissingHead)?.1.compacted;
-        for (key, record) in loader.keys.drain(..) {
+        let tail_start = loader.head.as_ref().ok_or(LoadError::MissingHead)?.1.tail_start();
+        for (key, record) in std::mem::take(&mut loader.keys).iter() {
             if key.resource_type() == ResourceType::SESSION && Session::decode(&record.value).is_err() {
                 return Err(inconsistent("invalid session"));
             }
-            self.sum = self.sum.wrapping_add(hash::row(&key, &record, &mut self.scratch));
+            self.sum = self.sum.wrapping_add(hash::row(key, record, &mut self.scratch));
         }
-        for change in loader.chunks.drain(..).flatten().filter(|change| change.revision > compacted) {
-            if change.revision != self.newest.unwrap_or(compacted).next() {
+        for change in loader.chunks.drain(..).flatten().filter(|change| change.revision > tail_start) {
+            if change.revision != self.newest.unwrap_or(tail_start).next() {
                 return Err(inconsistent("the history has a gap"));
             }
             self.newest = Some(change.revision);
@@ -65,7 +65,7 @@ impl RowVerifier {
         if actual != expected {
             return Err(LoadError::Hash { expected, actual });
         }
-        if self.newest.unwrap_or(head.compacted) != head.revision {
+        if self.newest.unwrap_or(head.tail_start()) != head.revision {
             let reason = "the history ends before the revision".into();
             return Err(LoadError::Row { table: Table::Changes, reason });
         }

@@ -1,4 +1,4 @@
-//! Reads the history from newer to older changes, one block at a time, so that a reader can release the state lock in
+//! Reads the tail from newer to older changes, one block at a time, so that a reader can release the state lock in
 //! between. A block's index finds the changes of a few keys without visiting the others.
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ pub struct HistorySlice {
     pub changes: Vec<Arc<Change>>,
     /// The number of events in the run, whether selected or not.
     pub events: usize,
-    /// The revision just before the run, or `None` if the history has no older change.
+    /// The revision just before the run, or `None` if there is no older change.
     pub older: Option<Revision>,
 }
 
@@ -27,7 +27,7 @@ impl Store {
         self.state.history.slice(newest, selections)
     }
 
-    /// Returns the change of a revision, unless it is compacted or in the future.
+    /// Returns the change of a revision, if it is in the tail.
     #[must_use]
     pub fn change(&self, revision: Revision) -> Option<&Arc<Change>> {
         self.state.history.change(revision)
@@ -37,12 +37,12 @@ impl Store {
 impl History {
     fn slice(&self, newest: Revision, selections: &[Selection]) -> HistorySlice {
         let newest = newest.min(self.newest());
-        if newest <= self.compacted {
+        if newest <= self.start {
             return HistorySlice::default();
         }
         let number = self.blocks.partition_point(|block| block.last < newest);
-        let after = number.checked_sub(1).map_or(self.compacted, |previous| self.blocks[previous].last);
-        let older = (after > self.compacted).then_some(after);
+        let after = number.checked_sub(1).map_or(self.start, |previous| self.blocks[previous].last);
+        let older = (after > self.start).then_some(after);
         let is_indexed = |it: &Selection| matches!(it, Selection::Key(_) | Selection::Prefix(_));
         if number < self.blocks.len() && selections.iter().all(is_indexed) {
             let index = self.block_index(number);
@@ -51,7 +51,7 @@ impl History {
                 found.map(|(_, event)| event.revision).filter(|revision| *revision <= newest).collect();
             revisions.sort_unstable();
             revisions.dedup();
-            // A block's index can still refer to compacted changes.
+            // A block's index can still refer to changes that have left the tail.
             let changes = revisions.into_iter().rev().filter_map(|revision| self.change(revision));
             return HistorySlice { changes: changes.cloned().collect(), events: index.len(), older };
         }

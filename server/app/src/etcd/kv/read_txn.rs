@@ -1,16 +1,15 @@
 //! Evaluates a read-only transaction at one revision, in batches, within its deadline and the size limit of its
 //! response.
 
-use std::sync::Arc;
-
 use coracle_store::etcd::{
-    EtcdCompare, EtcdKeyRange, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeCollector, RangeQuery,
-    RangeResult, ResponseBudget, TXN_RESPONSE_BYTES,
+    EtcdCompare, EtcdOp, EtcdOpResult, EtcdTxn, EtcdTxnResult, RangeQuery, RangeResult, ResponseBudget,
+    TXN_RESPONSE_BYTES,
 };
-use coracle_store::{Key, Record, Rejection, Revision};
+use coracle_store::{Rejection, Revision};
 use tokio::time::Instant;
 
-use super::{BATCH_SIZE, check_deadline, scan};
+use super::check_deadline;
+use super::scan::{BATCH_SIZE, run_query, scan};
 use crate::error::rejection::rejection_to_error;
 use crate::{ApiError, App};
 
@@ -22,10 +21,13 @@ struct ReadOnlyTxn<'a> {
     /// The newest revision when the transaction started.
     now: Revision,
     deadline: Instant,
-    response_budget: ResponseBudget,
+    /// The size of the state when the transaction started.
+    held: usize,
+    /// Set by the first range.
+    response_budget: Option<ResponseBudget>,
     /// Keys scanned since the task last yielded.
     work: usize,
-    /// `now` has been compacted since.
+    /// `now` can no longer be read.
     is_compacted: bool,
 }
 
@@ -37,12 +39,9 @@ pub async fn read(
     loop {
         let (now, held) =
             app.node.read(|store| (store.revision(), store.live_bytes() + store.history().bytes as u64));
-        // The limit fits the result of any single range. Many such results could exhaust the node's memory.
-        let room = ResponseBudget::new(
-            usize::try_from(held).unwrap_or(usize::MAX).saturating_add(TXN_RESPONSE_BYTES),
-        );
+        let held = usize::try_from(held).unwrap_or(usize::MAX);
         let mut reading =
-            ReadOnlyTxn { app, now, deadline, response_budget: room, work: 0, is_compacted: false };
+            ReadOnlyTxn { app, now, deadline, held, response_budget: None, work: 0, is_compacted: false };
         match reading.transaction(transaction).await {
             Err(_) if reading.is_compacted => check_deadline(deadline)?,
             read => return Ok((read?, now)),
@@ -71,11 +70,13 @@ impl ReadOnlyTxn<'_> {
     }
 
     async fn holds(&mut self, compare: &EtcdCompare) -> Result<bool, ApiError> {
+        self.begin_scan().await?;
         let mut of_all = None;
-        let check_record = |_: &Key, record: &Arc<Record>| {
+        let scanned = scan(self.app, &compare.keys, Some(self.now), |_, record| {
+            self.work += 1;
             of_all = Some(of_all.unwrap_or(true) && compare.matches(Some(record)));
-        };
-        self.scan(&compare.keys, None, check_record).await?;
+        });
+        scanned.await.inspect_err(|_| self.is_compacted = true)?;
         Ok(of_all.unwrap_or_else(|| compare.matches(None)))
     }
 
@@ -83,29 +84,27 @@ impl ReadOnlyTxn<'_> {
         if query.at > Some(self.now) {
             return Err(rejection_to_error(&Rejection::FutureRevision(self.now), self.now));
         }
-        let mut gathering = RangeCollector::new(query);
-        self.scan(&query.keys, query.at, |key, record| gathering.push(key, record)).await?;
+        self.begin_scan().await?;
+        let found = run_query(self.app, query, query.at.or(Some(self.now))).await;
+        let (found, _) = found.inspect_err(|_| self.is_compacted = query.at.is_none())?;
+        self.work += usize::try_from(found.count).unwrap_or(BATCH_SIZE);
+        // The limit fits any single range, even of an archived revision that was larger than the state is now. Many
+        // such results could exhaust the node's memory.
+        let limit = || self.held.max(found.response_bytes()).saturating_add(TXN_RESPONSE_BYTES);
         self.response_budget
-            .charge_range(gathering.finish())
+            .get_or_insert_with(|| ResponseBudget::new(limit()))
+            .charge_range(found)
             .map_err(|rejection| rejection_to_error(&rejection, self.now))
     }
 
-    async fn scan(
-        &mut self,
-        keys: &EtcdKeyRange,
-        at: Option<Revision>,
-        mut take: impl FnMut(&Key, &Arc<Record>),
-    ) -> Result<(), ApiError> {
+    /// Yields and checks the deadline if enough work has been done since the last time.
+    async fn begin_scan(&mut self) -> Result<(), ApiError> {
         if self.work >= BATCH_SIZE {
             self.work = 0;
             tokio::task::yield_now().await;
             check_deadline(self.deadline)?;
         }
         self.work += SCAN_COST;
-        let scanned = scan(self.app, keys, at.or(Some(self.now)), |key, record| {
-            self.work += 1;
-            take(key, record);
-        });
-        scanned.await.map(drop).inspect_err(|_| self.is_compacted = at.is_none())
+        Ok(())
     }
 }

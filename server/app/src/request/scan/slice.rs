@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use coracle_recipes::{self as recipes, survey};
+use coracle_store::window::Miss;
 use coracle_store::{ResourceType, Revision, Session, View};
 use tokio::time::Instant;
 
@@ -85,16 +86,23 @@ impl ObjectScan<'_> {
     }
 }
 
-/// Takes named verdicts until the slice's time is up. A name without a verdict is hidden from the client.
+/// Takes named verdicts until the slice's time is up or the loaded rows end. A name without a verdict is hidden from
+/// the client.
 fn collect(view: View<'_>, verdicts: impl Iterator<Item = (Option<Verdict>, String)>) -> ScanSlice {
     let begun = Instant::now();
     let mut slice = ScanSlice { objects: Vec::new(), resume_after: None, revision: view.revision() };
-    for (number, (verdict, name)) in (1..).zip(verdicts) {
-        slice.resume_after = (number == SLICE_OBJECTS || begun.elapsed() > SLICE_TIME).then(|| name.clone());
-        slice.objects.extend(verdict.map(|verdict| Examined { name, verdict }));
-        if slice.resume_after.is_some() {
-            break;
+    let read = Miss::catch(|| {
+        for (number, (verdict, name)) in (1..).zip(verdicts) {
+            slice.resume_after.get_or_insert_default().clone_from(&name);
+            slice.objects.extend(verdict.map(|verdict| Examined { name, verdict }));
+            if number == SLICE_OBJECTS || begun.elapsed() > SLICE_TIME {
+                return;
+            }
         }
+        slice.resume_after = None;
+    });
+    match read {
+        Err(miss) if slice.resume_after.is_none() => miss.abort(),
+        _ => slice,
     }
-    slice
 }

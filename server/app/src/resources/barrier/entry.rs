@@ -3,7 +3,7 @@
 use coracle_api::{Code, Span};
 use coracle_recipes::barrier::{self, BarrierPassage, Enter, Kind, Operation, Outcome, Rejection};
 use coracle_recipes::{self as recipes, ClaimState};
-use coracle_store::{Attach, Key, Selection, SessionId, Store, Timestamp};
+use coracle_store::{Attach, Event, Selection, SessionId, Store, Timestamp};
 
 use super::missing;
 use crate::claim::{Claim, ClaimStatusOf, ClaimedResources, NO_SESSION, WaitPosition, claiming_session};
@@ -185,7 +185,7 @@ impl Claim for BarrierClaim {
         vec![Selection::Key(barrier::party_key(&self.enter.barrier, id))]
     }
 
-    fn current_status(&mut self, store: &Store, _: SessionId, _: Option<&Key>) -> ClaimStatusOf<Self> {
+    fn current_status(&mut self, store: &Store, _: SessionId, _: Option<&Event>) -> ClaimStatusOf<Self> {
         let Some(known_position) = &self.last_position else { return ClaimState::Gone };
         let status = barrier::poll(store.view(), &self.enter.barrier, &known_position.id, known_position);
         self.record_status(status)

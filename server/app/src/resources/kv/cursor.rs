@@ -1,6 +1,7 @@
 //! Shortens key names for list cursors, because etcd clients can create keys that are too long for a URL.
 
-use coracle_store::{HistoryError, ResourceType, Revision};
+use coracle_store::window::Miss;
+use coracle_store::{HistoryError, Key, ResourceType, Revision, View};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::App;
@@ -18,11 +19,16 @@ pub fn cursor_name(name: &[u8]) -> Vec<u8> {
     [&name[..MAX_VERBATIM], &(name.len() as u64).to_be_bytes(), &xxh3_64(name).to_be_bytes()].concat()
 }
 
+/// Returns the verbatim part of a cursor form, if it stands for a longer name.
+pub(crate) fn shortened_beginning(form: &[u8]) -> Option<&[u8]> {
+    (form.len() > MAX_VERBATIM).then(|| &form[..MAX_VERBATIM])
+}
+
 /// Finds the name that has this cursor form at a revision. `None` if there is none.
 ///
 /// # Errors
-/// The revision is compacted or in the future.
-pub fn resolve_cursor_name(
+/// The revision cannot be read.
+pub async fn resolve_cursor_name(
     app: &App,
     given: &[u8],
     at: Option<Revision>,
@@ -32,10 +38,21 @@ pub fn resolve_cursor_name(
         return Ok(Some(given.to_vec()));
     };
     let length = rest.first_chunk().and_then(|length| usize::try_from(u64::from_be_bytes(*length)).ok());
-    app.node.read(|store| {
-        let view = at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?;
-        let mut names =
-            view.scan(ResourceType::KV, beginning).filter_map(|(key, _)| key.name().get(..length?));
-        Ok(names.find(|name| cursor_name(name) == given).map(<[u8]>::to_vec))
-    })
+    let (mut reader, mut start) = (app.node.pinned_reader(at), Key::new(ResourceType::KV, beginning));
+    let end = Key::after_prefix(start.as_bytes());
+    loop {
+        let read_fn = |view: View<'_>| {
+            let mut last = None;
+            let found = Miss::catch(|| {
+                let keys = view.span(&start, end.as_ref()).map(|(key, _)| *last.insert(key));
+                let mut names = keys.filter_map(|key| key.name().get(..length?));
+                names.find(|name| cursor_name(name) == given).map(<[u8]>::to_vec)
+            });
+            found.map_err(|miss| last.unwrap_or_else(|| miss.abort()).extended(&[&[0]]))
+        };
+        match reader.read(read_fn).await? {
+            Ok(found) => return Ok(found),
+            Err(next) => start = next,
+        }
+    }
 }

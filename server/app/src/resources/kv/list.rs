@@ -1,7 +1,8 @@
 //! Selects ranges of keys, and counts them.
 
 use coracle_store::auth::NameSet;
-use coracle_store::{HistoryError, Key, ResourceType, Revision, Selection};
+use coracle_store::window::Miss;
+use coracle_store::{HistoryError, Key, ResourceType, Revision, Selection, View};
 
 use crate::App;
 
@@ -94,29 +95,36 @@ pub fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
 /// Counts keys in batches, all at one revision.
 ///
 /// # Errors
-/// The revision is compacted or in the future.
+/// The revision cannot be read.
 pub async fn count(
     app: &App,
     keys: &KeySelector,
-    mut at: Option<Revision>,
+    at: Option<Revision>,
 ) -> Result<(u64, Revision), HistoryError> {
     let (mut start, end, mut count) = (name(keys.start()), keys.end(), 0);
+    let mut reader = app.node.pinned_reader(at);
     loop {
-        let (found, last, revision) = app.node.read(|store| {
-            let view = at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?;
-            let (mut found, mut last) = (0, None);
-            for (key, _) in view.span(&start, end.as_ref()).take(COUNT_BATCH) {
-                (found, last) = (found + 1, Some(key));
-            }
-            Ok((found, last.cloned(), view.revision()))
-        })?;
+        let read_fn = |view: View<'_>| (count_batch(view, &start, end.as_ref()), view.revision());
+        let ((found, next), revision) = reader.read(read_fn).await?;
         count += found as u64;
-        at = Some(revision);
-        match last.filter(|_| found == COUNT_BATCH) {
-            Some(last) => start = last.extended(&[&[0]]),
-            None => return Ok((count, revision)),
-        }
+        let Some(next) = next else { return Ok((count, revision)) };
+        start = next;
         tokio::task::yield_now().await;
+    }
+}
+
+/// Counts one batch of keys. Also returns where the next batch starts, if there is one.
+fn count_batch(view: View<'_>, start: &Key, end: Option<&Key>) -> (usize, Option<Key>) {
+    let (mut found, mut last) = (0, None);
+    let read = Miss::catch(|| {
+        for (key, _) in view.span(start, end).take(COUNT_BATCH) {
+            (found, last) = (found + 1, Some(key));
+        }
+    });
+    match read {
+        Ok(()) if found < COUNT_BATCH => (found, None),
+        Err(miss) if found == 0 => miss.abort(),
+        _ => (found, last.map(|last| last.extended(&[&[0]]))),
     }
 }
 

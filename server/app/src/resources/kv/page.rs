@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use coracle_store::window::Miss;
 use coracle_store::{HistoryError, Key, Order, Record, ResourceType, Revision, View};
 use tokio::time::Instant;
 
@@ -18,6 +19,8 @@ use crate::request::text_filter::TextFilter;
 const FOLDER_STEPS: usize = 32;
 /// A page ends once the names of its folders, which are copies, have this many bytes.
 const FOLDER_BYTES: usize = 8 * 1024 * 1024;
+/// A page also ends once it holds this many bytes of values from the archive, which the state does not share.
+const ARCHIVED_BYTES: usize = 16 * 1024 * 1024;
 
 /// The parameters of one page of a key listing.
 #[derive(Debug)]
@@ -76,15 +79,12 @@ impl KeyListPage {
 /// Lists one page of keys and folders.
 ///
 /// # Errors
-/// The revision is compacted or in the future.
+/// The revision cannot be read.
 pub async fn list(app: &App, query: &KeyListQuery<'_>) -> Result<KeyListPage, HistoryError> {
-    let mut reader = PageReader { query, page: KeyListPage::default(), folder_bytes: 0, slices: 0 };
-    let mut at = query.at;
-    while !app
-        .node
-        .read(|store| Ok(reader.read_slice(at.map_or_else(|| Ok(store.view()), |at| store.view_at(at))?)))?
-    {
-        at = Some(reader.page.revision);
+    let page = KeyListPage::default();
+    let mut reader = PageReader { query, page, folder_bytes: 0, archived_bytes: 0, slices: 0 };
+    let mut state = app.node.pinned_reader(query.at);
+    while !state.read(|view| reader.read_slice(view)).await? {
         tokio::task::yield_now().await;
     }
     Ok(reader.page)
@@ -94,20 +94,41 @@ struct PageReader<'a> {
     query: &'a KeyListQuery<'a>,
     page: KeyListPage,
     folder_bytes: usize,
+    /// The size of the page's values that were read from the archive.
+    archived_bytes: usize,
     slices: usize,
 }
 
 impl PageReader<'_> {
-    /// Reads keys for a short time. Returns whether the page is complete.
+    /// Reads keys for a short time, or until the loaded rows end. Returns whether the page is complete.
     fn read_slice(&mut self, view: View<'_>) -> bool {
+        self.page.revision = view.revision();
+        let scanned_before = self.page.scanned;
+        let is_complete = match Miss::catch(|| self.seek_and_walk(view)) {
+            Ok(is_complete) => is_complete,
+            Err(miss) if self.page.scanned == scanned_before => miss.abort(),
+            Err(_) => false,
+        };
+        self.slices += 1;
+        is_complete
+    }
+
+    /// The start and end of the keys that have not been examined. `None` if there are none.
+    fn remaining(&self) -> Option<(Key, Option<Key>)> {
+        match (&self.page.rejected, self.query.order) {
+            // A slice can end at a rejected key that has the name of a folder, whose other keys may still match.
+            (Some(rejected), Order::Ascending) => Some((rejected.extended(&[&[0]]), self.query.keys.end())),
+            _ => self.query.range_after(self.page.last_examined().or(self.query.after)),
+        }
+    }
+
+    fn seek_and_walk(&mut self, view: View<'_>) -> bool {
         let begun = Instant::now();
-        (self.page.revision, self.slices) = (view.revision(), self.slices + 1);
-        while let Some((start, end)) = self.query.range_after(self.page.last_examined().or(self.query.after))
-        {
+        while let Some((start, end)) = self.remaining() {
             let keys = view.span(&start, end.as_ref());
             let is_complete = match self.query.order {
-                Order::Ascending => self.walk(keys, begun),
-                Order::Descending => self.walk(keys.rev(), begun),
+                Order::Ascending => self.walk(view, keys, begun),
+                Order::Descending => self.walk(view, keys.rev(), begun),
             };
             if is_complete || begun.elapsed() > SLICE_TIME {
                 return is_complete;
@@ -117,7 +138,12 @@ impl PageReader<'_> {
     }
 
     /// Returns `true` if the page is complete, and `false` to continue with a seek past the last key or folder.
-    fn walk<'k>(&mut self, keys: impl Iterator<Item = (&'k Key, &'k Arc<Record>)>, begun: Instant) -> bool {
+    fn walk<'k>(
+        &mut self,
+        view: View<'_>,
+        keys: impl Iterator<Item = (&'k Key, &'k Arc<Record>)>,
+        begun: Instant,
+    ) -> bool {
         let is_sliced = self.query.contains.is_some() || self.query.delimiter.is_some();
         let (scanned_before, mut steps) = (self.page.scanned, 0);
         for (key, record) in keys {
@@ -139,7 +165,7 @@ impl PageReader<'_> {
                     return false;
                 }
             }
-            self.examine(key, record);
+            self.examine(view, key, record);
         }
         true
     }
@@ -151,19 +177,23 @@ impl PageReader<'_> {
     }
 
     fn is_full(&self) -> bool {
-        let is_spent = self.page.scanned >= MAX_SCANNED || self.slices > MAX_SLICES;
+        let is_spent = self.page.scanned >= MAX_SCANNED || self.slices >= MAX_SLICES;
         self.page.rows.len() >= self.query.limit
             || self.folder_bytes > FOLDER_BYTES
+            || self.archived_bytes > ARCHIVED_BYTES
             || (is_spent && self.query.contains.is_some())
     }
 
-    fn examine(&mut self, key: &Key, record: &Arc<Record>) {
+    fn examine(&mut self, view: View<'_>, key: &Key, record: &Arc<Record>) {
         self.page.scanned += 1;
         let is_match = self.query.contains.is_none_or(|text| text.matches(key.name()));
         self.page.rejected = (!is_match).then(|| key.clone());
         if is_match {
             let folder = self.query.folder(key.name());
             self.folder_bytes += folder.map_or(0, <[u8]>::len);
+            if folder.is_none() && view.is_archived() && !view.is_unchanged(key) {
+                self.archived_bytes += record.value.len();
+            }
             self.page.rows.push(match folder {
                 Some(name) => KeyListRow::Folder(name.into()),
                 None => KeyListRow::Key(key.clone(), record.clone()),

@@ -202,7 +202,8 @@ impl HoldTarget for HeldItem {
                 holding.finish();
             }
             OwnItemState::Gone => {
-                holding.lost(session_end_reason(&self.app, self.session).unwrap_or("released"), None);
+                let reason = session_end_reason(&self.app, self.session).await;
+                holding.lost(reason.unwrap_or("released"), None);
             }
         }
         Ok(())

@@ -72,12 +72,12 @@ impl MessageSelector {
     /// messages are read at the revision `at`, or at the current one.
     ///
     /// # Errors
-    /// The revision is compacted or in the future.
+    /// The revision cannot be read.
     pub async fn search(
         &self,
         app: &App,
         filter: &MessageFilter,
-        mut at: Option<Revision>,
+        at: Option<Revision>,
         after: Option<String>,
         mut found: impl FnMut(MessageHandle) -> ControlFlow<()>,
     ) -> Result<SearchEnd, HistoryError> {
@@ -85,8 +85,9 @@ impl MessageSelector {
         let value_bytes = if filter.contains.is_some() { usize::MAX } else { 0 };
         let mut after = after.or_else(|| self.first_candidate(filter));
         let (mut scanned, mut bytes, mut yielded_at) = (0, 0, 0);
+        let mut reader = app.node.pinned_reader(at);
         loop {
-            let batch = lister.next_batch(app, at, after.as_deref(), usize::MAX).await?;
+            let batch = lister.read_batch(&mut reader, after.as_deref(), usize::MAX).await?;
             let (revision, length) = (batch.revision, batch.items.len());
             for (index, (position, handle)) in batch.items.into_iter().enumerate() {
                 after = Some(position);
@@ -113,7 +114,6 @@ impl MessageSelector {
             if !batch.more {
                 return Ok(SearchEnd { scanned, next: None, revision });
             }
-            at = Some(revision);
             tokio::task::yield_now().await;
         }
     }

@@ -3,7 +3,7 @@
 use coracle_api::Span;
 use coracle_raft::node::RenewError;
 use coracle_recipes::service::{self, Instance, InstanceRef, InstanceUpdate, Operation, Outcome, Rejection};
-use coracle_store::{Cause, Revision, SessionId, Store};
+use coracle_store::{Cause, Event, FeatureLevel, Revision, SessionId, Store};
 use tokio::time::Instant;
 
 use super::InstanceSnapshot;
@@ -20,9 +20,13 @@ pub async fn renew(
     app: &App,
     caller: Caller,
     named: &InstanceRef,
-    news: InstanceUpdate,
+    mut news: InstanceUpdate,
 ) -> Result<AppReply<InstanceSnapshot>, ApiError> {
     let (received, deadline) = (caller.received, caller.deadline);
+    // A client repeats its note until a renewal succeeds, so rejecting it would let a working instance expire.
+    if news.note.is_some() && !app.has_level(FeatureLevel::WAITER_EVICTION, deadline).await? {
+        news.note = None;
+    }
     // Renew the locally known session while the node catches up, unless guards have to be checked first.
     let known = app.node.read(|store| live_instance(store, named)).ok().and_then(|it| it.session());
     let known = known.filter(|it| caller.guards.is_empty() && app.may_renew_session(&caller.principal, *it));
@@ -54,7 +58,7 @@ pub async fn renew(
     Ok(AppReply { revision, replayed: false, outcome: InstanceSnapshot { instance, valid_for } })
 }
 
-/// Whether the heartbeat differs from the stored instance.
+/// Whether the heartbeat differs from the stored instance. A different note alone is no change.
 fn has_changes(instance: &Instance, news: &InstanceUpdate) -> bool {
     news.status.is_some_and(|status| status != instance.reported_status)
         || news.weight.is_some_and(|weight| weight != instance.description.weight)
@@ -120,11 +124,13 @@ async fn change(app: &App, caller: Caller, operation: Operation) -> Result<AppRe
 /// replaced or removed through another node.
 async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Instance, Revision), ApiError> {
     app.read_barrier(deadline).await?;
-    let (found, ended, revision) = app.node.read(|store| {
-        let found = live_instance(store, named);
-        let ended = if found == Err(Rejection::NotFound) { end_reason(store, named) } else { None };
-        (found, ended, store.revision())
-    });
+    let (found, revision) = app.node.read(|store| (live_instance(store, named), store.revision()));
+    let ended = if found == Err(Rejection::NotFound) {
+        let last = Box::pin(app.last_event(&service::key(&named.service, &named.id), revision)).await?;
+        last.and_then(|last| end_reason(last.event()))
+    } else {
+        None
+    };
     match found {
         Ok(instance) => Ok((instance, revision)),
         Err(rejection) => {
@@ -134,10 +140,9 @@ async fn find(app: &App, named: &InstanceRef, deadline: Instant) -> Result<(Inst
     }
 }
 
-/// Why an instance is gone, if the history still shows it. An instance that was drained or deregistered on purpose
-/// should not register again.
-fn end_reason(store: &Store, named: &InstanceRef) -> Option<&'static str> {
-    let (.., event) = store.key_history(&service::key(&named.service, &named.id)).next()?;
+/// Why an instance is gone, according to its last event. An instance that was drained or deregistered on purpose should
+/// not register again.
+fn end_reason(event: &Event) -> Option<&'static str> {
     let (_, was, None) = service::instance_change(event)? else { return None };
     Some(match event.cause {
         _ if was.is_some_and(|was| was.drain.is_some()) => "drained",

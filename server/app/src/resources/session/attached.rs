@@ -3,7 +3,9 @@
 
 use coracle_api::AttachmentCounts;
 use coracle_recipes::{self as recipes, EventDescription, PositionScanner, lock, lock::Mode};
-use coracle_store::{Cause, Event, Key, Principal, ResourceType, Revision, SessionId, Store, View};
+use coracle_store::{
+    Cause, Event, HistoryError, Key, Principal, ResourceType, Revision, SessionId, Store, View,
+};
 
 use crate::App;
 use crate::auth::ReadFilter;
@@ -107,23 +109,35 @@ impl SessionAttachments {
 
 impl App {
     /// Computes the positions of waits at a revision, in batches. Each waiter ahead of them is visited once.
-    pub(super) async fn count_positions(&self, at: Revision, mut waits: Vec<&mut AttachedWait>) {
+    ///
+    /// # Errors
+    /// This node cannot read the history since that revision.
+    pub(super) async fn count_positions(
+        &self,
+        at: Revision,
+        mut waits: Vec<&mut AttachedWait>,
+    ) -> Result<(), HistoryError> {
         waits.sort_unstable_by(|one, other| other.key.cmp(&one.key));
-        let mut walk = PositionScanner::default();
+        let (mut reader, mut walk) = (self.node.pinned_reader(Some(at)), PositionScanner::default());
         while !waits.is_empty() {
-            self.node.read(|store| {
+            let read_fn = |view: View<'_>| {
+                let (mut walk, mut rows) = (walk.clone(), ROWS);
+                let positions =
+                    waits.iter().rev().map_while(|wait| walk.position(view, &wait.key, &mut rows));
+                (positions.collect::<Vec<_>>(), walk)
+            };
+            let positions;
+            (positions, walk) = match reader.read(read_fn).await {
                 // If the revision has been compacted meanwhile, use the current positions.
-                let view = store.view_at(at).unwrap_or_else(|_| store.view());
-                let mut rows = ROWS;
-                while let Some(wait) = waits.last_mut()
-                    && let Some(position) = walk.position(view, &wait.key, &mut rows)
-                {
-                    wait.position = position;
-                    waits.pop();
-                }
-            });
+                Err(HistoryError::Compacted(_)) => self.node.read(|store| read_fn(store.view())),
+                read => read?,
+            };
+            for position in positions {
+                waits.pop().expect("each position is that of a wait").position = position;
+            }
             tokio::task::yield_now().await;
         }
+        Ok(())
     }
 }
 
@@ -168,7 +182,7 @@ pub fn lost(store: &Store, who: &Principal, id: SessionId, after: Revision) -> S
         items.retain(|taken| filter.allows_object(&taken.what));
     }
     items.sort_by_key(|taken| taken.revision);
-    SessionLosses { after: after.max(store.compact_revision()), revision: store.revision(), items }
+    SessionLosses { after: after.max(store.detached_since(id)), revision: store.revision(), items }
 }
 
 /// Describes a key that left a live session, unless the session released it. A release names the session, so any other

@@ -53,7 +53,7 @@ impl HoldTarget for HeldSession {
         for taken in lost.items {
             holding.send(HoldStreamFrame::Resource(taken));
         }
-        if let Some(reason) = session_end_reason(&holding.app, session) {
+        if let Some(reason) = session_end_reason(&holding.app, session).await {
             holding.lost(reason, None);
         }
         Ok(())

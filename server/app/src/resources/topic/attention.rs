@@ -1,40 +1,43 @@
 //! Decides whether a topic needs attention: one of its subscriptions lags, or has dead letters that are still retained.
 
+use coracle_raft::node::PinnedReader;
 use coracle_recipes::topic::{self, LagCounter, Subscription, SubscriptionName};
 use coracle_store::{HistoryError, Revision, View};
-
-use crate::App;
 
 /// The number of subscriptions that are read per acquisition of the state lock.
 const BATCH_SIZE: usize = 32;
 
-/// Checks the subscriptions of a topic or pattern at a revision, and stops at the first that needs attention. Adds the
-/// number of times that it yields to `slices`.
+/// Checks the subscriptions of a topic or pattern at the reader's revision `at`, and stops at the first that needs
+/// attention. Adds the number of times that it yields to `slices`.
 ///
 /// # Errors
-/// The revision is compacted.
+/// The revision cannot be read.
 pub(crate) async fn needs_attention(
-    app: &App,
+    reader: &mut PinnedReader,
     subject: &str,
     at: Revision,
     slices: &mut usize,
 ) -> Result<bool, HistoryError> {
     let mut subscriptions: Vec<(SubscriptionName, Subscription)> = Vec::new();
     loop {
-        let before = subscriptions.len();
-        let has_dead = app.node.read(|store| {
-            let view = store.view_at(at)?;
-            let after = subscriptions.last().map(|(name, _)| &*name.name);
-            for name in topic::subscriptions(view, subject, after, BATCH_SIZE) {
+        let after = subscriptions.last().map(|(name, _)| &*name.name);
+        let read_fn = |view: View<'_>| {
+            let read = |name: String| {
                 let name = SubscriptionName { subject: subject.into(), name: name.into() };
-                subscriptions.extend(topic::subscription(view, &name).map(|it| (name, it)));
-            }
-            Ok(subscriptions[before..].iter().any(|(name, it)| has_dead_letters(view, name, it)))
-        })?;
+                topic::subscription(view, &name).map(|it| (name, it))
+            };
+            let names = topic::subscriptions(view, subject, after, BATCH_SIZE);
+            let batch: Vec<_> = names.into_iter().filter_map(read).collect();
+            let has_dead = batch.iter().any(|(name, it)| has_dead_letters(view, name, it));
+            (batch, has_dead)
+        };
+        let (batch, has_dead) = reader.read(read_fn).await?;
         if has_dead {
             return Ok(true);
         }
-        if subscriptions.len() < before + BATCH_SIZE {
+        let is_last = batch.len() < BATCH_SIZE;
+        subscriptions.extend(batch);
+        if is_last {
             break;
         }
         *slices += 1;
@@ -43,8 +46,8 @@ pub(crate) async fn needs_attention(
     let mut has_more = !subscriptions.is_empty();
     let mut lags = LagCounter::of(subject, at, subscriptions);
     while has_more && !lags.has_found_lag() {
-        has_more =
-            lags.count(app.node.read(|store| Ok(lags.scan(store.view_at(at)?, at < store.revision())))?);
+        let batch = reader.read(|view| lags.scan(view, view.is_past())).await?;
+        has_more = lags.count(batch);
         *slices += 1;
         tokio::task::yield_now().await;
     }

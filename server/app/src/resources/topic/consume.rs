@@ -188,7 +188,9 @@ impl HoldTarget for SubscriptionConsumer {
     type Update = SubscriptionDelivered;
 
     async fn update(&mut self, holding: &mut HoldState<SubscriptionDelivered>) -> Result<(), ApiError> {
-        if let Some(reason) = session_end_reason(&holding.app, self.session).filter(|_| self.begun) {
+        if self.begun
+            && let Some(reason) = session_end_reason(&holding.app, self.session).await
+        {
             holding.lost(reason, None);
             return Ok(());
         }

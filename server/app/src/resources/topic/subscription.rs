@@ -72,7 +72,7 @@ pub fn list(subject: &str) -> ObjectLister<impl ListNames, impl ReadObject<Liste
 /// reads that historical revision.
 ///
 /// # Errors
-/// The revision `past` is compacted.
+/// The revision `past` cannot be read.
 pub async fn count_lag(
     app: &App,
     subject: &str,
@@ -83,11 +83,15 @@ pub async fn count_lag(
     let parts = |ListedSubscription { name, subscription, consumer }| ((name, subscription), consumer);
     let (subscriptions, consumers): (Vec<_>, Vec<_>) = listed.into_iter().map(parts).unzip();
     let mut lags = LagCounter::of(subject, revision, subscriptions);
-    let read_fn = |store: &Store, lags: &LagCounter| match past {
-        Some(past) => Ok(lags.scan(store.view_at(past)?, true)),
-        None => Ok(lags.scan(store.view(), false)),
-    };
-    while lags.count(app.node.read(|store| read_fn(store, &lags))?) {
+    let mut reader = past.map(|past| app.node.pinned_reader(Some(past)));
+    loop {
+        let batch = match &mut reader {
+            Some(reader) => reader.read(|view| lags.scan(view, true)).await?,
+            None => app.node.read(|store| lags.scan(store.view(), false)),
+        };
+        if !lags.count(batch) {
+            break;
+        }
         tokio::task::yield_now().await;
     }
     let read =

@@ -90,7 +90,7 @@ impl<C: Claim> HoldTarget for HeldClaim<C> {
             holding.send(HoldStreamFrame::Waiting(wait_position));
             return Ok(());
         }
-        match self.claim_watch.status(&holding.app) {
+        match self.claim_watch.status(&holding.app).await {
             ClaimState::Waiting(place) => {
                 let wait_position = self.position.store(self.claim_watch.claim.wait_position(&place));
                 holding.send(HoldStreamFrame::Waiting(wait_position));
@@ -114,7 +114,7 @@ impl<C: Claim> HoldTarget for HeldClaim<C> {
                 }
             }
             ClaimState::Gone => {
-                let (reason, detail) = claim_end_reason(&holding.app, &self.keys);
+                let (reason, detail) = Box::pin(claim_end_reason(&holding.app, &self.keys)).await;
                 holding.lost(reason, detail);
             }
         }

@@ -3,21 +3,16 @@
 use std::sync::Arc;
 
 use coracle_store::{
-    Change, HistoryError, InjectedBug, Key, Order, RangePage, RangeRead, Record, Revision, Selection, Store,
-    View, session,
+    Change, HistoryError, InjectedBug, Key, Record, Revision, Selection, Store, View, session,
 };
 
+use super::history_scan::{HistoryScan, check_readable};
 use super::protection::ServiceProtection;
 use super::{SourceStep, WatchFrame, WatchSource, WatchStage, WatchStream};
 use crate::request::objects::{ObjectLister, aside};
 use crate::request::read::{Freshness, MAX_REVISIONS_AHEAD};
 use crate::{ApiError, App, Caller};
 
-/// The maximum number of changes scanned per acquisition of the state lock.
-const SCAN_LIMIT: usize = 2048;
-/// The maximum number and total size of the changes in one frame. A larger change gets a frame of its own.
-const BATCH: usize = 128;
-const BATCH_BYTES: usize = 64 * 1024;
 /// The maximum number and total size of the items in one snapshot frame.
 const PART: usize = 256;
 const PART_BYTES: usize = 256 * 1024;
@@ -86,6 +81,8 @@ pub struct KeySource {
     /// sends a new snapshot instead.
     lease: Option<Arc<Record>>,
     service: Option<Arc<ServiceProtection>>,
+    /// The next change is too large to send, and the client has been told the revision before it.
+    is_at_large_change: bool,
 }
 
 #[derive(Debug, Clone)]
@@ -123,9 +120,15 @@ impl App {
         let (after, ahead) =
             (begin.after.unwrap_or_default(), if begin.ahead { MAX_REVISIONS_AHEAD } else { 0 });
         let is_foreign = self.is_beyond_cluster(caller, after.0, |store| store.revision().0 + ahead).await?;
-        let (revision, keys) =
-            self.node.read(|store| (store.revision(), KeySource::new(store, scope, begin, is_foreign)));
-        let mut stream = WatchStream::new(self, keys?, watch, slot, freshness);
+        let gap_end = match begin.after {
+            Some(after) => check_readable(self, std::slice::from_ref(&scope.selection), after).await?,
+            None => None,
+        };
+        let (revision, keys) = self
+            .node
+            .read(|store| (store.revision(), KeySource::new(store, scope, begin, is_foreign, gap_end)));
+        let keys = keys?;
+        let mut stream = WatchStream::new(self, keys, watch, slot, freshness);
         if begin.after.is_none() && matches!(stream.source.at, KeyCursor::Changes(_)) {
             stream.stage = WatchStage::New(revision);
         }
@@ -165,14 +168,24 @@ impl WatchStream<KeySource> {
 }
 
 impl KeySource {
-    fn new(store: &Store, scope: WatchScope, begin: WatchStart, is_foreign: bool) -> Result<Self, ApiError> {
+    /// `gap_end` is the result of [`check_readable`].
+    fn new(
+        store: &Store,
+        scope: WatchScope,
+        begin: WatchStart,
+        is_foreign: bool,
+        gap_end: Option<Revision>,
+    ) -> Result<Self, ApiError> {
         let now = store.revision();
-        let (requested, oldest) = (begin.after.unwrap_or(now), store.compact_revision());
+        let requested = begin.after.unwrap_or(now);
+        let oldest = store.compact_revision().max(gap_end.unwrap_or_default());
         // A future revision has no changes after it yet.
+        let unreadable =
+            store.changes_after(requested).err().filter(|error| *error != HistoryError::Archived);
         let missing = if is_foreign {
             Some(HistoryError::Compacted(oldest))
         } else {
-            store.changes_after(requested).err()
+            unreadable.or(gap_end.map(|_| HistoryError::Compacted(oldest)))
         };
         // A client that has the key's current revision has seen nothing that a restore undid.
         let is_current = matches!(&scope.selection, Selection::Key(key) if store.get(key).is_some_and(|it| it.mod_revision == requested));
@@ -195,17 +208,34 @@ impl KeySource {
             WatchSnapshotKind::Objects(_) if shows => KeyCursor::Objects(now, None),
             _ => KeyCursor::Changes(after),
         };
-        Ok(Self { scope, gap, at, lease, service: None })
+        Ok(Self { scope, gap, at, lease, service: None, is_at_large_change: false })
+    }
+
+    /// Scans the history after a revision. Also returns the watched lease's row as of the start of the scan.
+    async fn scan(
+        &self,
+        app: &App,
+        after: Revision,
+    ) -> Result<(HistoryScan, Option<Arc<Record>>), HistoryError> {
+        let selection = &self.scope.selection;
+        let (scan, newest, lease) = app.node.read(|store| {
+            (
+                HistoryScan::of_tail(store, selection, after),
+                store.revision(),
+                lease(store, selection).cloned(),
+            )
+        });
+        if !matches!(scan, Err(HistoryError::Archived)) {
+            return Ok((scan?, lease));
+        }
+        Ok((Box::pin(HistoryScan::of_archive(app, selection, after, newest)).await?, lease))
     }
 
     /// Reads the next changes after a revision.
-    fn next_changes(&mut self, app: &App, after: Revision) -> KeyStep {
-        let selection = &self.scope.selection;
-        let (scan, lease) =
-            app.node.read(|store| (changes(store, selection, after), lease(store, selection).cloned()));
-        let Ok(scan) = scan else { return SourceStep::Lost(after.0) };
+    async fn next_changes(&mut self, app: &App, after: Revision) -> Result<KeyStep, HistoryError> {
+        let (scan, lease) = self.scan(app, after).await?;
         self.at = KeyCursor::Changes(scan.upto);
-        match scan {
+        Ok(match scan {
             HistoryScan { changes, .. } if !changes.is_empty() => {
                 SourceStep::Frame(WatchFrame::Changes(changes))
             }
@@ -213,9 +243,8 @@ impl KeySource {
                 (self.at, self.lease) = (KeyCursor::Objects(newest, None), lease);
                 SourceStep::More
             }
-            HistoryScan { end: Some(newest), .. } => SourceStep::End(newest),
-            HistoryScan { .. } => SourceStep::More,
-        }
+            scan => step_without_changes(&scan),
+        })
     }
 
     /// Like [`Self::next_changes`], for the instances of a service.
@@ -230,13 +259,12 @@ impl KeySource {
             return Ok(SourceStep::End(newest));
         }
         service.load(app, after).await?;
-        let HistoryScan { changes, upto, end } =
-            app.node.read(|store| changes(store, &self.scope.selection, after))?;
-        let Some(first) = changes.first().map(|change| change.revision) else {
-            self.skip_to(upto);
-            return Ok(end.map_or(SourceStep::More, SourceStep::End));
+        let (scan, _) = self.scan(app, after).await?;
+        let Some(first) = scan.changes.first().map(|change| change.revision) else {
+            self.skip_to(scan.upto);
+            return Ok(step_without_changes(&scan));
         };
-        let changes = service.advance(app, changes).await?;
+        let changes = service.advance(app, scan.changes).await?;
         self.at = KeyCursor::Changes(changes.last().map_or(first, |change| change.revision));
         Ok(SourceStep::Frame(WatchFrame::Changes(changes)))
     }
@@ -252,8 +280,8 @@ impl KeySource {
         Ok(match (&mut self.at, &self.scope.snapshot) {
             (KeyCursor::Records(revision, behind), _) => {
                 let (at, selection) = (*revision, &self.scope.selection);
-                let RangePage { items, more, .. } =
-                    app.node.read(|store| records(store, selection, behind.as_ref(), at))?;
+                let behind = behind.as_ref();
+                let (items, more) = app.node.read_at(at, |view| records(view, selection, behind)).await?;
                 let last = items.last().filter(|_| more).map(|(key, _)| key.clone());
                 (at, SnapshotItems::Records(items), last.map(|last| KeyCursor::Records(at, Some(last))))
             }
@@ -272,15 +300,31 @@ impl KeySource {
 impl WatchSource for KeySource {
     type Items = SnapshotItems;
     type Changes = Vec<Arc<Change>>;
+    const SCANS_HISTORY: bool = true;
 
     async fn read_next(&mut self, app: &App, _: bool) -> KeyStep {
         if let Some((from, to)) = self.gap.take() {
             return SourceStep::Frame(WatchFrame::Gap { from: from.0, to: to.0 });
         }
         if let KeyCursor::Changes(after) = self.at {
-            let Some(service) = self.service.clone() else { return self.next_changes(app, after) };
-            let step = Box::pin(self.next_service_changes(app, after, &service)).await;
-            return step.unwrap_or(SourceStep::Lost(after.0));
+            let step = match self.service.clone() {
+                Some(service) => Box::pin(self.next_service_changes(app, after, &service)).await,
+                None => self.next_changes(app, after).await,
+            };
+            return match step {
+                Ok(step) => step,
+                Err(HistoryError::Missing) => SourceStep::Missing,
+                // The client must resume right before this change, so that its next request reports the gap.
+                Err(HistoryError::Compacted(large))
+                    if !self.is_at_large_change && large > app.node.read(Store::compact_revision) =>
+                {
+                    let revision = Revision(large.0 - 1);
+                    self.skip_to(revision);
+                    self.is_at_large_change = true;
+                    SourceStep::Frame(WatchFrame::Progress { revision, after: revision.0 })
+                }
+                Err(_) => SourceStep::Lost(after.0),
+            };
         }
         // Boxed, so that this one-time step does not make every stream's future larger.
         match Box::pin(self.next_snapshot_part(app)).await {
@@ -289,6 +333,7 @@ impl WatchSource for KeySource {
                 self.at = next.unwrap_or(KeyCursor::Changes(revision));
                 SourceStep::Frame(WatchFrame::Snapshot { revision, items, more })
             }
+            Err(HistoryError::Missing) => SourceStep::Missing,
             // The snapshot's revision was compacted before the client finished reading it.
             Err(_) => SourceStep::Lost(0),
         }
@@ -318,71 +363,37 @@ fn lease<'a>(store: &'a Store, selection: &Selection) -> Option<&'a Arc<Record>>
     store.get(&session::key(*id)).filter(|row| row.is_lease())
 }
 
-/// The result of one scan of the history.
-struct HistoryScan {
-    changes: Vec<Arc<Change>>,
-    upto: Revision,
-    /// The newest revision, if the scan reached it.
-    end: Option<Revision>,
+fn step_without_changes(scan: &HistoryScan) -> KeyStep {
+    match scan.end {
+        Some(newest) => SourceStep::End(newest),
+        None if scan.is_archived => SourceStep::Scanned(scan.upto),
+        None => SourceStep::More,
+    }
 }
 
-/// The next changes of a selection after a revision.
-fn changes(store: &Store, selection: &Selection, after: Revision) -> Result<HistoryScan, HistoryError> {
-    let newest = store.revision();
-    let mut scan = HistoryScan { changes: Vec::new(), upto: after, end: Some(newest) };
-    if after >= newest {
-        return Ok(scan);
-    }
-    let mut bytes = 0;
-    for (seen, change) in store.changes_after(after)?.enumerate() {
-        let is_matched = change.events.iter().any(|event| selection.matches(event));
-        bytes += if is_matched { change.bytes() } else { 0 };
-        let is_full = scan.changes.len() == BATCH || (bytes > BATCH_BYTES && !scan.changes.is_empty());
-        if seen == SCAN_LIMIT || is_full {
-            scan.end = None;
-            return Ok(scan);
-        }
-        if is_matched {
-            scan.changes.push(change.clone());
-        }
-        scan.upto = change.revision;
-    }
-    scan.upto = newest;
-    Ok(scan)
-}
-
-/// Reads a page of the records after a key, as of a revision.
-fn records(
-    store: &Store,
-    selection: &Selection,
-    behind: Option<&Key>,
-    at: Revision,
-) -> Result<RangePage, HistoryError> {
-    let few = |items| Ok(RangePage { items, more: false, revision: at });
+/// Reads a page of the records after a key. Also returns whether more follow.
+fn records(view: View<'_>, selection: &Selection, behind: Option<&Key>) -> (Vec<(Key, Arc<Record>)>, bool) {
     let (start, end) = match selection {
-        Selection::All | Selection::Session(_) => return few(Vec::new()),
+        Selection::All | Selection::Session(_) => (None, None),
         Selection::Key(key) => {
-            let record = store.get_at(key, at)?;
-            return few(record.map(|record| (key.clone(), record)).into_iter().collect());
+            return (view.get(key).map(|record| (key.clone(), record.clone())).into_iter().collect(), false);
         }
         Selection::Prefix(prefix) => (Key::from_bytes(prefix), Key::after_prefix(prefix)),
         Selection::Range(start, end) => (Some(start.clone()), Some(end.clone())),
     };
-    let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return few(Vec::new()) };
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    let Some(start) = behind.map(|key| key.extended(&[b"\0"])).or(start) else { return (items, false) };
     // An end key in the next resource type means the end of this one.
     let end = end.filter(|end| end.resource_type() == start.resource_type());
-    let mut page =
-        store.range(&RangeRead { start, end, order: Order::Ascending, limit: PART, at: Some(at) })?;
-    let mut bytes = 0;
-    let fitting = page.items.iter().take_while(|(key, record)| {
-        let fits = bytes <= PART_BYTES;
+    // A part must end at the same key in the tail and in the archive, because its frame is shared and may be rebuilt.
+    for (key, record) in view.span(&start, end.as_ref()) {
+        if items.len() == PART || bytes > PART_BYTES {
+            return (items, true);
+        }
         bytes += key.as_bytes().len() + record.value.len() + ITEM_BYTES;
-        fits
-    });
-    let fitting = fitting.count();
-    page.more |= fitting < page.items.len();
-    page.items.truncate(fitting);
-    Ok(page)
+        items.push((key.clone(), record.clone()));
+    }
+    (items, false)
 }
 
 /// Appends the objects after a name, as of a revision. Returns the last name if there are more.
@@ -393,9 +404,9 @@ async fn objects(
     at: Revision,
     items: &mut Vec<Vec<u8>>,
 ) -> Result<Option<String>, HistoryError> {
-    let (mut left, mut bytes) = (PART, 0);
+    let (mut reader, mut left, mut bytes) = (app.node.pinned_reader(Some(at)), PART, 0);
     while left > 0 {
-        let slice = many.next_batch(app, Some(at), behind.as_deref(), left).await?;
+        let slice = many.read_batch(&mut reader, behind.as_deref(), left).await?;
         left -= slice.items.len();
         for (name, write) in slice.items {
             if bytes > PART_BYTES {

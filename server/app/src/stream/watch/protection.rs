@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use coracle_recipes::service::{self, Filter, Instance, Settings, StoredInstance, is_protection_active};
-use coracle_store::{Change, HistoryError, Revision, Store};
+use coracle_store::{Change, HistoryError, Revision, View};
 
 use crate::App;
 
@@ -101,8 +101,7 @@ impl ServiceProtection {
         if self.lock().at == Some(at) {
             return Ok(());
         }
-        let settings =
-            app.node.read(|store| store.view_at(at).map(|view| service::settings(view, &self.name)))?;
+        let settings = app.node.read_at(at, |view| service::settings(view, &self.name)).await?;
         let mut state = ProtectionState { at: Some(at), settings, ..ProtectionState::default() };
         if state.has_threshold() {
             self.scan(app, at, |_, instance| state.add(instance)).await?;
@@ -118,9 +117,9 @@ impl ServiceProtection {
         at: Revision,
         mut visit: impl FnMut(&StoredInstance, &Instance),
     ) -> Result<(), HistoryError> {
-        let mut last = None;
+        let (mut reader, mut last) = (app.node.pinned_reader(Some(at)), None);
         loop {
-            let rows = app.node.read(|store| self.rows(store, at, last.as_deref()))?;
+            let rows = reader.read(|view| self.rows(view, last.as_deref())).await?;
             for row in &rows {
                 let (_, instance) = row.read();
                 if self.filter.admits(&instance) {
@@ -135,13 +134,8 @@ impl ServiceProtection {
         }
     }
 
-    fn rows(
-        &self,
-        store: &Store,
-        at: Revision,
-        after: Option<&str>,
-    ) -> Result<Vec<StoredInstance>, HistoryError> {
-        Ok(service::instances(store.view_at(at)?, &self.name, after).take(BATCH_SIZE).collect())
+    fn rows(&self, view: View<'_>, after: Option<&str>) -> Vec<StoredInstance> {
+        service::instances(view, &self.name, after).take(BATCH_SIZE).collect()
     }
 
     /// Records that the service did not change after `from`, up to and including `to`.

@@ -59,6 +59,7 @@ pub fn query(request: &RangeRequest) -> GrpcResult<RangeQuery> {
         without_values: request.keys_only,
         created: bounds(request.min_create_revision, request.max_create_revision),
         modified: bounds(request.min_mod_revision, request.max_mod_revision),
+        resolved_bytes: None,
     })
 }
 

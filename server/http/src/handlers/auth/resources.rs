@@ -31,11 +31,12 @@ impl AuthResourceJson for Role {
     type Body = api::RoleV2;
 
     fn into_json(self, call: &HttpCall, name: &str, revision: Revision) -> api::RoleV2 {
-        let RoleLimits { rate, streams, waits, sessions, bytes } = self.limits;
+        let RoleLimits { rate, streams, waits, sessions, bytes, write_rate } = self.limits;
         let mut role = api::RoleV2::default();
         name.clone_into(&mut role.name);
         role.allow = self.rules.iter().map(rules::text).collect();
         role.limits = api::Limits { rate, streams, waits, sessions, bytes };
+        role.write_rate = write_rate;
         role.bytes = admin::read_policy(&call.state, |_, policy| policy.used_bytes(name));
         role.revision = revision.0;
         role.warnings = self.rules.iter().filter_map(rules::warning).collect();

@@ -1,9 +1,9 @@
 //! Handler for `/v1/history`, which lists past events.
 
-use coracle_app::App;
+use coracle_api::Instant;
 use coracle_app::request::body_budget::Packer;
-use coracle_app::resources::history::attribution::Attribution;
 use coracle_app::resources::history::{self as app, EventPosition, HistoryPage, HistoryQuery};
+use coracle_store::Timestamp;
 use http::StatusCode;
 
 use super::{FilterParams, nonempty_text, word_list};
@@ -21,9 +21,16 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
     let ops = word_list(&mut call, "op", "operation", &operations())?;
     let (item, author) = (nonempty_text(&mut call, "item")?, nonempty_text(&mut call, "principal")?);
     let limit = call.query.number("limit", 1..=ITEMS_MAX)?.unwrap_or(ITEMS_DEFAULT);
+    let until = call.query.text("until")?.map(|text| Instant::parse_input(&text));
+    let until =
+        until.transpose().map_err(|cause| bad_query("until", cause))?.map(|it| Timestamp(it.unix_ms()));
+    let until_text = until.map(|until| until.0.to_string());
     let (families, op_list) = (params.families.join(","), ops.join(","));
     let optional = [&params.name, &item, &author].map(|it| it.as_deref().unwrap_or_default());
-    let parts = ["/v1/history", &families, &op_list, &params.prefix].into_iter().chain(optional);
+    let parts = ["/v1/history", &families, &op_list, &params.prefix]
+        .into_iter()
+        .chain(optional)
+        .chain(until_text.as_deref());
     let list = cursor::list_hash(&parts.map(str::as_bytes).collect::<Vec<_>>());
     let before = call.query.text("cursor")?.map(|text| decode_cursor(&text, list)).transpose()?;
     let mut freshness = call.freshness()?;
@@ -38,9 +45,9 @@ pub async fn list(mut call: HttpCall) -> HandlerResult {
         _ => item,
     });
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let query = HistoryQuery { filter, item, ops, author, before, limit };
-    let page = app::list(&call.state, &call.plain_caller().principal, &query).await;
-    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&call.state, &page, list)))
+    let query = HistoryQuery { filter, item, ops, author, before, until, limit };
+    let page = app::list(&call.state, &call.plain_caller().principal, &query).await?;
+    Ok(respond::json_packed(StatusCode::OK, page.revision, body(&page, list)))
 }
 
 fn encode_cursor(EventPosition { revision, index }: EventPosition, list: u64) -> String {
@@ -55,9 +62,8 @@ fn decode_cursor(text: &str, list: u64) -> HandlerResult<EventPosition> {
 }
 
 /// Serializes a page as a [`coracle_api::History`].
-fn body(app: &App, page: &HistoryPage, list: u64) -> Packer {
+fn body(page: &HistoryPage, list: u64) -> Packer {
     let mut body = Packer::with_capacity(128 + 192 * page.events.len());
-    let mut attribution = Attribution::new(app);
     body.buffer().extend_from_slice(b"{\"items\":[");
     for (number, (change, index)) in page.events.iter().enumerate() {
         let out = body.buffer();
@@ -66,7 +72,7 @@ fn body(app: &App, page: &HistoryPage, list: u64) -> Packer {
         }
         // The page has no internal events, which would not be written.
         event::any_event_with(out, &change.events[*index], EventValues::SizeOnly);
-        event::add_details(out, &mut attribution, change, *index);
+        event::add_details(out, &page.attribution, change, *index);
         out.pop();
         json::number_field(out, "revision", change.revision.0);
         json::field(out, "time");

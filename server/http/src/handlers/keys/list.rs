@@ -78,9 +78,10 @@ async fn list(mut call: HttpCall) -> HandlerResult {
         let (count, revision) = counted.map_err(|error| pagination.history_error(error))?;
         return Ok(body::counted(count, count, None, revision));
     }
-    let after = pagination
-        .after()
-        .map(|mark| app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()));
+    let after = match pagination.after() {
+        Some(mark) => Some(app::resolve_cursor_name(&call.state, mark, pagination.pinned_revision()).await),
+        None => None,
+    };
     let after = after.transpose().map_err(|error| pagination.history_error(error))?;
     let after =
         after.map(|name| name.ok_or_else(|| bad_query("cursor", "the cursor does not belong to this list")));
@@ -121,7 +122,8 @@ async fn delete(mut call: HttpCall) -> HandlerResult {
     for verb in [Verb::Write, Verb::Read] {
         call.require(|| verb.on(keys.names())).await?;
     }
-    let caller = call.write_caller_no_body().await?;
+    let bytes = call.read_ignored_body().await?;
+    let caller = call.commented_caller(&bytes).await?;
     let done = app::delete_range(&call.state, caller, keys).await?;
     let body = coracle_api::Deleted { deleted: done.outcome, revision: done.revision.0, previous: None };
     Ok(respond::write_result(&done, StatusCode::OK, &body))
@@ -138,6 +140,7 @@ pub async fn history(mut call: HttpCall, key: Key) -> HandlerResult {
     call.format(&[("json", ResponseFormat::Json)])?;
     call.query.finish()?;
     call.await_freshness(&Selection::Key(key.clone()), freshness).await?;
-    let history = app::history(&call.state, &key, before, usize::try_from(limit).unwrap_or(usize::MAX))?;
+    let history =
+        app::history(&call.state, &key, before, usize::try_from(limit).unwrap_or(usize::MAX)).await?;
     Ok(body::history(&key, &history, |revision| ListCursor { revision, list, last: Vec::new() }.encode()))
 }

@@ -27,10 +27,12 @@ pub fn service(name: &str, service: ServiceOverview) -> api::Service {
     }
 }
 
-/// [`api::ServiceInstances`], with items that are built while they are serialized.
+/// [`api::ServiceInstancesV2`], with items that are built while they are serialized.
 #[derive(Serialize)]
 struct ServiceInstances<I> {
     name: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    dns_name: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     config: Option<api::ServiceConfig>,
     healthy: u64,
@@ -41,9 +43,15 @@ struct ServiceInstances<I> {
     revision: u64,
 }
 
-pub fn instances(name: String, found: &MatchingInstances, revision: Revision) -> impl Serialize {
+pub fn instances(
+    name: String,
+    dns_name: Option<String>,
+    found: &MatchingInstances,
+    revision: Revision,
+) -> impl Serialize {
     ServiceInstances {
         name,
+        dns_name,
         config: found.settings.as_ref().map(wire::service_config),
         healthy: found.healthy as u64,
         degraded: found.degraded,
@@ -53,53 +61,53 @@ pub fn instances(name: String, found: &MatchingInstances, revision: Revision) ->
     }
 }
 
-pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::Instance {
+pub fn registered(id: &str, it: &InstanceSnapshot, wants_permanent: bool) -> api::InstanceV2 {
     let warns = it.instance.session().is_none() && !wants_permanent;
-    api::Instance { warning: warns.then(|| PERMANENT_WARNING.to_owned()), ..instance_with_validity(id, it) }
+    let mut body = instance_with_validity(id, it);
+    body.warning = warns.then(|| PERMANENT_WARNING.to_owned());
+    body
 }
 
-pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::Instance {
-    api::Instance { valid_for: snapshot.valid_for, ..instance(id, &snapshot.instance) }
+pub fn instance_with_validity(id: &str, snapshot: &InstanceSnapshot) -> api::InstanceV2 {
+    let mut body = instance(id, &snapshot.instance);
+    body.valid_for = snapshot.valid_for;
+    body
 }
 
 /// Converts an instance, without `valid_for`, which only the leader knows.
-pub fn instance(id: &str, instance: &Instance) -> api::Instance {
+pub fn instance(id: &str, instance: &Instance) -> api::InstanceV2 {
     let InstanceDescription { address, port, ports, scheme, version, zone, weight, tags, meta } =
         &instance.description;
     let time = |at: Option<Timestamp>| at.map(|at| api::Instant::from_unix_ms(at.0));
     let text = |text: &str| text.to_owned();
-    api::Instance {
-        id: id.to_owned(),
-        generation: instance.generation.0,
-        address: text(address),
-        port: Some(*port).filter(|port| *port > 0),
-        ports: ports.iter().map(|(name, port)| (text(name), *port)).collect(),
-        scheme: wire::optional(scheme),
-        version: wire::optional(version),
-        zone: wire::optional(zone),
-        weight: *weight,
-        tags: tags.iter().map(|tag| text(tag)).collect(),
-        meta: meta.iter().map(|(name, value)| (text(name), text(value))).collect(),
-        status: wire::instance_status(instance.status()),
-        load: instance.load.and_then(Ratio::from_thousandths),
-        liveness: match instance.liveness {
-            Liveness::Permanent => api::Liveness::Permanent,
-            Liveness::Session(_) => api::Liveness::Session,
-            Liveness::Ttl(..) => api::Liveness::Ttl,
-        },
-        session: instance.session().map(wire::session),
-        ttl: match instance.liveness {
-            Liveness::Ttl(_, ttl) => Some(wire::span(ttl)),
-            Liveness::Permanent | Liveness::Session(_) => None,
-        },
-        valid_for: None,
-        registered: api::Instant::from_unix_ms(instance.registered.0),
-        up_since: time(instance.up_since),
-        ejected_until: time(instance.ejected),
-        lost: time(instance.lost),
-        leaves: time(instance.remove_at),
-        warning: None,
-    }
+    let mut body = api::InstanceV2::default();
+    body.id = text(id);
+    body.generation = instance.generation.0;
+    body.address = text(address);
+    body.port = Some(*port).filter(|port| *port > 0);
+    body.ports = ports.iter().map(|(name, port)| (text(name), *port)).collect();
+    body.scheme = wire::optional(scheme);
+    body.version = wire::optional(version);
+    body.zone = wire::optional(zone);
+    body.weight = *weight;
+    body.tags = tags.iter().map(|tag| text(tag)).collect();
+    body.meta = meta.iter().map(|(name, value)| (text(name), text(value))).collect();
+    body.status = wire::instance_status(instance.status());
+    body.load = instance.load.and_then(Ratio::from_thousandths);
+    (body.liveness, body.ttl) = match instance.liveness {
+        Liveness::Permanent => (api::Liveness::Permanent, None),
+        Liveness::Session(_) => (api::Liveness::Session, None),
+        Liveness::Ttl(_, ttl) => (api::Liveness::Ttl, Some(wire::span(ttl))),
+    };
+    body.session = instance.session().map(wire::session);
+    body.registered = api::Instant::from_unix_ms(instance.registered.0);
+    body.up_since = time(instance.up_since);
+    body.ejected_until = time(instance.ejected);
+    body.lost = time(instance.lost);
+    body.leaves = time(instance.remove_at);
+    body.note = instance.current_note().map(text);
+    body.unverified = instance.unverified;
+    body
 }
 
 pub fn renewed(InstanceSnapshot { instance, valid_for }: &InstanceSnapshot) -> api::InstanceRenewed {

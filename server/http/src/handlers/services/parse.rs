@@ -1,11 +1,13 @@
 //! Parses and validates instance registrations, service settings and instance filters.
 
 use coracle_api::{self as api, Ratio, Span};
-use coracle_recipes::service::{Filter, InstanceDescription, MAX_DURATION_MS, SCALE, Settings, Status};
+use coracle_recipes::service::{
+    Filter, InstanceDescription, MAX_DURATION_MS, MAX_NOTE_BYTES, SCALE, Settings, Status,
+};
 use coracle_store::{Millis, limits};
 
 use crate::request::call::{HttpCall, check_name};
-use crate::response::problem::{HandlerResult, bad_body, bad_query, too_large};
+use crate::response::problem::{HandlerResult, HttpError, bad_body, bad_query, too_large};
 
 /// The default weight of an instance.
 const WEIGHT: u16 = 100;
@@ -13,9 +15,9 @@ const WEIGHT: u16 = 100;
 const SCHEME_BYTES: usize = 64;
 
 /// Validates a registration and converts it to the stored description.
-pub fn description(said: api::Registration) -> HandlerResult<InstanceDescription> {
-    let api::Registration { address, port, ports, scheme, version, zone, weight, tags, meta, status: _ } =
-        said;
+pub fn description(registration: api::RegistrationV2) -> HandlerResult<InstanceDescription> {
+    let api::RegistrationV2 { address, port, ports, scheme, version, zone, weight, tags, meta, .. } =
+        registration;
     super::address::check(&address).map_err(|why| bad_body(format!("address: {why}")))?;
     if port == Some(0) || ports.values().any(|port| *port == 0) {
         return Err(bad_body("port: must be 1 to 65535"));
@@ -58,6 +60,32 @@ pub fn description(said: api::Registration) -> HandlerResult<InstanceDescription
         tags: tags.into_iter().map(Into::into).collect(),
         meta: meta.into_iter().map(|(name, value)| (name.into(), value.into())).collect(),
     })
+}
+
+/// Returns the status with which an instance registers.
+pub fn initial_status(registration: &api::RegistrationV2) -> HandlerResult<Status> {
+    let is_unverified = registration.unverified == Some(true);
+    match registration.status.map(status) {
+        Some(status) if is_unverified && status.is_up() => {
+            Err(bad_body("unverified: cannot be combined with the status passing or warning"))
+        }
+        Some(status) => Ok(status),
+        None if is_unverified => Ok(Status::Starting),
+        None => Ok(Status::Passing),
+    }
+}
+
+/// Validates the note of a registration or renewal. An empty note is the same as none.
+pub fn note(note: Option<&str>, invalid: fn(&'static str) -> HttpError) -> HandlerResult<Option<Box<str>>> {
+    const _: () = assert!(MAX_NOTE_BYTES == api::INSTANCE_NOTE_BYTES);
+    let Some(note) = note.filter(|note| !note.is_empty()) else { return Ok(None) };
+    if note.len() > MAX_NOTE_BYTES {
+        return Err(too_large("instance_note_bytes", MAX_NOTE_BYTES as u64, Some(note.len() as u64)));
+    }
+    if note.chars().any(char::is_control) {
+        return Err(invalid("must not contain control characters"));
+    }
+    Ok(Some(note.into()))
 }
 
 pub fn settings(config: &api::ServiceConfig, default: &Settings) -> HandlerResult<Settings> {

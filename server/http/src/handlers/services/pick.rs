@@ -43,7 +43,8 @@ pub async fn pick(mut call: HttpCall) -> HandlerResult {
         if raw {
             return respond::text(revision, items.map(|instance| instance.authority() + "\n").collect());
         }
-        let body = api::Picked { items: items.collect(), degraded: picked.degraded, revision: revision.0 };
+        let mut body = api::PickedV2::default();
+        (body.items, body.degraded, body.revision) = (items.collect(), picked.degraded, revision.0);
         respond::json(StatusCode::OK, revision, &body)
     }))
 }

@@ -93,15 +93,18 @@ async fn service_response(app: &App, params: ServiceReadParams) -> HandlerResult
     let ServiceReadParams { name, filter, for_prometheus } = params;
     let ObjectAtRevision { value: snapshot, revision, is_large: is_crowd } =
         app::read(app, &name, filter).await;
+    let dns_name = coracle_app::dns::service_name(app, &name);
     let json = move || match snapshot {
         // Return an empty list for an unknown service, because Prometheus keeps its old targets after an error.
         _ if for_prometheus => {
             let service = snapshot.map(|instances| (name, instances));
             Ok(respond::json(StatusCode::OK, revision, &super::prometheus::groups(service.as_slice())))
         }
-        Some(instances) => {
-            Ok(respond::json(StatusCode::OK, revision, &body::instances(name, &instances, revision)))
-        }
+        Some(instances) => Ok(respond::json(
+            StatusCode::OK,
+            revision,
+            &body::instances(name, dns_name, &instances, revision),
+        )),
         None => Err(app::not_found(&name).at_revision(revision).into()),
     };
     if is_crowd { run_blocking(json).await } else { json() }

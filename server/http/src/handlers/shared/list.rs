@@ -123,10 +123,10 @@ impl Pagination {
         S: objects::ReadObject<T>,
     {
         let mut after = self.after_name()?.map(str::to_owned);
-        let (mut items, mut at, mut left) = (Vec::new(), self.pinned_revision(), self.limit);
-        let mut bytes = 0;
+        let (mut items, mut left, mut bytes) = (Vec::new(), self.limit, 0);
+        let mut reader = call.state.pinned_reader(self.pinned_revision());
         loop {
-            let slice = many.next_batch(&call.state, at, after.as_deref(), left).await;
+            let slice = many.read_batch(&mut reader, after.as_deref(), left).await;
             let ObjectBatch { items: some, mut more, revision, .. } =
                 slice.map_err(|error| self.history_error(error))?;
             left -= some.len();
@@ -144,7 +144,6 @@ impl Pagination {
                 let next_cursor = self.next_cursor(revision, last);
                 return Ok(ListPage { items, next_cursor, revision, scanned: None });
             }
-            at = Some(revision);
             tokio::task::yield_now().await;
         }
     }

@@ -66,6 +66,7 @@ fn write_result(out: &mut Vec<u8>, word: &str, result: &Outcome) {
         | Outcome::Transaction(_)
         | Outcome::Expired(_)
         | Outcome::Etcd(_)
+        | Outcome::Versions(_)
         | Outcome::Compacted(_) => {}
     }
     out.push(b'}');

@@ -67,6 +67,7 @@ pub fn additional_fields(schemas: &mut Schemas) -> Map<String, Value> {
         ("quota", &number, "`quota_exceeded`: the storage quota in bytes."),
         ("reason", &text, "`barrier_broken`: why the generation broke."),
         ("retry_after", &number, "`rate_limited`: the seconds to wait, as in the header `Retry-After`."),
+        ("role", &text, "`rate_limited`: the role whose write rate was exceeded."),
         ("used", &number, "`quota_exceeded`: the bytes in use."),
         ("value", &number, "`out_of_range`, `revision_mismatch`: the counter's value."),
         ("waiting", &number, "The number of other waiters, or of the parties at a barrier."),

@@ -135,3 +135,26 @@ async fn an_expired_message_has_no_author() {
     let event = &page["items"][0];
     assert_eq!((&event["cause"], event.get("principal")), (&json!("expired"), None));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn versions_name_their_author_and_need_read_permission() {
+    let (_running, admin) = start_with_auth().await;
+    let ann = admin.token_with_rules("ann", &["read,write kv/a/*"]).await;
+    let blind = admin.token_with_rules("blind", &["write kv/a/*"]).await;
+    admin.expect_ok("PUT /v1/versions/policies?prefix=a/", "").await;
+    admin.expect_ok("PUT /v1/versions/policies?prefix=b/", "").await;
+    let good = ann.expect_ok("PUT /v1/kv/a/k", "good").await["revision"].clone();
+    // A comment does not bypass the redaction of the response.
+    assert_eq!(blind.expect_ok("PUT /v1/kv/a/k?comment=why", "bad").await["version"], 0);
+    blind.expect_denied("read kv/a/k", "GET /v1/versions?key=a/k", "").await;
+    ann.expect_ok(&format!("POST /v1/versions/rollback?key=a/k&revision={good}"), "").await;
+
+    let versions = ann.expect_ok("GET /v1/versions?key=a/k", "").await;
+    let fields = |it: &Value| json!([it["principal"], it["comment"], it["entry"]["value"]]);
+    assert_eq!(
+        versions["items"].as_array().unwrap().iter().map(fields).collect::<Value>(),
+        json!([["token:ann", null, "good"], ["token:blind", "why", "bad"], ["token:ann", null, "good"]])
+    );
+    let policies = ann.expect_ok("GET /v1/versions/policies", "").await;
+    assert_eq!((&policies["items"][0]["prefix"], &policies["items"][1]), (&json!("a/"), &Value::Null));
+}

@@ -14,14 +14,14 @@ const PLANTED: &str = "PLANTED";
 const PUBLIC: &str = "home console_file docs.list docs.get livez readyz version openapi problems.get";
 /// Operations that name no object in their path or query, or that have their own tests.
 const FOR_THE_KNOWN: &str = "auth.me auth.logout auth.status.get limits members.list members.get txn events locks.create \
-    changes history sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
+    versions.policies changes history sessions.list sessions.create sessions.get sessions.delete sessions.renew sessions.hold \
     auth.rotate auth.own-tokens.list auth.own-tokens.put auth.own-tokens.delete";
 const BREAK: &str = "locks.delete semaphores.delete queues.break";
 const PURGE: &str = "barriers.delete barriers.delete_many counters.delete counters.delete_many fences.delete \
     fences.delete_many latches.delete latches.delete_many queues.delete queues.messages.delete queues.purge topics.delete \
-    topics.subscriptions.delete";
+    topics.subscriptions.delete versions.purge";
 const CONFIGURE: &str = "barriers.put latches.put locks.put semaphores.put queues.put queues.open queues.close services.put \
-    services.delete topics.put topics.subscriptions.seek";
+    services.delete topics.put topics.subscriptions.seek versions.set_policy versions.delete_policy";
 /// Operations for which `write` is enough where it does not imply `read`.
 const BLIND: &str =
     "kv.put kv.put_exact kv.append kv.append_exact kv.delete queues.messages.create topics.messages.create";
@@ -34,9 +34,10 @@ fn is_in(list: &str, id: &str) -> bool {
 fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> {
     let family = path.split('/').nth(2)?;
     if !is_in(
-        "kv locks semaphores elections queues topics services barriers latches counters groups fences",
+        "kv versions locks semaphores elections queues topics services barriers latches counters groups fences",
         family,
-    ) {
+    ) || id == "versions.policies"
+    {
         return None;
     }
     Some(match id {
@@ -53,7 +54,8 @@ fn verbs(method: &str, path: &str, id: &str) -> Option<&'static [&'static str]> 
 async fn furnish(admin: &TestPrincipal, name: &str, word: &str) {
     let session = admin.session(&format!("ttl=1h&name={word}")).await;
     for (line, body) in [
-        ("PUT /v1/kv/NAME?session=ID", "WORD"),
+        ("PUT /v1/versions/policies?prefix=NAME", ""),
+        ("PUT /v1/kv/NAME?session=ID&comment=WORD", "WORD"),
         ("POST /v1/locks/NAME/acquire?session=ID&owner=WORD&note=WORD", ""),
         ("POST /v1/semaphores/NAME/acquire?session=ID&limit=1&owner=WORD", ""),
         ("POST /v1/elections/NAME/campaign?session=ID&owner=WORD", "WORD"),
@@ -86,12 +88,13 @@ fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(Str
     let mut parts: Vec<_> = path.split('/').map(str::to_owned).collect();
     let mut named = String::new();
     match parts.get_mut(3) {
+        _ if id.starts_with("versions.") && takes("prefix") => named = format!("prefix={name}"),
         Some(part) if verbs(method, path, id).is_some() => *part = format!("{name}{slash}"),
         _ if id.ends_with("_exact") => named = format!("key={name}{slash}"),
         _ if takes("prefix") && id != "sessions.list" => named = format!("prefix={name}"),
         _ => {}
     }
-    let needs = operation["x-needs"].as_str().unwrap_or_default();
+    let needs = operation["x-needs"].as_str().filter(|_| !id.starts_with("versions.")).unwrap_or_default();
     let ways = [
         ("", true),
         ("watch=true", takes("watch")),
@@ -101,7 +104,11 @@ fn requests(method: &str, path: &str, operation: &Value, name: &str) -> Vec<(Str
     let ways = ways.into_iter().filter(|(_, is_taken)| *is_taken).map(|(way, _)| {
         let request =
             example(&parts.join("/"), operation, None, &format!("{named}&{needs}&{way}"), "7000000000000001");
-        let target = request.target.replace("key=x", &named).replace("key=jobs/", &named);
+        let target = request
+            .target
+            .replace("key=x", &named)
+            .replace("key=jobs/", &named)
+            .replace("prefix=config/", &named);
         (format!("{method} {target}"), request.body)
     });
     ways.collect()

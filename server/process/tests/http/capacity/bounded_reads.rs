@@ -49,6 +49,9 @@ const LOOKS: &[(&str, &str, &[&str])] = &[
         "/v1/kv/{key}",
         &["/v1/kv/small/000001", "/v1/kv/heavy/000001", "/v1/kv/small/000001?revision={old}"],
     ),
+    ("versions", "/v1/versions", &["/v1/versions?prefix=&limit=1000", "/v1/versions?prefix=heavy/"]),
+    ("versions", "/v1/versions/diff", &["/v1/versions/diff?prefix=&from={old}&limit=1000"]),
+    ("versions", "/v1/versions/policies", &["/v1/versions/policies"]),
     ("keys", "/v1/events", &["/v1/events?after={old}", "/v1/events?after={old}&family=locks"]),
     ("keys", "/v1/changes", &["/v1/changes?after={old}&heartbeat=1s&limit=2"]),
     ("keys", "/v1/history", &["/v1/history?limit=1000", "/v1/history?name=none", "/v1/history?op=broken"]),
@@ -268,12 +271,13 @@ macro_rules! families {
 }
 
 families!(
-    keys sessions locks semaphores elections queues topics barriers latches counters fences groups services
+    keys versions sessions locks semaphores elections queues topics barriers latches counters fences groups services
 );
 
 async fn fill(crowd: &Dataset, family: &str) {
     match family {
         "keys" => crowd.keys().await,
+        "versions" => crowd.versions().await,
         "sessions" => {
             crowd.sessions(crowd.many).await;
             crowd.attached_keys().await;

@@ -87,6 +87,30 @@ const ROWS: &[(&str, LimitCheck)] = &[
             "too_many_ops",
         ),
     ),
+    (
+        "versions_per_key_max",
+        Max(|n| put(format!("/v1/versions/policies?prefix=v/&keep={n}"), ""), "invalid_argument"),
+    ),
+    (
+        "keep_deleted_max",
+        Max(|n| put(format!("/v1/versions/policies?prefix=v/&keep_deleted={n}ms"), ""), "invalid_argument"),
+    ),
+    (
+        "comment_bytes_max",
+        Max(|n| put(format!("/v1/kv/commented?comment={}", text(n)), "x"), "invalid_argument"),
+    ),
+    (
+        "versioned_prefixes_max",
+        Elsewhere("core/store/tests/store/versions.rs", "fn limits_reject_the_whole_command"),
+    ),
+    (
+        "rollback_keys_max",
+        Elsewhere("core/store/tests/store/versions.rs", "fn limits_reject_the_whole_command"),
+    ),
+    (
+        "rollback_bytes_max",
+        Elsewhere("core/store/tests/store/versions.rs", "fn limits_reject_the_whole_command"),
+    ),
     ("list_items_default", Scenario(|_, client, most| Box::pin(a_page(client, most)))),
     ("list_items_max", Max(|n| ask("GET", format!("/v1/kv?prefix=&limit={n}"), ""), "invalid_argument")),
     ("wait_max", Max(|n| ask("GET", format!("/v1/kv/there?wait={n}ms&after=0"), ""), "invalid_argument")),
@@ -116,6 +140,13 @@ const ROWS: &[(&str, LimitCheck)] = &[
     (
         "instances_per_service_max",
         Elsewhere("recipes/tests/recipes/service/edge_cases.rs", "fn a_service_is_full_at_its_limit"),
+    ),
+    (
+        "instance_note_bytes_max",
+        Max(
+            |n| put("/v1/services/noted/instances/a", format!(r#"{{"address":"h","note":"{}"}}"#, text(n))),
+            "too_large",
+        ),
     ),
     (
         "pick_instances_max",

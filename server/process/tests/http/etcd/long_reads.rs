@@ -18,13 +18,13 @@ use tokio::time::Instant;
 use crate::support::client::PATIENCE;
 use crate::support::server::{TestServer, start};
 
-const KEYS: u64 = 4_500;
+pub(super) const KEYS: u64 = 4_500;
 
-fn caller(time_limit: Duration) -> Caller {
+pub(super) fn caller(time_limit: Duration) -> Caller {
     Caller::new(Principal("test".into()), Instant::now(), Instant::now() + time_limit)
 }
 
-fn all() -> EtcdKeyRange {
+pub(super) fn all() -> EtcdKeyRange {
     EtcdKeyRange::Range(Key::new(ResourceType::KV, b"\0"), None)
 }
 
@@ -33,7 +33,7 @@ fn counts(times: usize) -> EtcdTxn {
     EtcdTxn { then, ..EtcdTxn::default() }
 }
 
-async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8]) -> Revision {
+pub(super) async fn put(app: &App, names: impl Iterator<Item = u64>, value: &[u8]) -> Revision {
     let put = |name: u64| {
         let (key, value) = (Key::new(ResourceType::KV, &name.to_be_bytes()), Some(value.into()));
         EtcdOp::Put(EtcdPut { key, value, lease: None, keeps_lease: false, return_previous: false })
@@ -52,7 +52,7 @@ async fn filled() -> (TestServer, App) {
 }
 
 /// Reads while adding a key after each slice, and optionally discards history. Returns how many were added.
-async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
+pub(super) async fn disturbed<T>(app: &App, compacts: bool, read: impl Future<Output = T>) -> (T, u64) {
     let (mut read, end) = (pin!(read), Instant::now() + PATIENCE);
     let mut more = 0;
     loop {

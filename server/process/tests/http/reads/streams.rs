@@ -99,7 +99,7 @@ async fn a_reader_behind_compaction_is_notified_and_resumes() {
 
 #[tokio::test]
 async fn history_beyond_the_configured_count_is_compacted_automatically() {
-    let running = start(|config| config.history_count = 5).await;
+    let running = start(|config| config.history_count = 5.into()).await;
     let mut client = Client::connect(running.address).await;
     for n in 0..10 {
         assert_eq!(client.put(&format!("/v1/kv/k{n}"), b"x").await.status, 201);

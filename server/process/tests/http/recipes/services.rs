@@ -79,3 +79,40 @@ async fn instance_addresses_must_be_connectable() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_low_feature_level_ignores_notes_and_rejects_unverified_instances() {
+    let running = start(|config| config.hold_level = true).await;
+    let path = "/v1/services/web/instances/a";
+    running.expect(201, "PUT", path, r#"{"address":"h","unverified":false}"#).await;
+    running.expect(501, "PUT", path, r#"{"address":"h","unverified":true}"#).await;
+    // A client repeats its note until it is accepted, so a rejection would let the instance expire.
+    running.expect(200, "PUT", path, r#"{"address":"h","note":"slow"}"#).await;
+    running.expect(200, "POST", &format!("{path}/renew?status=warning&note=slow"), "").await;
+    let instance = running.expect(200, "GET", path, "").await;
+    let instance = String::from_utf8_lossy(&instance.body);
+    assert!(instance.contains(r#""status":"warning""#) && !instance.contains("slow"), "{instance}");
+}
+
+/// The services are smaller than, as large as and larger than the batch in which instances are counted.
+#[tokio::test]
+async fn metrics_count_instances_by_status() {
+    let running = start(|_| {}).await;
+    running.expect(201, "PUT", "/v1/services/b-empty", "{}").await;
+    let register = async |service: &str, id: u32, status: &str| {
+        let body = format!(r#"{{"address":"h","status":"{status}"}}"#);
+        running.expect(201, "PUT", &format!("/v1/services/{service}/instances/{id}"), body).await;
+    };
+    for (service, count, status) in [("a", 100, "passing"), ("c", 3, "critical"), ("d", 110, "starting")] {
+        futures::future::join_all((0..count).map(|id| register(service, id, status))).await;
+    }
+    running.expect(200, "POST", "/v1/services/c/instances/0/drain?deadline=1h", "").await;
+    let page = running.expect(200, "GET", "/metrics", "").await;
+    let page = String::from_utf8_lossy(&page.body);
+    for (status, count) in
+        [("passing", 100), ("critical", 2), ("draining", 1), ("starting", 110), ("warning", 0)]
+    {
+        let line = format!("coracle_service_instances{{status=\"{status}\"}} {count}");
+        assert!(page.lines().any(|it| it == line), "{line} is not in {page}");
+    }
+}

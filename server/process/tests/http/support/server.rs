@@ -25,6 +25,10 @@ pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
     config.listen = "127.0.0.1:0".parse().unwrap();
     config.peer_listen = "127.0.0.1:0".parse().unwrap();
     config.segment_bytes = Some("1MiB".parse().unwrap());
+    // `HISTORY_MEMORY=0` makes every test read its history from the archive.
+    if let Ok(size) = std::env::var("HISTORY_MEMORY") {
+        config.history_memory = size.parse().unwrap();
+    }
     change(&mut config);
     let server = Server::start(config).await.unwrap();
     let address = server.address();

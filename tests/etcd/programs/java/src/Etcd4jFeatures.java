@@ -2,6 +2,7 @@ import static org.junit.Assert.assertEquals;
 import static org.junit.Assert.assertThrows;
 import static org.junit.Assert.assertTrue;
 
+import java.io.IOException;
 import java.util.ArrayList;
 import java.util.List;
 import mousio.etcd4j.EtcdClient;
@@ -25,7 +26,21 @@ public class Etcd4jFeatures {
   }
 
   static EtcdKeysResponse done(EtcdKeyRequest request) throws Exception {
-    return request.send().get();
+    return response(request.send());
+  }
+
+  /**
+   * Waits for a response. etcd4j marks a request as done before its event loop has stored the
+   * response, and a call of {@code get} in between throws an exception without a message or cause.
+   */
+  static EtcdKeysResponse response(EtcdResponsePromise<EtcdKeysResponse> sent) throws Exception {
+    try {
+      return sent.get();
+    } catch (IOException failure) {
+      // A real failure is thrown again by the second call.
+      sent.getConnectionState().loop.submit(() -> {}).sync();
+      return sent.get();
+    }
   }
 
   static void refused(int code, EtcdKeyRequest request) {
@@ -86,7 +101,7 @@ public class Etcd4jFeatures {
     EtcdResponsePromise<EtcdKeysResponse> next =
         etcd.getDir("wait").recursive().waitForChange(first + 1).send();
     done(etcd.put("wait/below/b", "2"));
-    assertEquals("/wait/below/b", next.get().node.key);
+    assertEquals("/wait/below/b", response(next).node.key);
     assertEquals("1", done(etcd.get("wait/a").waitForChange(first)).node.value);
   }
 

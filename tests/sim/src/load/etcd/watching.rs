@@ -27,6 +27,9 @@ pub async fn watch(load_context: &LoadContext, client: &Client) -> Verdict {
         .map(|keys| WatchProgress { keys, after: Revision(0) });
     while load_context.is_running() {
         rng.sleep_millis(0..=1500).await;
+        if rng.chance(0.2) {
+            known[rng.draw(0..known.len())].after = load_context.ledger().any_revision(rng);
+        }
         let (progress_interval, together, pause) =
             (rng.millis(20..=500), rng.pick(&[0, 1 << 20]), rng.millis(0..=30));
         let wanted = known.each_ref().map(|WatchProgress { keys, after }| WatcherOptions {
@@ -115,14 +118,15 @@ impl WatchProgress {
             .flat_map(|change| change.events.iter().map(|event| (change.revision, event.clone())))
             .filter(|(_, event)| selection.contains(&event.key))
             .collect();
-        // A compacted revision is rebuilt from the keys, in key order and without previous values.
+        // A compacted revision is rebuilt from the keys, in key order and without previous values. It must be the
+        // watch's next one, apart from revisions without events, which a watch passes silently.
         let is_rebuilt = || {
             let rebuilt = |(at, event): &(Revision, Event)| {
                 (*at, Event { previous: None, cause: Cause::Command, ..event.clone() })
             };
             let mut rebuilt: Vec<_> = real.iter().map(rebuilt).collect();
             rebuilt.sort_by(|a, b| a.1.key.cmp(&b.1.key));
-            upto == after.next() && upto <= ledger.compacted() && events == rebuilt
+            real.iter().all(|(at, _)| *at == upto) && upto <= ledger.compacted() && events == rebuilt
         };
         ensure!(
             upto >= after && (events == real || is_rebuilt()),

@@ -15,7 +15,11 @@ pub async fn read(reader: Reader<'_>) -> Verdict {
     let rng = &reader.client.rng;
     while reader.scene.is_running() {
         rest_or_rush(rng, 1200).await;
-        let at = rng.chance(0.3).then(|| Revision(reader.seen.get().0.saturating_sub(rng.draw(0..30))));
+        let at = match rng.draw(0..10) {
+            0 | 1 => Some(Revision(reader.seen.get().0.saturating_sub(rng.draw(0..30)))),
+            2 | 3 => Some(reader.scene.ledger().any_revision(rng)),
+            _ => None,
+        };
         match rng.draw(0..4) {
             0 => list(&reader, at).await?,
             1 => count(&reader, at).await?,
@@ -28,7 +32,7 @@ pub async fn read(reader: Reader<'_>) -> Verdict {
 async fn one(reader: &Reader<'_>, at: Option<Revision>) -> Verdict {
     let key = FOLDER.any_key(&reader.client.rng);
     let (what, selection) = (format!("read {key:?}"), Selection::Key(key.clone()));
-    let read_fn = async move |app: &App| kv::read(app, &key, at);
+    let read_fn = async move |app: &App| kv::read(app, &key, at).await;
     let Some((returned, at)) = as_of(reader, at, &what, read_fn).await? else { return Ok(()) };
     let real = reader.scene.ledger().records(&selection, at).pop().map(|(_, record)| record);
     ensure!(
@@ -95,8 +99,8 @@ async fn list(reader: &Reader<'_>, mut at: Option<Revision>) -> Verdict {
     }
 }
 
-/// Reads the current state or a given revision. The read must fail exactly if the node has compacted or not yet reached
-/// it.
+/// Reads the current state or a given revision. The read may fail only if the node has compacted that revision, has not
+/// yet reached it, or lacks the history after it.
 async fn as_of<T: Debug + 'static>(
     reader: &Reader<'_>,
     at: Option<Revision>,
@@ -104,20 +108,28 @@ async fn as_of<T: Debug + 'static>(
     read_fn: impl AsyncFnOnce(&App) -> Result<(T, Revision), ApiError> + 'static,
 ) -> Result<Option<(T, Revision)>, Violation> {
     let what = at.map_or_else(|| what.to_string(), |at| format!("{what} at {at}"));
-    let read = reader.read(&what, async move |app| (read_fn(&app).await, app.revision()));
-    let Some((found, newest)) = read.await? else { return Ok(None) };
+    let read = reader.read(&what, async move |app| {
+        // A read from disk takes time, during which the node applies more entries.
+        let before = app.revision();
+        ((read_fn(&app).await, before), app.revision())
+    });
+    let Some(((found, before), newest)) = read.await? else { return Ok(None) };
     let (ledger, at) = (reader.scene.ledger(), at.unwrap_or(newest));
     let is_right = match &found {
         Ok((_, observed)) => {
             reader.scene.count(if at < newest { "keys: read at a past revision" } else { "keys: read" });
-            let oldest = ledger.entry_of_revision(newest).map_or(Revision(0), |entry| entry.compacted);
+            let oldest = ledger.entry_of_revision(before).map_or(Revision(0), |entry| entry.compacted);
             *observed == at && (oldest..=newest).contains(&at)
         }
         Err(fault) if fault.code == Code::Compacted => {
             reader.scene.count("keys: rejected as compacted");
             matches!(fault.fields[..], [(_, ErrorField::Number(oldest))] if at.0 < oldest && oldest <= ledger.compacted().0)
         }
-        Err(_) => at > newest,
+        Err(fault) if fault.code == Code::NotReady && at < newest => {
+            reader.scene.count("keys: history missing on the node");
+            true
+        }
+        Err(_) => at > before,
     };
     ensure!(is_right, "C9", FOLDER.0, "a node at revision {newest} responded to `{what}` with {found:?}");
     Ok(found.ok())

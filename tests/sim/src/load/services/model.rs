@@ -18,6 +18,8 @@ struct Row {
     generation: Revision,
     session: SessionId,
     status: Status,
+    note: Option<Box<str>>,
+    is_unverified: bool,
     /// The log time at which the instance is removed, if its session has expired.
     leaves: Option<Timestamp>,
 }
@@ -28,6 +30,8 @@ impl Row {
             generation: it.generation,
             session: it.session()?,
             status: it.status(),
+            note: it.note.clone(),
+            is_unverified: it.unverified.is_some(),
             leaves: it.remove_at,
         })
     }
@@ -93,7 +97,9 @@ impl Table {
                 let Attach::Private(open) = register.attach else {
                     unreachable!("every registration has a ttl")
                 };
-                let row = Row { generation, session: open.id, status: register.status, leaves: None };
+                let (status, note) = (register.status, register.note);
+                let is_unverified = register.unverified.is_some() && status == Status::Critical;
+                let row = Row { generation, session: open.id, status, note, is_unverified, leaves: None };
                 Ok(self
                     .rows
                     .insert(register.named.id, row)
@@ -104,7 +110,10 @@ impl Table {
                 if row.leaves.is_some() {
                     return Err(Rejection::Lost(row.session));
                 }
-                row.status = news.status.unwrap_or(row.status);
+                if let Some(status) = news.status.filter(|status| *status != row.status) {
+                    (row.status, row.note) = (status, news.note);
+                    row.is_unverified &= status == Status::Critical;
+                }
                 Ok("services: status updated")
             }
             Operation::Deregister(named) => {

@@ -4,16 +4,18 @@
 use std::ffi::OsString;
 use std::time::{Duration, Instant};
 
-use coracle_client::api::{Instance, ServiceInstances};
+use coracle_client::api::{InstanceV2, ServiceInstancesV2};
 use coracle_client::{
-    Error, LossReason, Registration, RegistrationEnd, RegistrationState, Seen, Service, Update,
+    Error, Health, LossReason, Registration, RegistrationEnd, RegistrationState, SeenV2, Service, Update,
 };
 use futures::StreamExt;
 
+use super::ServiceWatchArgs;
 use crate::supervisor::signals::TERMINATING;
 use crate::supervisor::{RunningCommand, Signal, Signals, SupervisedCommand};
 use crate::support::connection::retry_while_unavailable;
 use crate::support::exit::{CLAIM_LOST, Failure, NOT_ALLOWED};
+use crate::support::settle::{MinimumItems, next_settled};
 
 /// Keeps an instance registered while the command runs, or until interrupted. On a stop signal, the instance is
 /// deregistered first, and the command gets the signal `linger` later.
@@ -40,7 +42,8 @@ pub async fn register(
         (registration, Some(running))
     };
     report!("coracle: registered service={name} id={id}");
-    let mut states = Box::pin(registration.states().skip(1));
+    let mut states = Box::pin(registration.states().skip(1).fuse());
+    let mut health_changes = Box::pin(registration.health_changes().fuse());
     let mut is_registered = true;
     let stop = loop {
         tokio::select! {
@@ -50,6 +53,7 @@ pub async fn register(
                 Some(running) => running.forward(signal),
                 None => {}
             },
+            Some(health) = health_changes.next() => report_health(&health),
             Some(state) = states.next() => {
                 report_state(state, registration.refusal());
                 if let RegistrationState::Ended(end) = state {
@@ -153,6 +157,11 @@ async fn exited(running: &mut Option<RunningCommand<'_>>) -> u8 {
     }
 }
 
+fn report_health(health: &Health) {
+    let reason = health.note().map(|note| format!(": {note}")).unwrap_or_default();
+    report!("coracle: the health check reports {}{reason}", health.status().as_str());
+}
+
 fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
     let text = match state {
         RegistrationState::Suspended if let Some(why) = rejection => {
@@ -174,71 +183,60 @@ fn report_state(state: RegistrationState, rejection: Option<LossReason>) {
 }
 
 /// Prints the instances, or runs a command with them, at startup and on each change.
-pub async fn watch(service: Service, name: &str, all: bool, argv: &[OsString]) -> Result<(), Failure> {
-    let mut watch = service.watch().from_snapshot();
-    let mut seen = Seen::default();
-    let mut last_instances: Option<Vec<Instance>> = None;
-    loop {
-        // Coalesce all updates that arrived while the command ran.
-        let mut has_changed = false;
-        let mut next = watch.next().await;
-        while let Some(update) = next {
-            let update = update?;
-            match &update {
-                Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
-                Update::Gap { from, to } => {
-                    report!("coracle: changes {from}..={to} were compacted; reloading the current state");
-                }
-                _ => {}
-            }
-            // A change of settings can affect which instances are returned, even if no instance changed.
-            has_changed |=
-                seen.update(&update)? || matches!(update, Update::Change { .. } | Update::Synced { .. });
-            next = futures::FutureExt::now_or_never(watch.next()).flatten();
-        }
-        if !has_changed {
-            continue;
-        }
+pub async fn watch(service: Service, args: &ServiceWatchArgs) -> Result<(), Failure> {
+    let mut watch = service.watch_v2().from_snapshot();
+    let (mut seen, mut minimum) = (SeenV2::default(), MinimumItems::new("instances", args.min));
+    let mut last_instances: Option<Vec<InstanceV2>> = None;
+    while next_settled(&mut watch, args.settle, |update| apply(&mut seen, &update?)).await? {
         let items =
-            if all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
-        let comparable: Vec<Instance> = items.iter().map(without_volatile_fields).collect();
-        if last_instances.as_ref() != Some(&comparable) {
-            if argv.is_empty() {
+            if args.all { seen.instances().cloned().collect() } else { healthy_instances(&service).await? };
+        let comparable: Vec<InstanceV2> = items.iter().map(without_volatile_fields).collect();
+        if minimum.admits(items.len()) && last_instances.as_ref() != Some(&comparable) {
+            if args.command.is_empty() {
                 crate::support::output::line(&mut std::io::stdout().lock(), &items)?;
             } else {
-                execute(name, &items, argv).await?;
+                execute(&args.name, &items, &args.command).await?;
             }
             last_instances = Some(comparable);
         }
     }
+    Ok(())
+}
+
+/// Applies an update of the watch. Returns whether it can affect the instances to pass on.
+fn apply(seen: &mut SeenV2, update: &Update<InstanceV2>) -> Result<bool, Failure> {
+    match update {
+        Update::Reconnecting { detail } => report!("coracle: reconnecting: {detail}"),
+        Update::Gap { from, to } => {
+            report!("coracle: changes {from}..={to} were compacted; reloading the current state");
+        }
+        _ => {}
+    }
+    // A change of settings can affect which instances are returned, even if no instance changed.
+    Ok(seen.update(update)? || matches!(update, Update::Change { .. } | Update::Synced { .. }))
 }
 
 /// Clears the fields that change constantly and do not matter to callers, so that instances can be compared.
-fn without_volatile_fields(instance: &Instance) -> Instance {
-    Instance {
-        generation: 0,
-        load: None,
-        session: None,
-        ttl: None,
-        valid_for: None,
-        up_since: None,
-        ..instance.clone()
-    }
+fn without_volatile_fields(instance: &InstanceV2) -> InstanceV2 {
+    let mut stable = instance.clone();
+    (stable.generation, stable.load, stable.up_since) = (0, None, None);
+    (stable.session, stable.ttl, stable.valid_for) = (None, None, None);
+    stable
 }
 
 /// Fetches the instances that callers should use; empty if the service does not exist. This is a request because the
 /// server applies the protection threshold.
-async fn healthy_instances(service: &Service) -> Result<Vec<Instance>, Failure> {
-    match retry_while_unavailable(|| service.healthy()).await {
-        Ok(ServiceInstances { items, .. }) => Ok(items),
+async fn healthy_instances(service: &Service) -> Result<Vec<InstanceV2>, Failure> {
+    match retry_while_unavailable(|| service.healthy_v2()).await {
+        Ok(ServiceInstancesV2 { items, .. }) => Ok(items),
         Err(error) if error.code() == Some(coracle_client::api::Code::ServiceNotFound) => Ok(Vec::new()),
         Err(error) => Err(error.into()),
     }
 }
 
 /// Runs the command until it exits. A failed command is reported, and is not retried before the next change.
-async fn execute(name: &str, items: &[Instance], argv: &[OsString]) -> Result<(), Failure> {
-    let addresses: Vec<String> = items.iter().map(Instance::authority).collect();
+async fn execute(name: &str, items: &[InstanceV2], argv: &[OsString]) -> Result<(), Failure> {
+    let addresses: Vec<String> = items.iter().map(InstanceV2::authority).collect();
     let mut json = serde_json::to_vec(items)?;
     json.push(b'\n');
     let end = SupervisedCommand::new(argv)

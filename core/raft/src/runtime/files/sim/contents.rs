@@ -38,6 +38,16 @@ impl FileContents {
         self.unsynced.clear();
     }
 
+    pub(super) fn flip_bit(&mut self, bit: usize) {
+        let piece = bit / 8..bit / 8 + 1;
+        for pages in [&mut self.visible, &mut self.durable] {
+            if let Some(byte) = pages.to_vec().get(piece.start) {
+                let page = pages.with(&piece, &[byte ^ (1 << (bit % 8))]);
+                pages.apply(&PageChange::Write(piece.clone(), page));
+            }
+        }
+    }
+
     /// Returns a copy in which everything that is visible in this file is durable.
     pub(super) fn copy(&self) -> Self {
         Self { visible: self.visible.clone(), durable: self.visible.clone(), unsynced: Vec::new() }

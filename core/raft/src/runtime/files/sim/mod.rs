@@ -160,6 +160,20 @@ impl SimDisk {
         disk.durable_names.remove(path);
     }
 
+    /// Flips one bit of a file, both in what open handles read and in what survives a power cut.
+    pub fn flip_bit(&self, path: &Path, bit: usize) {
+        let mut disk = self.disk();
+        if let Some(file) = disk.names.get(path).copied() {
+            disk.file(file).flip_bit(bit);
+        }
+    }
+
+    /// The path of each file.
+    #[must_use]
+    pub fn paths(&self) -> Vec<PathBuf> {
+        self.disk().names.keys().cloned().collect()
+    }
+
     /// Each file with its visible contents.
     #[must_use]
     pub fn image(&self) -> Vec<(PathBuf, Vec<u8>)> {

@@ -14,7 +14,8 @@ use coracle_app::resources::history::attribution::Attribution;
 use coracle_app::stream::watch::{
     KeySource, SavedWatchPosition, ServiceProtection, SnapshotItems, WatchFrame, WatchStream,
 };
-use coracle_store::{Change, Revision};
+use coracle_app::wait::wakeup::EvictionReason;
+use coracle_store::{Change, HistoryError, ResourceType, Revision};
 use tokio::time::Instant;
 
 use super::{EventWriter, StreamParams};
@@ -26,6 +27,9 @@ use crate::state::HttpState;
 
 /// The field that marks a frame of a degraded service.
 const DEGRADED: &[u8] = br#","degraded":true"#;
+/// A rebuild must produce the same bytes again. It therefore sends no `progress` frame, even if it has to scan the
+/// archive for changes that were in the tail the first time.
+const REBUILD_QUIET: Duration = Duration::from_hours(24);
 
 /// Produces the response bytes of one watch.
 pub struct WatchFeed {
@@ -34,6 +38,7 @@ pub struct WatchFeed {
     write_event: EventWriter,
     /// Whether frames can be shared with other watches of the same selection.
     shares: bool,
+    attribution: Attribution,
     frames: FrameBuffer,
     heartbeat: Duration,
     /// When a `progress` frame is due.
@@ -80,6 +85,7 @@ impl WatchFeed {
             stream,
             write_event,
             shares,
+            attribution: Attribution::default(),
             frames,
             heartbeat,
             heartbeat_due: quiet,
@@ -112,11 +118,11 @@ impl WatchFeed {
             }
             let before = self.stream.position().map(|position| (position, self.progress));
             let traced = self.traced.take();
-            let Some(bytes) = self.build_frames().await else {
+            let Some(bytes) = self.build_frames(known > 0).await else {
                 // The rest of the partly sent frames has been compacted.
                 return (known > 0).then(|| Err(self.abort()));
             };
-            // History that was replaced by a snapshot in the meantime has no traces, so the rebuilt bytes differ.
+            // History that was archived or replaced by a snapshot meanwhile has no traces, so the rebuilt bytes differ.
             if known > 0 && traced.is_some() && self.traced != traced {
                 return Some(Err(self.abort()));
             }
@@ -142,7 +148,10 @@ impl WatchFeed {
     }
 
     /// Waits for and builds one or more complete frames. Returns `None` at the end of the stream.
-    async fn build_frames(&mut self) -> Option<Bytes> {
+    async fn build_frames(&mut self, is_rebuild: bool) -> Option<Bytes> {
+        if is_rebuild {
+            self.heartbeat_due = Instant::now() + REBUILD_QUIET;
+        }
         while self.frames.is_empty() {
             if self.ended {
                 return None;
@@ -152,13 +161,37 @@ impl WatchFeed {
                 self.ended = true;
                 break;
             }
-            let frame = self.stream.next(self.heartbeat_due).await;
+            let mut frame = self.stream.next(self.heartbeat_due).await;
+            if let Some(WatchFrame::Changes(changes)) = &frame
+                && self.load_sessions(changes).await.is_err()
+            {
+                frame = Some(WatchFrame::Bye {
+                    why: EvictionReason::HistoryMissing,
+                    after: self.progress.after.0,
+                });
+            }
             self.ended = matches!(frame, None | Some(WatchFrame::Lagged { .. } | WatchFrame::Bye { .. }));
             self.write(frame?);
+            // A long run of changes may have no event for this client, which must not take the stream for dead.
+            if self.frames.is_empty() && Instant::now() >= self.heartbeat_due {
+                self.mark("progress", self.progress.after);
+            }
         }
         self.heartbeat_due = Instant::now() + self.heartbeat;
         self.state.metrics.frames_sent(1);
         Some(self.frames.take())
+    }
+
+    /// Finds the sessions that the events of these changes name.
+    async fn load_sessions(&mut self, changes: &[Arc<Change>]) -> Result<(), HistoryError> {
+        for change in changes {
+            for (index, event) in change.events.iter().enumerate() {
+                if event.key.resource_type() != ResourceType::KV && self.stream.selection().matches(event) {
+                    self.attribution.load(&self.state, change, index).await?;
+                }
+            }
+        }
+        Ok(())
     }
 
     fn write(&mut self, frame: WatchFrame<SnapshotItems, Vec<Arc<Change>>>) {
@@ -205,7 +238,7 @@ impl WatchFeed {
                 is_large.then_some((change.revision, CachedFrameKind::Change { is_traced })),
                 |feed| {
                     let (selection, write_event) = (feed.stream.selection(), &feed.write_event);
-                    let (written, mut attribution) = (written.insert(0), Attribution::new(&feed.state));
+                    let (written, attribution) = (written.insert(0), &feed.attribution);
                     let is_degraded = feed.stream.service().is_some_and(ServiceProtection::is_degraded);
                     feed.frames.change(
                         change,
@@ -213,7 +246,7 @@ impl WatchFeed {
                         |out, event, index| {
                             let is_told = selection.matches(event) && write_event(out, event);
                             if is_told {
-                                add_details(out, &mut attribution, change, index);
+                                add_details(out, attribution, change, index);
                             }
                             *written += usize::from(is_told);
                             is_told
@@ -231,6 +264,7 @@ impl WatchFeed {
         }
         // The stream may also have skipped revisions that do not concern this client.
         self.progress.after = Revision(self.stream.resume_position());
+        self.attribution.forget_up_to(self.progress.after);
     }
 
     fn snapshot(&mut self, revision: Revision, items: &SnapshotItems, more: bool) {

@@ -7,6 +7,7 @@ use coracle_recipes::{
     self as recipes, barrier, counter, election, fence, group, latch, lock, queue, semaphore, service, topic,
 };
 use coracle_store::command::{OpenSession, Precondition, Principal, Put, Transaction};
+use coracle_store::versions::VersionCommand;
 use coracle_store::{
     Action, Attach, Command, ContentType, Key, Millis, Operation, ResourceType, Revision, SessionId, Value,
     limits,
@@ -88,6 +89,15 @@ impl Dataset {
         self.each((0..self.many).map(small), limits::OPERATIONS).await;
         let heavy = |number| put(&name("heavy/", number), vec![b'x'; HEAVY], Attach::None);
         self.each((0..self.backlog).map(heavy), 1).await;
+    }
+
+    pub async fn versions(&self) {
+        let policy =
+            VersionCommand::SetPolicy { prefix: Key::new(ResourceType::KV, b""), keep: 5, keep_deleted: TTL };
+        self.propose(Action::Versions(Box::new(policy))).await;
+        self.keys().await;
+        let changed = |number| put(&name("small/", number), vec![b'y'; 64], Attach::None);
+        self.each((0..self.many).map(changed), limits::OPERATIONS).await;
     }
 
     /// Session 0 gets the maximum number of keys.
@@ -270,7 +280,14 @@ impl Dataset {
                 ..service::InstanceDescription::default()
             };
             let status = service::Status::Passing;
-            let register = service::Register { named, description, status, attach: Attach::None };
+            let register = service::Register {
+                named,
+                description,
+                status,
+                attach: Attach::None,
+                note: None,
+                unverified: None,
+            };
             recipes::Operation::Service(service::Operation::Register(register.into()))
         };
         self.recipes((0..self.many).map(|n| register(name("s", n), n))).await;

@@ -5,10 +5,12 @@ import static coracle.client.internal.concurrent.Blocking.await;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
+import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
+import java.time.Duration;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -16,6 +18,8 @@ import java.util.concurrent.atomic.AtomicLong;
 
 /** The key-value store. */
 public final class Kv {
+    private static final String POLICIES = "/v1/versions/policies";
+
     private final Context context;
 
     Kv(Context context) {
@@ -73,6 +77,36 @@ public final class Kv {
     /** Like {@link #count(String)}, for the keys that contain a text, ignoring case. */
     public long count(String prefix, String contains) {
         return await(() -> async().count(prefix, contains));
+    }
+
+    /** Returns a handle to the versions of one key under a versioned prefix. */
+    public Versions versions(String key) {
+        return new Versions(context, "key", key);
+    }
+
+    /** Returns a handle to the versions of all keys under a prefix, which lies within one versioned prefix. */
+    public Versions prefixVersions(String prefix) {
+        return new Versions(context, "prefix", prefix);
+    }
+
+    /** Makes each key under a prefix keep its last {@code keep} versions. A deleted key keeps them for 30 days. */
+    public Model.VersionPolicy setVersionPolicy(String prefix, int keep) {
+        return await(() -> async().setVersionPolicy(prefix, keep));
+    }
+
+    /** Like {@link #setVersionPolicy(String, int)}, with the time for which a deleted key keeps its versions. */
+    public Model.VersionPolicy setVersionPolicy(String prefix, int keep, Duration keepDeleted) {
+        return await(() -> async().setVersionPolicy(prefix, keep, keepDeleted));
+    }
+
+    /** Lists the versioned prefixes that the caller may read. */
+    public List<Model.VersionPolicy> versionPolicies() {
+        return await(() -> async().versionPolicies());
+    }
+
+    /** Stops keeping versions under a prefix, and removes them. The keys stay. */
+    public Model.Deleted deleteVersionPolicy(String prefix) {
+        return await(() -> async().deleteVersionPolicy(prefix));
     }
 
     /** Watches all keys under a prefix, starting with a snapshot. */
@@ -165,6 +199,36 @@ public final class Kv {
                         call.query("cursor", cursor);
                         return cursor == null ? Optional.of(total.get()) : Optional.empty();
                     }))));
+        }
+
+        public Versions.Async versions(String key) {
+            return Kv.this.versions(key).async();
+        }
+
+        public Versions.Async prefixVersions(String prefix) {
+            return Kv.this.prefixVersions(prefix).async();
+        }
+
+        public CompletableFuture<Model.VersionPolicy> setVersionPolicy(String prefix, int keep) {
+            return context.call(policy(prefix, keep), Model.VersionPolicy::fromJson);
+        }
+
+        public CompletableFuture<Model.VersionPolicy> setVersionPolicy(String prefix, int keep, Duration keepDeleted) {
+            Call call = policy(prefix, keep).query("keep_deleted", Durations.positive("keepDeleted", keepDeleted));
+            return context.call(call, Model.VersionPolicy::fromJson);
+        }
+
+        private Call policy(String prefix, int keep) {
+            return Call.put(POLICIES).required("prefix", prefix).query("keep", keep);
+        }
+
+        public CompletableFuture<List<Model.VersionPolicy>> versionPolicies() {
+            return context.call(Call.get(POLICIES), json -> Model.VersionPolicies.fromJson(json)
+                    .items());
+        }
+
+        public CompletableFuture<Model.Deleted> deleteVersionPolicy(String prefix) {
+            return context.call(Call.delete(POLICIES).required("prefix", prefix), Model.Deleted::fromJson);
         }
 
         public Watch<Update<Model.Entry>> watchPrefix(String prefix, WatchOption... options) {

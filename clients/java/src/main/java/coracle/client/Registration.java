@@ -77,8 +77,12 @@ public final class Registration implements AutoCloseable {
     private final CompletableFuture<State> ended = new CompletableFuture<>();
     /** The body for registering again, including later updates. */
     private final Map<String, Object> body;
-    /** The updates that no renewal has delivered yet. */
+    /** The updates that no renewal has delivered yet. The value of "status" is a {@link Health}. */
     private final Map<String, Object> unsent = new HashMap<>();
+
+    private final @Nullable HealthChecker checker;
+    /** Whether the last renewal returned a status that the check's status should replace. */
+    private boolean needsCorrection;
 
     private CompletableFuture<?> registering = completedFuture(null);
     private @Nullable CompletableFuture<Void> deregistering;
@@ -86,7 +90,13 @@ public final class Registration implements AutoCloseable {
     private volatile long generation;
 
     Registration(
-            Context context, String path, String id, Requests.Registration instance, Duration ttl, Duration linger) {
+            Context context,
+            String path,
+            String id,
+            Requests.Registration instance,
+            Duration ttl,
+            Duration linger,
+            @Nullable HealthCheck check) {
         this.context = context;
         this.path = path;
         this.id = id;
@@ -94,6 +104,7 @@ public final class Registration implements AutoCloseable {
         this.linger = linger;
         body = RequestBody.copyFields(Arguments.required("the instance", instance));
         renewals = new Recurring(context.scheduler(), stop, this::renew);
+        checker = check == null ? null : new HealthChecker(check, context.scheduler(), stop);
     }
 
     CompletableFuture<Registration> start(Cancellation cancellation) {
@@ -104,6 +115,9 @@ public final class Registration implements AutoCloseable {
                 cancellation.waitFor(registered),
                 due -> {
                     renewals.runBy(due);
+                    if (checker != null) {
+                        checker.start(this::renewNow);
+                    }
                     return completedFuture(this);
                 },
                 error -> {
@@ -125,9 +139,25 @@ public final class Registration implements AutoCloseable {
         return context.observe(ended);
     }
 
-    /** Sets the instance's health. It is sent in the background, at once. */
+    /**
+     * Sets the instance's health. It is sent in the background, at once. With a {@link HealthCheck}, maintenance
+     * overrides the check, and any other status returns control to it.
+     */
     public void setStatus(Status status) {
-        update("status", Arguments.required("the status", status).name().toLowerCase(Locale.ROOT));
+        setStatus(status, "");
+    }
+
+    /** Sets the instance's health, with a reason that is shortened to 256 bytes and stored if the status changes. */
+    public void setStatus(Status status, String note) {
+        var health = new Health(status, note);
+        synchronized (this) {
+            health.writeTo(body);
+            if (health.isUp()) {
+                body.remove("unverified");
+            }
+            unsent.put("status", health);
+        }
+        renewNow();
     }
 
     /** Sets the instance's share of the traffic, 0 to 1000. It is sent in the background, at once. */
@@ -135,7 +165,11 @@ public final class Registration implements AutoCloseable {
         if (weight < 0 || weight > 1000) {
             throw new InvalidException("the weight must be 0 to 1000, but is " + weight);
         }
-        update("weight", weight);
+        synchronized (this) {
+            body.put("weight", weight);
+            unsent.put("weight", weight);
+        }
+        renewNow();
     }
 
     /** Reports the instance's load, 0 to 1, with the next renewal. */
@@ -188,12 +222,49 @@ public final class Registration implements AutoCloseable {
         return done;
     }
 
-    private void update(String name, Object value) {
-        synchronized (this) {
-            body.put(name, value);
-            unsent.put(name, value);
-        }
+    private void renewNow() {
         renewals.runBy(context.scheduler().now());
+    }
+
+    private static boolean overridesCheck(@Nullable Object status) {
+        return "maintenance".equals(status) || "draining".equals(status);
+    }
+
+    private synchronized Map<String, Object> registrationBody() {
+        var fields = new HashMap<>(body);
+        if (checker != null) {
+            synchronized (checker) {
+                if (!overridesCheck(body.get("status"))) {
+                    checker.health().writeTo(fields);
+                }
+                fields.put("unverified", !checker.hasSucceeded());
+            }
+        }
+        return fields;
+    }
+
+    /**
+     * The check's status is sent only right after a renewal has returned another one. So it does not overwrite a
+     * maintenance that an operator has started since the previous renewal.
+     */
+    private synchronized Map<String, Object> renewalParameters(Map<String, Object> updates) {
+        var parameters = new HashMap<>(updates);
+        if (updates.get("status") instanceof Health health) {
+            health.writeTo(parameters);
+        }
+        Object status = parameters.get("status");
+        if (checker != null && (status != null || needsCorrection) && !overridesCheck(status)) {
+            checker.health().writeTo(parameters);
+        }
+        needsCorrection = false;
+        return parameters;
+    }
+
+    private synchronized void compareWithCheck(String recorded, @Nullable Object sent) {
+        if (checker != null && !overridesCheck(recorded)) {
+            String status = checker.health().status;
+            needsCorrection = !status.equals(recorded) && !status.equals(sent);
+        }
     }
 
     /** Registers, and returns when the first renewal is due. It is never cancelled, so that the generation is known. */
@@ -205,7 +276,7 @@ public final class Registration implements AutoCloseable {
             if (deregistering != null) {
                 return failedFuture(new ClosedException("the registration is closed", Effect.NONE));
             }
-            call = Call.put(path).query("ttl", ttl).json(body);
+            call = Call.put(path).query("ttl", ttl).json(registrationBody());
             // A cancelled registration of the same ID must not arrive later and replace this one.
             earlier = context.engine().cleanupsOf(List.of(path));
             registering = registered;
@@ -231,19 +302,23 @@ public final class Registration implements AutoCloseable {
             updates = Map.copyOf(unsent);
         }
         Moment started = context.scheduler().now();
-        Call call = Call.post(path + "/renew").query("generation", generation).queries(updates);
+        var parameters = renewalParameters(updates);
+        Call call = Call.post(path + "/renew").query("generation", generation).queries(parameters);
         return Futures.then(
                 context.transport()
                         .renew(call, ttl, stop, response -> response.decode(Model.InstanceRenewed::fromJson)),
                 renewed -> {
+                    Moment due;
                     synchronized (this) {
                         updates.forEach(unsent::remove);
+                        compareWithCheck(renewed.status(), parameters.get("status"));
+                        due = needsCorrection ? started : started.plus(ttl.dividedBy(3));
                     }
                     backoff.reset();
                     state = renewed.status().equals("draining") && renewed.leaves() != null
                             ? State.DRAINING
                             : State.REGISTERED;
-                    return completedFuture(started.plus(ttl.dividedBy(3)));
+                    return completedFuture(due);
                 },
                 this::afterFailedRenewal);
     }

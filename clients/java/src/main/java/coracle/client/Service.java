@@ -15,6 +15,7 @@ import java.util.Arrays;
 import java.util.List;
 import java.util.UUID;
 import java.util.concurrent.CompletableFuture;
+import org.jspecify.annotations.Nullable;
 
 /** A service in the registry: its instances register themselves, and its callers pick one. */
 public final class Service {
@@ -23,36 +24,55 @@ public final class Service {
     private final Duration ttl;
     private final Duration linger;
     private final List<String> tags;
+    private final @Nullable HealthCheck check;
 
     Service(Context context, String name) {
-        this(context, "/v1/services/" + Text.segment(name), Session.DEFAULT_TTL, Duration.ofSeconds(1), List.of());
+        this(
+                context,
+                "/v1/services/" + Text.segment(name),
+                Session.DEFAULT_TTL,
+                Duration.ofSeconds(1),
+                List.of(),
+                null);
     }
 
-    private Service(Context context, String path, Duration ttl, Duration linger, List<String> tags) {
+    private Service(
+            Context context,
+            String path,
+            Duration ttl,
+            Duration linger,
+            List<String> tags,
+            @Nullable HealthCheck check) {
         this.context = context;
         this.path = path;
         this.ttl = ttl;
         this.linger = linger;
         this.tags = tags;
+        this.check = check;
     }
 
     /** Sets how long a crashed instance can still be picked, 15 s by default. */
     public Service ttl(Duration duration) {
-        return new Service(context, path, Durations.positive("the TTL", duration), linger, tags);
+        return new Service(context, path, Durations.positive("the TTL", duration), linger, tags, check);
     }
 
     /** Sets how long closing a registration waits for callers to notice, 1 s by default. */
     public Service linger(Duration duration) {
-        return new Service(context, path, ttl, Durations.checked("the linger time", duration), tags);
+        return new Service(context, path, ttl, Durations.checked("the linger time", duration), tags, check);
+    }
+
+    /** Lets a health check decide the status of the instances that {@link #register} registers. */
+    public Service check(HealthCheck healthCheck) {
+        return new Service(context, path, ttl, linger, tags, Arguments.required("the health check", healthCheck));
     }
 
     /** Restricts {@link #resolver}, {@link #instances} and {@link #watch} to instances that have all these tags. */
     public Service tagged(String... required) {
         var checked = Arrays.stream(Arguments.required("the tags", required)).map(tag -> Text.checked("a tag", tag));
-        return new Service(context, path, ttl, linger, checked.toList());
+        return new Service(context, path, ttl, linger, checked.toList(), check);
     }
 
-    /** Registers an instance with a random ID. Call this once the port accepts connections. */
+    /** Registers an instance with a random ID. Without a {@link #check}, call this once the port is listening. */
     public Registration register(String address, int port) {
         return await(() -> async().register(address, port));
     }
@@ -107,8 +127,8 @@ public final class Service {
         }
 
         public CompletableFuture<Registration> register(String id, Requests.Registration instance) {
-            var registration =
-                    new Registration(context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger);
+            var registration = new Registration(
+                    context, path + "/instances/" + Text.segment(id), id, instance, ttl, linger, check);
             return context.start(registration::start, Registration::deregister);
         }
 

@@ -2,6 +2,7 @@ package coracle.client;
 
 import coracle.client.internal.Arguments;
 import coracle.client.internal.concurrent.Durations;
+import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import java.time.Duration;
 import java.util.function.Consumer;
@@ -44,6 +45,17 @@ public sealed class WriteOption permits FencingToken {
     /** Includes the key's previous entry in the result. */
     public static WriteOption returnPrevious() {
         return new WriteOption(call -> call.query("return", "previous"));
+    }
+
+    /** Stores a comment with the versions that the write creates under a versioned prefix. */
+    public static WriteOption comment(String text) {
+        String checked = Text.checked("the comment", text);
+        return new WriteOption(call -> call.query("comment", checked));
+    }
+
+    /** Rolls back only if no selected key has changed after {@code revision}; otherwise {@code revision_mismatch}. */
+    public static WriteOption ifUnchangedSince(long revision) {
+        return new WriteOption(call -> call.query("if_unchanged_since", revision));
     }
 
     /** Publishes only if the topic's last sequence number is {@code seq}; otherwise {@code seq_mismatch}. */

@@ -463,28 +463,31 @@ public final class Api {
 
     /** List past events, newest first. <code>GET /v1/history</code>. */
     public Model.History history() { return history(new Query()); }
-    /** Accepts family, prefix, name, item, op, principal, limit, cursor, consistency, max_stale, min_revision. */
+    /**
+     * Accepts family, prefix, name, item, op, principal, until, limit, cursor, consistency, max_stale,
+     * min_revision.
+     */
     public Model.History history(Query query) {
         return Blocking.await(() -> async.history(query));
     }
 
     /** Create a sequential key under a folder. <code>POST /v1/kv</code>. */
     public Model.Put kvAppend(String key, Value body) { return kvAppend(key, body, new Query()); }
-    /** Accepts session, ttl, if_held. */
+    /** Accepts comment, session, ttl, if_held. */
     public Model.Put kvAppend(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvAppend(key, body, query));
     }
 
     /** Delete a key. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDelete(String key) { return kvDelete(key, new Query()); }
-    /** Accepts if_match, if_none_match, return, if_held. */
+    /** Accepts if_match, if_none_match, return, comment, if_held. */
     public Model.Deleted kvDelete(String key, Query query) {
         return Blocking.await(() -> async.kvDelete(key, query));
     }
 
     /** Delete a range of keys. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDeleteRange() { return kvDeleteRange(new Query()); }
-    /** Accepts prefix, start, end, all, if_held. */
+    /** Accepts prefix, start, end, all, comment, if_held. */
     public Model.Deleted kvDeleteRange(Query query) {
         return Blocking.await(() -> async.kvDeleteRange(query));
     }
@@ -518,7 +521,7 @@ public final class Api {
 
     /** Write a key. <code>PUT /v1/kv</code>. */
     public Model.Put kvPut(String key, Value body) { return kvPut(key, body, new Query()); }
-    /** Accepts if_match, if_none_match, return, keep_session, session, ttl, if_held. */
+    /** Accepts if_match, if_none_match, return, keep_session, comment, session, ttl, if_held. */
     public Model.Put kvPut(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvPut(key, body, query));
     }
@@ -997,7 +1000,7 @@ public final class Api {
      * /v1/services/{name}/instances/{id}/renew</code>.
      */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id) { return servicesInstancesRenew(name, id, new Query()); }
-    /** Accepts generation, status, weight, load, if_held. */
+    /** Accepts generation, status, note, weight, load, if_held. */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesRenew(name, id, query));
     }
@@ -1258,7 +1261,7 @@ public final class Api {
 
     /** Change several keys atomically if all comparisons succeed. <code>POST /v1/txn</code>. */
     public Model.TxnResult txn(Requests.Txn body) { return txn(body, new Query()); }
-    /** Accepts if_held. */
+    /** Accepts comment, if_held. */
     public Model.TxnResult txn(Requests.Txn body, Query query) {
         return Blocking.await(() -> async.txn(body, query));
     }
@@ -1266,6 +1269,58 @@ public final class Api {
     /** Get the server and API versions. <code>GET /version</code>. */
     public Model.ServerVersion version() {
         return Blocking.await(() -> async.version());
+    }
+
+    /** Stop keeping versions under a prefix, and remove them. <code>DELETE /v1/versions/policies</code>. */
+    public Model.Deleted versionsDeletePolicy(String prefix) { return versionsDeletePolicy(prefix, new Query()); }
+    /** Accepts if_held. */
+    public Model.Deleted versionsDeletePolicy(String prefix, Query query) {
+        return Blocking.await(() -> async.versionsDeletePolicy(prefix, query));
+    }
+
+    /** List the keys that differ between two revisions. <code>GET /v1/versions/diff</code>. */
+    public Model.KeyDiff versionsDiff(long from) { return versionsDiff(from, new Query()); }
+    /** Accepts key, prefix, to, limit, cursor, consistency, max_stale, min_revision. */
+    public Model.KeyDiff versionsDiff(long from, Query query) {
+        return Blocking.await(() -> async.versionsDiff(from, query));
+    }
+
+    /** List the versions of a key or a prefix, newest first. <code>GET /v1/versions</code>. */
+    public Model.KeyVersions versionsList() { return versionsList(new Query()); }
+    /** Accepts key, prefix, revision, keys_only, limit, cursor, consistency, max_stale, min_revision. */
+    public Model.KeyVersions versionsList(Query query) {
+        return Blocking.await(() -> async.versionsList(query));
+    }
+
+    /** List the versioned prefixes. <code>GET /v1/versions/policies</code>. */
+    public Model.VersionPolicies versionsPolicies() { return versionsPolicies(new Query()); }
+    /** Accepts consistency, max_stale, min_revision. */
+    public Model.VersionPolicies versionsPolicies(Query query) {
+        return Blocking.await(() -> async.versionsPolicies(query));
+    }
+
+    /** Remove all versions of a key or a prefix except the current ones. <code>DELETE /v1/versions</code>. */
+    public Model.Deleted versionsPurge() { return versionsPurge(new Query()); }
+    /** Accepts key, prefix, if_held. */
+    public Model.Deleted versionsPurge(Query query) {
+        return Blocking.await(() -> async.versionsPurge(query));
+    }
+
+    /**
+     * Restore a key or a prefix to its state at a revision, atomically. <code>POST
+     * /v1/versions/rollback</code>.
+     */
+    public Model.RolledBack versionsRollback(long revision) { return versionsRollback(revision, new Query()); }
+    /** Accepts key, prefix, if_unchanged_since, comment, if_held. */
+    public Model.RolledBack versionsRollback(long revision, Query query) {
+        return Blocking.await(() -> async.versionsRollback(revision, query));
+    }
+
+    /** Keep the last versions of each key under a prefix. <code>PUT /v1/versions/policies</code>. */
+    public Model.VersionPolicy versionsSetPolicy(String prefix) { return versionsSetPolicy(prefix, new Query()); }
+    /** Accepts keep, keep_deleted, if_held. */
+    public Model.VersionPolicy versionsSetPolicy(String prefix, Query query) {
+        return Blocking.await(() -> async.versionsSetPolicy(prefix, query));
     }
 
     /** The same calls, returning futures. */
@@ -2297,6 +2352,46 @@ public final class Api {
 
         public CompletableFuture<Model.ServerVersion> version() {
             return context.call(Call.get("/version").anonymous(), Model.ServerVersion::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> versionsDeletePolicy(String prefix) { return versionsDeletePolicy(prefix, new Query()); }
+        public CompletableFuture<Model.Deleted> versionsDeletePolicy(String prefix, Query query) {
+            return context.call(Call.delete("/v1/versions/policies").required("prefix", prefix)
+                    .queries(query.parameters), Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.KeyDiff> versionsDiff(long from) { return versionsDiff(from, new Query()); }
+        public CompletableFuture<Model.KeyDiff> versionsDiff(long from, Query query) {
+            return context.call(Call.get("/v1/versions/diff").required("from", from).queries(query.parameters)
+                    , Model.KeyDiff::fromJson);
+        }
+
+        public CompletableFuture<Model.KeyVersions> versionsList() { return versionsList(new Query()); }
+        public CompletableFuture<Model.KeyVersions> versionsList(Query query) {
+            return context.call(Call.get("/v1/versions").queries(query.parameters), Model.KeyVersions::fromJson);
+        }
+
+        public CompletableFuture<Model.VersionPolicies> versionsPolicies() { return versionsPolicies(new Query()); }
+        public CompletableFuture<Model.VersionPolicies> versionsPolicies(Query query) {
+            return context.call(Call.get("/v1/versions/policies").queries(query.parameters)
+                    , Model.VersionPolicies::fromJson);
+        }
+
+        public CompletableFuture<Model.Deleted> versionsPurge() { return versionsPurge(new Query()); }
+        public CompletableFuture<Model.Deleted> versionsPurge(Query query) {
+            return context.call(Call.delete("/v1/versions").queries(query.parameters), Model.Deleted::fromJson);
+        }
+
+        public CompletableFuture<Model.RolledBack> versionsRollback(long revision) { return versionsRollback(revision, new Query()); }
+        public CompletableFuture<Model.RolledBack> versionsRollback(long revision, Query query) {
+            return context.call(Call.post("/v1/versions/rollback").required("revision", revision)
+                    .queries(query.parameters), Model.RolledBack::fromJson);
+        }
+
+        public CompletableFuture<Model.VersionPolicy> versionsSetPolicy(String prefix) { return versionsSetPolicy(prefix, new Query()); }
+        public CompletableFuture<Model.VersionPolicy> versionsSetPolicy(String prefix, Query query) {
+            return context.call(Call.put("/v1/versions/policies").required("prefix", prefix)
+                    .queries(query.parameters), Model.VersionPolicy::fromJson);
         }
     }
 }

@@ -200,15 +200,18 @@ public final class Model {
      * @param revision The revision at which the role was last changed.
      * @param bytes The current usage that counts toward <code>limits.bytes</code>.
      * @param warnings Explanations of rules that are valid, but probably mistyped.
+     * @param writeRate Maximum bytes per second that all principals of this role together may write. Absent if
+     * there is no limit.
      */
     public record AuthRole(List<String> allow, RoleLimits limits, String name, long revision,
-            @Nullable Long bytes, List<String> warnings) {
+            @Nullable Long bytes, List<String> warnings, @Nullable Long writeRate) {
         public static AuthRole fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new AuthRole(in.list("allow", Fields.STRING),
                     in.required("limits", Fields.struct(RoleLimits::fromJson)),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("bytes", Fields.LONG), in.list("warnings", Fields.STRING));
+                    in.optional("bytes", Fields.LONG), in.list("warnings", Fields.STRING),
+                    in.optional("write_rate", Fields.LONG));
         }
     }
 
@@ -407,6 +410,8 @@ public final class Model {
      * <code>learner</code>, <code>unknown</code>.
      * @param term The current Raft term.
      * @param version The software version of the responding node.
+     * @param history The retained history, which starts after <code>compact_revision</code>, as stored on the
+     * responding node.
      * @param holdLevel Whether the responding node was started with <code>--hold-level</code>.
      * @param leader The member ID of the Raft leader, or null if there is none.
      * @param newestLevel The highest feature level that the responding node supports. It becomes active once
@@ -417,8 +422,9 @@ public final class Model {
      */
     public record Cluster(long appliedIndex, String clusterId, long committedIndex, long compactRevision,
             long epoch, long featureLevel, String memberId, String name, long revision, String role,
-            long term, String version, boolean holdLevel, @Nullable String leader,
-            @Nullable Long newestLevel, @Nullable ClusterSettings settings, @Nullable String stateHash) {
+            long term, String version, @Nullable HistoryStatus history, boolean holdLevel,
+            @Nullable String leader, @Nullable Long newestLevel, @Nullable ClusterSettings settings,
+            @Nullable String stateHash) {
         public static Cluster fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Cluster(in.required("applied_index", Fields.LONG),
@@ -427,7 +433,8 @@ public final class Model {
                     in.required("feature_level", Fields.LONG), in.required("member_id", Fields.STRING),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("role", Fields.STRING), in.required("term", Fields.LONG),
-                    in.required("version", Fields.STRING), in.flag("hold_level"),
+                    in.required("version", Fields.STRING),
+                    in.optional("history", Fields.struct(HistoryStatus::fromJson)), in.flag("hold_level"),
                     in.optional("leader", Fields.STRING), in.optional("newest_level", Fields.LONG),
                     in.optional("settings", Fields.struct(ClusterSettings::fromJson)),
                     in.optional("state_hash", Fields.STRING));
@@ -437,18 +444,21 @@ public final class Model {
     /**
      * Settings that apply to the whole cluster.
      * @param historyAge The minimum time for which history is retained, unless <code>history_count</code> or
-     * <code>history_bytes</code> is exceeded.
-     * @param historyBytes The maximum size of the retained history, in bytes.
-     * @param historyCount The maximum number of changes retained in history.
+     * <code>history_bytes</code> is exceeded. <code>876000h</code> means unlimited.
+     * @param historyBytes The maximum size of the retained history, in bytes. 9007199254740991 means
+     * unlimited.
+     * @param historyCount The maximum number of changes retained in history. 9007199254740991 means unlimited.
      * @param quotaBytes The storage quota, in bytes of live data. Above it, writes that add data are rejected.
+     * @param historyMemoryBytes The size of the newest history that each node keeps in memory, in bytes. Older
+     * history is on disk. Absent below feature level 7, where all history is in memory.
      */
     public record ClusterSettings(Duration historyAge, long historyBytes, long historyCount,
-            long quotaBytes) {
+            long quotaBytes, @Nullable Long historyMemoryBytes) {
         public static ClusterSettings fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ClusterSettings(in.required("history_age", Fields.DURATION),
                     in.required("history_bytes", Fields.LONG), in.required("history_count", Fields.LONG),
-                    in.required("quota_bytes", Fields.LONG));
+                    in.required("quota_bytes", Fields.LONG), in.optional("history_memory_bytes", Fields.LONG));
         }
     }
 
@@ -959,6 +969,26 @@ public final class Model {
     }
 
     /**
+     * The retained history on one node.
+     * @param bytes The size of those changes in bytes, as the setting <code>history_bytes</code> counts it.
+     * @param changes The number of changes that the node has, in memory and on disk.
+     * @param diskBytes The size of the node's history files, in bytes.
+     * @param memoryBytes The part of <code>bytes</code> that is in memory.
+     * @param missingChanges The number of retained changes that the node still has to fetch from other
+     * members.
+     * @param oldestAt The time of the oldest change that the node has. Absent if it has none.
+     */
+    public record HistoryStatus(long bytes, long changes, long diskBytes, long memoryBytes,
+            long missingChanges, @Nullable Instant oldestAt) {
+        public static HistoryStatus fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new HistoryStatus(in.required("bytes", Fields.LONG), in.required("changes", Fields.LONG),
+                    in.required("disk_bytes", Fields.LONG), in.required("memory_bytes", Fields.LONG),
+                    in.required("missing_changes", Fields.LONG), in.optional("oldest_at", Fields.INSTANT));
+        }
+    }
+
+    /**
      * A current holder of a lock.
      * @param count The number of times that the session has acquired the lock without releasing it.
      * @param mode The lock mode: exclusive or shared. Known values: <code>exclusive</code>,
@@ -1004,12 +1034,16 @@ public final class Model {
      * @param load The load that the instance last reported, if any.
      * @param lost When the instance's session or TTL expired. Absent if it has not.
      * @param meta Application-defined metadata.
+     * @param note The reason that the instance gave when it changed to its status. Absent after a drain or an
+     * expiry.
      * @param port The main port.
      * @param ports Additional ports, by name.
      * @param scheme The URL scheme, such as <code>http</code>.
      * @param session The session that the instance is attached to, if any.
      * @param tags Application-defined tags.
      * @param ttl The instance's time to live, if it has one.
+     * @param unverified True if the instance registered as <code>unverified</code> and has not reported
+     * <code>passing</code> or <code>warning</code> yet. Otherwise absent.
      * @param upSince Since when the instance has been available for calls.
      * @param validFor Time until the instance expires, if that was requested. Count it from when the request
      * was sent.
@@ -1021,10 +1055,11 @@ public final class Model {
     public record Instance(String address, long generation, String id, String liveness,
             Instant registered, String status, long weight, @Nullable Instant ejectedUntil,
             @Nullable Instant leaves, @Nullable Double load, @Nullable Instant lost,
-            Map<String, String> meta, @Nullable Long port, Map<String, Long> ports,
-            @Nullable String scheme, @Nullable String session, List<String> tags, @Nullable Duration ttl,
-            @Nullable Instant upSince, @Nullable Duration validFor, @Nullable String version,
-            @Nullable String warning, @Nullable String zone) {
+            Map<String, String> meta, @Nullable String note, @Nullable Long port,
+            Map<String, Long> ports, @Nullable String scheme, @Nullable String session,
+            List<String> tags, @Nullable Duration ttl, boolean unverified, @Nullable Instant upSince,
+            @Nullable Duration validFor, @Nullable String version, @Nullable String warning,
+            @Nullable String zone) {
         public static Instance fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Instance(in.required("address", Fields.STRING), in.required("generation", Fields.LONG),
@@ -1033,9 +1068,10 @@ public final class Model {
                     in.required("weight", Fields.LONG), in.optional("ejected_until", Fields.INSTANT),
                     in.optional("leaves", Fields.INSTANT), in.optional("load", Fields.DOUBLE),
                     in.optional("lost", Fields.INSTANT), in.map("meta", Fields.STRING),
-                    in.optional("port", Fields.LONG), in.map("ports", Fields.LONG),
-                    in.optional("scheme", Fields.STRING), in.optional("session", Fields.STRING),
-                    in.list("tags", Fields.STRING), in.optional("ttl", Fields.DURATION),
+                    in.optional("note", Fields.STRING), in.optional("port", Fields.LONG),
+                    in.map("ports", Fields.LONG), in.optional("scheme", Fields.STRING),
+                    in.optional("session", Fields.STRING), in.list("tags", Fields.STRING),
+                    in.optional("ttl", Fields.DURATION), in.flag("unverified"),
                     in.optional("up_since", Fields.INSTANT), in.optional("valid_for", Fields.DURATION),
                     in.optional("version", Fields.STRING), in.optional("warning", Fields.STRING),
                     in.optional("zone", Fields.STRING));
@@ -1095,6 +1131,85 @@ public final class Model {
             return new Joined(in.required("id", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("session", Fields.STRING), in.required("size", Fields.LONG),
                     in.required("valid_for", Fields.DURATION), in.required("view", Fields.LONG));
+        }
+    }
+
+    /**
+     * One page of the differences between two revisions of a key or a prefix.
+     * @param from The revision of each <code>before</code>.
+     * @param items The keys that differ, in key order. A page can be short or empty even if it is not the last
+     * one.
+     * @param revision The revision at which the request was applied or read.
+     * @param to The revision of each <code>after</code>.
+     * @param nextCursor An opaque cursor for the next page, or null on the last page.
+     */
+    public record KeyDiff(long from, List<KeyDifference> items, long revision, long to,
+            @Nullable String nextCursor) {
+        public static KeyDiff fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new KeyDiff(in.required("from", Fields.LONG),
+                    in.list("items", Fields.struct(KeyDifference::fromJson)),
+                    in.required("revision", Fields.LONG), in.required("to", Fields.LONG),
+                    in.optional("next_cursor", Fields.STRING));
+        }
+    }
+
+    /**
+     * A key whose value or content type differs between two revisions.
+     * @param after The key at revision <code>to</code>, or null if it did not exist.
+     * @param before The key at revision <code>from</code>, or null if it did not exist.
+     * @param key The key, if it is valid UTF-8.
+     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
+     */
+    public record KeyDifference(@Nullable Entry after, @Nullable Entry before, @Nullable String key,
+            byte @Nullable [] keyBytes) {
+        public static KeyDifference fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new KeyDifference(in.optional("after", Fields.struct(Entry::fromJson)),
+                    in.optional("before", Fields.struct(Entry::fromJson)), in.optional("key", Fields.STRING),
+                    in.optional("key_base64", Fields.BYTES));
+        }
+    }
+
+    /**
+     * The state of a key after one change.
+     * @param revision The revision of the change.
+     * @param cause <code>session_expired</code> or <code>session_closed</code>, if the end of a session made
+     * the change.
+     * @param comment The <code>comment</code> of the write.
+     * @param entry The key after the change, or null if the change deleted it.
+     * @param key The key, if it is valid UTF-8.
+     * @param keyBytes The key in base64, instead of <code>key</code>, if it is not valid UTF-8.
+     * @param principal The user or token that made the change, such as <code>user:ann</code>. Absent if the
+     * client was anonymous.
+     * @param time The time of the change. Absent if it was made before the prefix was versioned.
+     */
+    public record KeyVersion(long revision, @Nullable String cause, @Nullable String comment,
+            @Nullable Entry entry, @Nullable String key, byte @Nullable [] keyBytes,
+            @Nullable String principal, @Nullable Instant time) {
+        public static KeyVersion fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new KeyVersion(in.required("revision", Fields.LONG), in.optional("cause", Fields.STRING),
+                    in.optional("comment", Fields.STRING), in.optional("entry", Fields.struct(Entry::fromJson)),
+                    in.optional("key", Fields.STRING), in.optional("key_base64", Fields.BYTES),
+                    in.optional("principal", Fields.STRING), in.optional("time", Fields.INSTANT));
+        }
+    }
+
+    /**
+     * One page of the versions of a key or a prefix.
+     * @param items The versions, newest first. Those of one revision are in key order.
+     * @param policy The policy under which they are kept.
+     * @param revision The revision at which the request was applied or read.
+     * @param nextCursor An opaque cursor for the older versions, or null on the last page.
+     */
+    public record KeyVersions(List<KeyVersion> items, VersionPolicy policy, long revision,
+            @Nullable String nextCursor) {
+        public static KeyVersions fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new KeyVersions(in.list("items", Fields.struct(KeyVersion::fromJson)),
+                    in.required("policy", Fields.struct(VersionPolicy::fromJson)),
+                    in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
         }
     }
 
@@ -1300,12 +1415,20 @@ public final class Model {
      * @param waitingRequestsMax Maximum number of concurrently waiting requests per node.
      * @param bodyItemsMax Maximum number of list items and object fields in a JSON body. The
      * <code>value</code> of an operation or message counts as one.
+     * @param commentBytesMax Maximum size of a write's comment.
+     * @param instanceNoteBytesMax Maximum size of the <code>note</code> of a service instance.
+     * @param keepDeletedMax Maximum time for which a deleted key keeps its versions.
      * @param pageBytesMax A page of a list ends with the item that takes it past this size, and has a
      * <code>next_cursor</code> if there are more.
+     * @param rollbackBytesMax Maximum total size of the old values of the keys that have changed since a
+     * rollback's revision.
+     * @param rollbackKeysMax Maximum number of keys with versions under the prefix of one rollback.
      * @param transactionResponseBytesMax Maximum size of the keys and values that the gets of one transaction
      * return, before JSON encoding, plus 64 bytes for each key.
      * @param transactionScanKeysMax Maximum number of keys that the ranges of a writing etcd transaction may
      * scan, in addition to one pass over all keys.
+     * @param versionedPrefixesMax Maximum number of versioned prefixes.
+     * @param versionsPerKeyMax Maximum number of versions that a key keeps.
      */
     public record Limits(long bodyBytesMax, long claimsPerHoldMax, long countPerLatchMax,
             long declaredMembersMax, long deliveriesInFlightMax, long electionValueBytesMax,
@@ -1320,8 +1443,11 @@ public final class Model {
             Duration sessionTtlMax, Duration sessionTtlMin, long slotsPerGroupMax, long streamsMax,
             long subscriptionsPerTopicMax, long transactionDeletesMax, long transactionOperationsMax,
             long valueBytesMax, Duration waitMax, long waitersPerObjectMax, long waitingRequestsMax,
-            @Nullable Long bodyItemsMax, @Nullable Long pageBytesMax,
-            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax) {
+            @Nullable Long bodyItemsMax, @Nullable Long commentBytesMax,
+            @Nullable Long instanceNoteBytesMax, @Nullable Duration keepDeletedMax,
+            @Nullable Long pageBytesMax, @Nullable Long rollbackBytesMax, @Nullable Long rollbackKeysMax,
+            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax,
+            @Nullable Long versionedPrefixesMax, @Nullable Long versionsPerKeyMax) {
         public static Limits fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Limits(in.required("body_bytes_max", Fields.LONG),
@@ -1362,9 +1488,15 @@ public final class Model {
                     in.required("value_bytes_max", Fields.LONG), in.required("wait_max", Fields.DURATION),
                     in.required("waiters_per_object_max", Fields.LONG),
                     in.required("waiting_requests_max", Fields.LONG), in.optional("body_items_max", Fields.LONG),
-                    in.optional("page_bytes_max", Fields.LONG),
+                    in.optional("comment_bytes_max", Fields.LONG),
+                    in.optional("instance_note_bytes_max", Fields.LONG),
+                    in.optional("keep_deleted_max", Fields.DURATION), in.optional("page_bytes_max", Fields.LONG),
+                    in.optional("rollback_bytes_max", Fields.LONG),
+                    in.optional("rollback_keys_max", Fields.LONG),
                     in.optional("transaction_response_bytes_max", Fields.LONG),
-                    in.optional("transaction_scan_keys_max", Fields.LONG));
+                    in.optional("transaction_scan_keys_max", Fields.LONG),
+                    in.optional("versioned_prefixes_max", Fields.LONG),
+                    in.optional("versions_per_key_max", Fields.LONG));
         }
     }
 
@@ -2446,6 +2578,22 @@ public final class Model {
     }
 
     /**
+     * Response to a rollback.
+     * @param deleted The number of keys that were deleted because they did not exist then.
+     * @param revision The revision at which the request was applied or read.
+     * @param skipped The number of keys that differ, but were left alone because they are or were attached to
+     * a session.
+     * @param written The number of keys that got their old value back.
+     */
+    public record RolledBack(long deleted, long revision, long skipped, long written) {
+        public static RolledBack fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new RolledBack(in.required("deleted", Fields.LONG), in.required("revision", Fields.LONG),
+                    in.required("skipped", Fields.LONG), in.required("written", Fields.LONG));
+        }
+    }
+
+    /**
      * Response of <code>GET /v1/semaphores/{name}</code>: the current state of a semaphore.
      * @param free The number of available permits. It is 0 if the limit was lowered below the number held.
      * @param holders The current holders, at most 1000.
@@ -2558,17 +2706,20 @@ public final class Model {
      * @param name The service's name.
      * @param revision The revision at which the request was applied or read.
      * @param config The service's configuration, if one was set.
+     * @param dnsName The service's name in DNS, such as <code>web.service.coracle</code>. Absent if the
+     * responding node does not serve DNS, or if DNS cannot serve the name.
      * @param warning A human-readable warning, present if some instances are permanent.
      */
     public record ServiceInstances(boolean degraded, long healthy, List<Instance> items, String name,
-            long revision, @Nullable ServiceConfig config, @Nullable String warning) {
+            long revision, @Nullable ServiceConfig config, @Nullable String dnsName,
+            @Nullable String warning) {
         public static ServiceInstances fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new ServiceInstances(in.required("degraded", Fields.BOOLEAN),
                     in.required("healthy", Fields.LONG), in.list("items", Fields.struct(Instance::fromJson)),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
-                    in.optional("warning", Fields.STRING));
+                    in.optional("dns_name", Fields.STRING), in.optional("warning", Fields.STRING));
         }
     }
 
@@ -2984,6 +3135,7 @@ public final class Model {
      * @param voters The number of voters.
      * @param countedAt When the oldest of the counts was taken. Absent while a resource type is missing from
      * <code>counts</code>.
+     * @param history The retained history on the responding node.
      * @param leader The name of the Raft leader. If it is absent, there is none, and the figures may be out of
      * date.
      * @param samples The responding node's last hour, the oldest first, with one sample every 10 seconds. A
@@ -2994,8 +3146,8 @@ public final class Model {
     public record Summary(List<AttentionItem> attention, String clusterId, List<FamilyCount> counts,
             List<RejectedDeadlock> deadlocks, long faultTolerance, long healthyVoters,
             List<MemberSummary> members, String node, long revision, StorageUsage storage, Instant time,
-            long voters, @Nullable Instant countedAt, @Nullable String leader,
-            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
+            long voters, @Nullable Instant countedAt, @Nullable HistoryStatus history,
+            @Nullable String leader, List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
         public static Summary fromJson(Map<?, ?> json) {
             var in = new Fields(json);
             return new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
@@ -3007,7 +3159,9 @@ public final class Model {
                     in.required("node", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("storage", Fields.struct(StorageUsage::fromJson)),
                     in.required("time", Fields.INSTANT), in.required("voters", Fields.LONG),
-                    in.optional("counted_at", Fields.INSTANT), in.optional("leader", Fields.STRING),
+                    in.optional("counted_at", Fields.INSTANT),
+                    in.optional("history", Fields.struct(HistoryStatus::fromJson)),
+                    in.optional("leader", Fields.STRING),
                     in.list("samples", Fields.struct(ActivitySample::fromJson)),
                     in.optional("token_expiry", Fields.struct(TokenExpiry::fromJson)));
         }
@@ -3338,6 +3492,39 @@ public final class Model {
             var in = new Fields(json);
             return new UserPage(in.list("items", Fields.struct(User::fromJson)),
                     in.required("revision", Fields.LONG), in.optional("next_cursor", Fields.STRING));
+        }
+    }
+
+    /**
+     * The versioned prefixes that the caller may read.
+     * @param items The policies, in the order of their prefixes.
+     * @param revision The revision at which the request was applied or read.
+     */
+    public record VersionPolicies(List<VersionPolicy> items, long revision) {
+        public static VersionPolicies fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new VersionPolicies(in.list("items", Fields.struct(VersionPolicy::fromJson)),
+                    in.required("revision", Fields.LONG));
+        }
+    }
+
+    /**
+     * How many versions the keys under a prefix keep.
+     * @param completeSince A prefix cannot be compared with, or rolled back to, a revision before this one. A
+     * single key can.
+     * @param keep The number of versions per key, including the current one.
+     * @param keepDeleted How long a deleted key keeps its versions.
+     * @param prefix The versioned prefix, if it is valid UTF-8.
+     * @param prefixBytes The versioned prefix in base64, instead of <code>prefix</code>, if it is not valid
+     * UTF-8.
+     */
+    public record VersionPolicy(long completeSince, long keep, Duration keepDeleted,
+            @Nullable String prefix, byte @Nullable [] prefixBytes) {
+        public static VersionPolicy fromJson(Map<?, ?> json) {
+            var in = new Fields(json);
+            return new VersionPolicy(in.required("complete_since", Fields.LONG),
+                    in.required("keep", Fields.LONG), in.required("keep_deleted", Fields.DURATION),
+                    in.optional("prefix", Fields.STRING), in.optional("prefix_base64", Fields.BYTES));
         }
     }
 

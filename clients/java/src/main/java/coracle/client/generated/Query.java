@@ -22,6 +22,7 @@ public final class Query {
     public Query all(boolean all) { set("all", all); return this; }
     public Query attention(boolean attention) { set("attention", attention); return this; }
     public Query claim(@Nullable String claim) { set("claim", claim); return this; }
+    public Query comment(@Nullable String comment) { set("comment", comment); return this; }
     public Query consistency(@Nullable String consistency) { set("consistency", consistency); return this; }
     public Query contains(@Nullable String contains) { set("contains", contains); return this; }
     public Query convert(boolean convert) { set("convert", convert); return this; }
@@ -46,11 +47,13 @@ public final class Query {
     public Query ifHeld(@Nullable List<String> ifHeld) { set("if_held", ifHeld); return this; }
     public Query ifMatch(@Nullable String ifMatch) { set("if_match", ifMatch); return this; }
     public Query ifNoneMatch(@Nullable String ifNoneMatch) { set("if_none_match", ifNoneMatch); return this; }
+    public Query ifUnchangedSince(long ifUnchangedSince) { set("if_unchanged_since", ifUnchangedSince); return this; }
     public Query inFlight(boolean inFlight) { set("in_flight", inFlight); return this; }
     public Query item(@Nullable String item) { set("item", item); return this; }
     public Query items(@Nullable String items) { set("items", items); return this; }
     public Query keep(boolean keep) { set("keep", keep); return this; }
     public Query keep(long keep) { set("keep", keep); return this; }
+    public Query keepDeleted(@Nullable Duration keepDeleted) { set("keep_deleted", keepDeleted); return this; }
     public Query keepSession(boolean keepSession) { set("keep_session", keepSession); return this; }
     public Query key(@Nullable String key) { set("key", key); return this; }
     public Query keysOnly(boolean keysOnly) { set("keys_only", keysOnly); return this; }
@@ -95,8 +98,10 @@ public final class Query {
     public Query strategy(@Nullable String strategy) { set("strategy", strategy); return this; }
     public Query tag(@Nullable List<String> tag) { set("tag", tag); return this; }
     public Query to(@Nullable String to) { set("to", to); return this; }
+    public Query to(long to) { set("to", to); return this; }
     public Query token(long token) { set("token", token); return this; }
     public Query ttl(@Nullable Duration ttl) { set("ttl", ttl); return this; }
+    public Query until(@Nullable String until) { set("until", until); return this; }
     public Query version(@Nullable String version) { set("version", version); return this; }
     public Query visibility(@Nullable Duration visibility) { set("visibility", visibility); return this; }
     public Query waitFor(@Nullable Duration waitFor) { set("wait", waitFor); return this; }

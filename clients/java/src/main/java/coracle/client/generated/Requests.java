@@ -451,6 +451,11 @@ public final class Requests {
         public Registration address(@Nullable String address) { set("address", address); return this; }
         /** Application-defined metadata. */
         public Registration meta(@Nullable Map<String, String> meta) { set("meta", meta); return this; }
+        /**
+         * The reason for <code>status</code>, such as <code>connection refused</code>: at most 256 bytes, without
+         * control characters.
+         */
+        public Registration note(@Nullable String note) { set("note", note); return this; }
         /** The main port. */
         public Registration port(long port) { set("port", port); return this; }
         /** Additional ports, by name. */
@@ -465,6 +470,12 @@ public final class Requests {
         public Registration status(@Nullable String status) { set("status", status); return this; }
         /** Application-defined tags. */
         public Registration tags(@Nullable List<String> tags) { set("tags", tags); return this; }
+        /**
+         * If true, the instance is never picked, not even under <code>protect</code>, until it first reports
+         * <code>passing</code> or <code>warning</code>. <code>status</code> then defaults to
+         * <code>starting</code>.
+         */
+        public Registration unverified(boolean unverified) { set("unverified", unverified); return this; }
         /** The instance's application-defined version. */
         public Registration version(@Nullable String version) { set("version", version); return this; }
         /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
@@ -480,6 +491,11 @@ public final class Requests {
         public RoleConfig allow(@Nullable List<String> allow) { set("allow", allow); return this; }
         /** Resource limits for the principals that have this role. */
         public RoleConfig limits(Requests.RoleLimits limits) { set("limits", limits); return this; }
+        /**
+         * Maximum bytes per second that all principals of this role together may write, across all nodes. 0
+         * removes the limit. If the field is absent, the role keeps its current write rate.
+         */
+        public RoleConfig writeRate(long writeRate) { set("write_rate", writeRate); return this; }
     }
 
     /**
@@ -571,13 +587,15 @@ public final class Requests {
         public SettingsChange() {}
         /**
          * The minimum time for which history is retained, unless <code>history_count</code> or
-         * <code>history_bytes</code> is exceeded.
+         * <code>history_bytes</code> is exceeded. <code>876000h</code> means unlimited.
          */
         public SettingsChange historyAge(@Nullable Duration historyAge) { set("history_age", historyAge); return this; }
-        /** The maximum size of the retained history, in bytes. */
+        /** The maximum size of the retained history, in bytes. 9007199254740991 means unlimited. */
         public SettingsChange historyBytes(long historyBytes) { set("history_bytes", historyBytes); return this; }
-        /** The maximum number of changes retained in history. */
+        /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
         public SettingsChange historyCount(long historyCount) { set("history_count", historyCount); return this; }
+        /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
+        public SettingsChange historyMemoryBytes(long historyMemoryBytes) { set("history_memory_bytes", historyMemoryBytes); return this; }
         /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
         public SettingsChange quotaBytes(long quotaBytes) { set("quota_bytes", quotaBytes); return this; }
     }

@@ -1,0 +1,239 @@
+//! The history archive: the changes that have left the store's tail and are not compacted yet, on this node's disk.
+//!
+//! The state machine queues evicted changes ([`Archive::advance`]), and a thread appends them to segment files in
+//! compressed blocks. A complete segment is sealed with an index file, sorted by key. Memory holds the queue, the index
+//! of the one open segment, and a few numbers per sealed segment. Files are open only while they are used.
+//!
+//! Invariants: the archive is synced up to a checkpoint's tail start before that checkpoint is written; a revision
+//! that is in neither a segment nor the queue is a hole; a read that depends on a hole or on a damaged block fails
+//! with [`HistoryError::Missing`].
+//!
+//! `docs/internals/history-archive.md` describes the files. The tests are in `core/raft/tests/it/archive`.
+
+mod block;
+mod catalog;
+mod flow;
+mod frame;
+mod index;
+mod lookup;
+mod reader;
+mod recovery;
+mod scan;
+mod seek;
+mod segment;
+mod stats;
+mod writer;
+
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use coracle_store::{Change, HistoryError, Revision};
+use tokio::sync::{Semaphore, oneshot, watch};
+use tokio::time::Instant;
+
+use self::catalog::{Catalog, Location, Source};
+use self::frame::{Directory, FileKind};
+pub use self::lookup::{KeySpan, PriorRecords};
+use self::reader::Reader;
+pub use self::scan::ChangeRun;
+pub use self::seek::Excess;
+use self::stats::Counters;
+pub use self::stats::{ArchiveStats, Extent};
+pub use self::writer::ArchiveWriter;
+use crate::runtime::files::{self, FileSystem};
+use crate::runtime::{self, IoThread, WakeSignal};
+
+/// The archive's folder in the data directory. It is created with the first segment.
+pub const FOLDER: &str = "history";
+/// The number of reads that may use the disk at once.
+const CONCURRENT_READS: usize = 2;
+
+/// Describes the archive to open.
+#[derive(Debug, Clone)]
+pub struct ArchiveOptions {
+    pub directory: PathBuf,
+    /// Identifies the data directory. Files that were written with another owner are discarded.
+    pub owner: u64,
+    /// The size at which a segment is sealed, as [`Change::bytes`] counts.
+    pub segment_bytes: u64,
+    /// The compact revision of the checkpoint.
+    pub compacted: Revision,
+    /// The tail start of the checkpoint.
+    pub tail_start: Revision,
+}
+
+/// Returns the segment size for the disk of `data`. Space is freed in whole segments, so a small disk gets small ones.
+#[must_use]
+pub fn default_segment_bytes(data: &Path) -> u64 {
+    const PART: u64 = 256;
+    files::current().space(data).map_or(u64::MAX, |disk| disk.size / PART).clamp(128 << 10, 16 << 20)
+}
+
+/// The history archive of a node. Dropping it stops its thread.
+pub struct Archive {
+    shared: Arc<Shared>,
+    reads: Arc<Semaphore>,
+    thread: Option<IoThread>,
+}
+
+/// Changes from a peer, and where to report that they are stored.
+type Fill = (Vec<Arc<Change>>, oneshot::Sender<io::Result<()>>);
+
+/// What the handle, the readers and the writer share.
+struct Shared {
+    directory: Directory,
+    segment_bytes: u64,
+    block_bytes: usize,
+    /// Never held during I/O.
+    catalog: Mutex<Catalog>,
+    fills: Mutex<VecDeque<Fill>>,
+    /// These two mirror the catalog's fields, for proposals and for applying.
+    queued_bytes: AtomicU64,
+    backlog_bytes: AtomicU64,
+    /// The count of written bytes at which the writer was last found stalled.
+    stalled_at: AtomicU64,
+    is_full: AtomicBool,
+    is_closing: AtomicBool,
+    status: watch::Sender<WriterStatus>,
+    wake: WakeSignal,
+    counters: Counters,
+}
+
+#[derive(Clone, Default)]
+struct WriterStatus {
+    /// The changes up to this revision are durable.
+    synced: Revision,
+    failing_since: Option<Instant>,
+    /// Why the writer has stopped for good.
+    failure: Option<Arc<str>>,
+    is_closed: bool,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Shared {
+    fn catalog(&self) -> MutexGuard<'_, Catalog> {
+        lock(&self.catalog)
+    }
+
+    fn failure(&self) -> Option<Arc<str>> {
+        self.status.borrow().failure.clone()
+    }
+
+    fn fail(&self, segment: u64, error: &io::Error) {
+        let file = self.directory.path_of(segment, FileKind::Blocks);
+        let reason = format!("cannot sync {}: {error}", file.display());
+        self.status.send_modify(|status| status.failure = Some(reason.into()));
+    }
+}
+
+impl Archive {
+    /// Opens the archive and cleans up after a crash. Nothing is written until the writer runs. Blocks.
+    ///
+    /// # Errors
+    /// If the directory or a file cannot be accessed. Damage is not an error, but leaves a hole.
+    pub fn open(files: Arc<dyn FileSystem>, options: ArchiveOptions) -> io::Result<(Self, ArchiveWriter)> {
+        let directory = Directory { files, path: options.directory, owner: options.owner };
+        let catalog = recovery::recover(&directory, options.compacted, options.tail_start)?;
+        let archive = Self::new(directory, options.segment_bytes, catalog);
+        let writer = ArchiveWriter::new(archive.shared.clone());
+        Ok((archive, writer))
+    }
+
+    /// Returns an archive without files or a writer, for replaying a log whose history is not kept.
+    pub(crate) fn unused() -> Self {
+        Self::new(
+            Directory { files: files::current(), path: PathBuf::new(), owner: 0 },
+            0,
+            Catalog::default(),
+        )
+    }
+
+    fn new(directory: Directory, segment_bytes: u64, catalog: Catalog) -> Self {
+        let shared = Shared {
+            directory,
+            segment_bytes,
+            block_bytes: usize::try_from(segment_bytes / 4).unwrap_or(usize::MAX).min(block::BLOCK_BYTES),
+            status: watch::Sender::new(WriterStatus { synced: catalog.end, ..WriterStatus::default() }),
+            catalog: Mutex::new(catalog),
+            fills: Mutex::default(),
+            queued_bytes: AtomicU64::new(0),
+            backlog_bytes: AtomicU64::new(0),
+            stalled_at: AtomicU64::new(u64::MAX),
+            is_full: AtomicBool::new(false),
+            is_closing: AtomicBool::new(false),
+            wake: WakeSignal::default(),
+            counters: Counters::default(),
+        };
+        Self { shared: Arc::new(shared), reads: Arc::new(Semaphore::new(CONCURRENT_READS)), thread: None }
+    }
+
+    /// Runs the writer on its own thread.
+    ///
+    /// # Errors
+    /// If the thread cannot be spawned.
+    pub fn start(&mut self, writer: ArchiveWriter) -> io::Result<()> {
+        self.thread = Some(IoThread::start("archive", writer.run())?);
+        Ok(())
+    }
+
+    /// Stops the thread, and waits until it has ended. Changes that are not [synced](Self::sync) may be lost.
+    pub async fn close(&self) {
+        self.shared.is_closing.store(true, Ordering::Release);
+        self.shared.wake.notify();
+        if self.thread.is_some() {
+            let _ = self.shared.status.subscribe().wait_for(|status| status.is_closed).await;
+        }
+    }
+
+    /// Resolves with the reason when a sync has failed or the writer has panicked. The node must then stop.
+    pub async fn failed(&self) -> Arc<str> {
+        let mut status = self.shared.status.subscribe();
+        loop {
+            if let Some(reason) = status.borrow_and_update().failure.clone() {
+                return reason;
+            }
+            // The sender lives as long as `self`.
+            let _ = status.changed().await;
+        }
+    }
+
+    /// Runs `read` on a location. A segment is read on a low-priority thread.
+    async fn read<T: Send + 'static>(
+        &self,
+        location: Location,
+        read: impl FnOnce(&mut Reader<'_>) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, HistoryError> {
+        if !matches!(location.source, Source::Segment(..)) {
+            tokio::task::consume_budget().await;
+            return self.shared.read_at(&location, read);
+        }
+        let permit = self.reads.clone().acquire_owned().await.map_err(|_| HistoryError::Missing)?;
+        let shared = self.shared.clone();
+        runtime::run_blocking(move || {
+            // The permit is held until the work ends, even if the caller has gone.
+            let _permit = permit;
+            let work = || {
+                runtime::shorten_pauses();
+                shared.read_at(&location, read)
+            };
+            runtime::in_background("history", work).unwrap_or(Err(HistoryError::Missing))
+        })
+        .await
+    }
+}
+
+impl Drop for Archive {
+    fn drop(&mut self) {
+        self.shared.is_closing.store(true, Ordering::Release);
+        self.shared.wake.notify();
+        if let Some(thread) = &mut self.thread {
+            thread.join();
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Encodes blocks. A block holds either consecutive whole changes, or one piece of a change that is larger than a block.
+
+use std::io;
+use std::sync::Arc;
+
+use coracle_store::checkpoint::chunk::{decode_changes, encode_changes};
+use coracle_store::{Change, Revision, Timestamp};
+use minicbor::{Decode, Encode};
+
+use super::frame::{FrameFile, damaged};
+
+/// The size of a block's changes, as [`Change::bytes`] counts, unless segments are too small for it.
+pub(super) const BLOCK_BYTES: usize = 64 * 1024;
+const TRAILER_BYTES: usize = 16;
+/// A stored size above this is invalid, so that sums of sizes cannot overflow.
+pub(super) const MAX_STORED_SIZE: u64 = 1 << 44;
+
+/// A run of consecutive revisions: those after `after`, up to and including `last`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) struct Run {
+    #[n(0)]
+    pub after: Revision,
+    #[n(1)]
+    pub last: Revision,
+    #[n(2)]
+    pub first_time: Timestamp,
+    #[n(3)]
+    pub last_time: Timestamp,
+    /// The sum of [`Change::bytes`].
+    #[n(4)]
+    pub bytes: u64,
+}
+
+impl Run {
+    /// Describes consecutive changes. Returns `None` if there are none.
+    pub fn of<C: AsRef<Change>>(changes: &[C]) -> Option<Self> {
+        let (first, last) = (changes.first()?.as_ref(), changes.last()?.as_ref());
+        Some(Self {
+            after: Revision(first.revision.0.checked_sub(1)?),
+            last: last.revision,
+            first_time: first.time,
+            last_time: last.time,
+            bytes: changes.iter().map(|change| change.as_ref().bytes() as u64).sum(),
+        })
+    }
+
+    /// Appends the run that directly follows this one.
+    pub fn extend(&mut self, next: &Self) {
+        (self.last, self.last_time) = (next.last, next.last_time);
+        self.bytes = self.bytes.saturating_add(next.bytes);
+    }
+}
+
+/// Where a block is, and what it holds. All pieces of a change have the same run, which describes the whole change.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub(super) struct BlockInfo {
+    #[n(0)]
+    pub offset: u64,
+    #[n(1)]
+    pub run: Run,
+}
+
+/// Locates a piece in its change. A block of whole changes has the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Piece {
+    /// The number of the change's events in earlier pieces.
+    pub events_before: u32,
+    /// The number of the change's events in later pieces.
+    pub events_after: u32,
+    /// The size of the whole change.
+    pub change_bytes: u64,
+}
+
+pub(super) struct Block {
+    pub changes: Vec<Arc<Change>>,
+    pub piece: Piece,
+}
+
+impl Block {
+    /// Replaces the contents of `payload` with the encoded block.
+    pub fn encode(changes: &[Arc<Change>], piece: Piece, payload: &mut Vec<u8>) {
+        payload.clear();
+        encode_changes(changes, payload);
+        payload.extend(piece.events_before.to_le_bytes());
+        payload.extend(piece.events_after.to_le_bytes());
+        payload.extend(piece.change_bytes.to_le_bytes());
+    }
+
+    /// Returns the block at `offset`, which has at least one change, and the offset after it.
+    pub fn read(file: &FrameFile, offset: u64) -> io::Result<(Self, u64)> {
+        let (payload, next) = file.read(offset)?;
+        Ok((Self::decode(&payload).ok_or_else(|| damaged("a block cannot be decoded", offset))?, next))
+    }
+
+    fn decode(payload: &[u8]) -> Option<Self> {
+        let (changes, trailer) = payload.split_last_chunk::<TRAILER_BYTES>()?;
+        let piece = Piece {
+            events_before: u32::from_le_bytes(*trailer.first_chunk()?),
+            events_after: u32::from_le_bytes(*trailer[4..].first_chunk()?),
+            change_bytes: u64::from_le_bytes(*trailer.last_chunk()?),
+        };
+        let changes: Vec<Arc<Change>> = decode_changes(changes).ok()?.into_iter().map(Into::into).collect();
+        let is_dense =
+            changes.windows(2).all(|two| two[0].revision.0.checked_add(1) == Some(two[1].revision.0));
+        let is_valid =
+            changes.first()?.revision > Revision(0) && (piece == Piece::default() || changes.len() == 1);
+        (is_dense && is_valid && piece.change_bytes <= MAX_STORED_SIZE).then_some(Self { changes, piece })
+    }
+}
+
+/// Returns the leading changes that form one block, or a single change that must be split.
+pub(super) fn next_batch<'a>(
+    changes: impl Iterator<Item = &'a Arc<Change>>,
+    block_bytes: usize,
+) -> Vec<Arc<Change>> {
+    let (mut batch, mut bytes) = (Vec::<Arc<Change>>::new(), 0);
+    for change in changes {
+        bytes += change.bytes();
+        if batch.last().is_some_and(|last| bytes > block_bytes || last.revision.next() != change.revision) {
+            break;
+        }
+        batch.push(change.clone());
+    }
+    batch
+}
+
+/// Merges the runs of adjacent blocks.
+pub(super) fn runs<'a>(blocks: impl Iterator<Item = &'a BlockInfo>) -> Vec<Run> {
+    let mut runs: Vec<Run> = Vec::new();
+    for block in blocks {
+        match runs.last_mut() {
+            // Another piece of the same change.
+            Some(run) if run.last == block.run.last => {}
+            Some(run) if run.last == block.run.after => run.extend(&block.run),
+            _ => runs.push(block.run),
+        }
+    }
+    runs
+}

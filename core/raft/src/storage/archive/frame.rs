@@ -1,0 +1,145 @@
+//! Reads and writes frames, the checksummed and compressed units of which all of the archive's files consist.
+//!
+//! A frame's checksum depends on the data directory, the file and the offset. So a frame that was copied from elsewhere,
+//! or written to the wrong place, is as invalid as a damaged one.
+
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use crate::runtime::files::{File, FileSystem, OpenMode};
+
+/// The first bytes of every frame. The last one is the version of the format.
+pub(super) const MAGIC: [u8; 4] = *b"CHA1";
+pub(super) const HEADER_BYTES: usize = 24;
+/// LZ4 cannot compress by a larger factor.
+const MAX_RATIO: usize = 255;
+
+/// The directory of an archive.
+#[derive(Debug, Clone)]
+pub(super) struct Directory {
+    pub files: Arc<dyn FileSystem>,
+    pub path: PathBuf,
+    /// See [`super::ArchiveOptions::owner`].
+    pub owner: u64,
+}
+
+/// The files of a segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum FileKind {
+    Blocks,
+    Index,
+    /// An index that is still being written.
+    NewIndex,
+}
+
+impl FileKind {
+    fn extension(self) -> &'static str {
+        match self {
+            Self::Blocks => "seg",
+            Self::Index => "idx",
+            Self::NewIndex => "new",
+        }
+    }
+
+    /// Returns the segment number and the kind of the file with this name, if it belongs to an archive.
+    pub fn parse(name: &str) -> Option<(u64, Self)> {
+        let (number, extension) = name.split_once('.').filter(|(number, _)| number.len() == 16)?;
+        let kinds = [Self::Blocks, Self::Index, Self::NewIndex];
+        Some((number.parse().ok()?, kinds.into_iter().find(|kind| kind.extension() == extension)?))
+    }
+}
+
+impl Directory {
+    pub fn path_of(&self, number: u64, kind: FileKind) -> PathBuf {
+        self.path.join(format!("{number:016}.{}", kind.extension()))
+    }
+
+    pub fn open(&self, number: u64, kind: FileKind, mode: OpenMode) -> io::Result<FrameFile> {
+        let file = self.files.open_as(&self.path_of(number, kind), mode)?;
+        let name = 2 * number + u64::from(kind != FileKind::Blocks);
+        Ok(FrameFile { length: file.len()?, file, seed: xxh3_64_with_seed(&name.to_le_bytes(), self.owner) })
+    }
+
+    /// Removes a file if it exists.
+    pub fn remove(&self, number: u64, kind: FileKind) -> io::Result<()> {
+        match self.files.remove(&self.path_of(number, kind)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+            removed => removed,
+        }
+    }
+}
+
+/// An open file of frames.
+pub(super) struct FrameFile {
+    pub file: Box<dyn File>,
+    /// The length when the file was opened. Frames beyond it are not read.
+    pub length: u64,
+    seed: u64,
+}
+
+impl FrameFile {
+    /// Compresses `payload` into `packed`, and writes it as a frame at `offset`. Returns the offset after the frame.
+    pub fn write(&self, offset: u64, payload: &[u8], packed: &mut Vec<u8>) -> io::Result<u64> {
+        packed.resize(lz4_flex::block::get_maximum_output_size(payload.len()), 0);
+        let stored = lz4_flex::block::compress_into(payload, packed).map_err(io::Error::other)?;
+        let packed = &packed[..stored];
+        let size = |bytes: usize| u32::try_from(bytes).map(u32::to_le_bytes).map_err(io::Error::other);
+        let checksum = crc32c::crc32c(packed).to_le_bytes();
+        let fields = [MAGIC, size(payload.len())?, size(stored)?, checksum].concat();
+        self.file.write_at(&[&fields, &self.checksum(&fields, offset), packed], offset)?;
+        Ok(offset + (HEADER_BYTES + stored) as u64)
+    }
+
+    /// Returns the payload of the frame at `offset`, and the offset after the frame.
+    ///
+    /// # Errors
+    /// [`io::ErrorKind::InvalidData`] if no valid frame starts there.
+    pub fn read(&self, offset: u64) -> io::Result<(Vec<u8>, u64)> {
+        let mut header = [0; HEADER_BYTES];
+        self.read_exact(&mut header, offset)?;
+        let (fields, checksum) = header.split_at(16);
+        if fields[..4] != MAGIC || checksum != self.checksum(fields, offset) {
+            return Err(damaged("checksum mismatch in a frame header", offset));
+        }
+        let field =
+            |at: usize| u32::from_le_bytes([fields[at], fields[at + 1], fields[at + 2], fields[at + 3]]);
+        let (raw, stored) = (field(4) as usize, field(8) as usize);
+        let start = offset + HEADER_BYTES as u64;
+        if start + stored as u64 > self.length || raw > stored.saturating_mul(MAX_RATIO) {
+            return Err(damaged("a frame is longer than its file allows", offset));
+        }
+        let mut packed = vec![0; stored];
+        self.read_exact(&mut packed, start)?;
+        if crc32c::crc32c(&packed) != field(12) {
+            return Err(damaged("checksum mismatch in a frame", offset));
+        }
+        let mut payload = vec![0; raw];
+        match lz4_flex::block::decompress_into(&packed, &mut payload) {
+            Ok(length) if length == raw => Ok((payload, start + stored as u64)),
+            _ => Err(damaged("a frame cannot be decompressed", offset)),
+        }
+    }
+
+    pub fn read_exact(&self, into: &mut [u8], offset: u64) -> io::Result<()> {
+        let is_inside = offset.saturating_add(into.len() as u64) <= self.length;
+        if !is_inside || self.file.read_at(into, offset)? < into.len() {
+            return Err(damaged("the file ends too early", offset));
+        }
+        Ok(())
+    }
+
+    fn checksum(&self, fields: &[u8], offset: u64) -> [u8; 8] {
+        xxh3_64_with_seed(fields, self.seed.wrapping_add(offset)).to_le_bytes()
+    }
+}
+
+pub(super) fn damaged(what: &str, offset: u64) -> io::Error {
+    io::Error::new(io::ErrorKind::InvalidData, format!("{what} offset={offset}"))
+}
+
+pub(super) fn is_damage(error: &io::Error) -> bool {
+    error.kind() == io::ErrorKind::InvalidData
+}

@@ -1,0 +1,317 @@
+//! Finds the events of a key range in a segment without reading its blocks.
+//!
+//! An open segment has its entries in memory, unsorted. Sealing sorts them by key and revision, and writes them to an
+//! index file in pages. A lookup there reads the list of pages, and then only the pages of its range.
+
+use std::io;
+use std::sync::Arc;
+
+use coracle_store::{Change, Event, Key, Order, Revision, Selection, session};
+use minicbor::bytes::ByteVec;
+use minicbor::{Decode, Encode};
+
+use super::block::{self, BlockInfo, MAX_STORED_SIZE, Run};
+use super::frame::{Directory, FileKind, FrameFile, damaged};
+use crate::runtime::files::OpenMode;
+use crate::runtime::priority::pause_if_due;
+
+/// The uncompressed size at which a page ends.
+const PAGE_BYTES: usize = 8 * 1024;
+/// Sorting checks whether to pause after this many comparisons.
+const COMPARISONS_PER_CHECK: usize = 512;
+
+/// One event in the index.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Entry<'a> {
+    pub key: &'a [u8],
+    pub revision: Revision,
+    /// The position of the event's block in its segment.
+    pub block: u32,
+    /// [`Self::ATTACHED`], [`Self::CREATED`], or two more than the length of the key's previous value.
+    pub previous: u32,
+}
+
+impl<'a> Entry<'a> {
+    /// The key is that of a session, and the event is of a key that is or was attached to the session.
+    pub const ATTACHED: u32 = 0;
+    /// The key did not exist before the event.
+    pub const CREATED: u32 = 1;
+
+    pub fn previous_of(event: &Event) -> u32 {
+        let length = event.previous.as_ref().map(|record| record.value.len() + 2);
+        length.map_or(Self::CREATED, |length| u32::try_from(length).unwrap_or(u32::MAX))
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        out.extend(u32::try_from(self.key.len()).expect("a key is shorter than 4 GiB").to_le_bytes());
+        out.extend_from_slice(self.key);
+        out.extend(self.revision.0.to_le_bytes());
+        out.extend(self.block.to_le_bytes());
+        out.extend(self.previous.to_le_bytes());
+    }
+
+    /// Removes the first entry from `bytes`.
+    fn take(bytes: &mut &'a [u8]) -> Option<Self> {
+        let (length, rest) = bytes.split_first_chunk()?;
+        let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*length) as usize)?;
+        let (revision, rest) = rest.split_first_chunk()?;
+        let (block, rest) = rest.split_first_chunk()?;
+        let (previous, rest) = rest.split_first_chunk()?;
+        *bytes = rest;
+        let (block, previous) = (u32::from_le_bytes(*block), u32::from_le_bytes(*previous));
+        Some(Self { key, revision: Revision(u64::from_le_bytes(*revision)), block, previous })
+    }
+}
+
+/// A block of an open segment, with its index entries.
+pub(super) struct OpenBlock {
+    pub info: BlockInfo,
+    entries: Box<[u8]>,
+}
+
+/// The index of a segment that has no index file yet.
+pub(super) type OpenIndex = Arc<Vec<Arc<OpenBlock>>>;
+
+impl OpenBlock {
+    /// Indexes the block at position `block` of its segment.
+    pub fn new(info: BlockInfo, block: usize, changes: &[Arc<Change>]) -> Arc<Self> {
+        let block = u32::try_from(block).expect("a segment has fewer than 2^32 blocks");
+        let mut entries = Vec::with_capacity(48 * changes.len());
+        for change in changes {
+            let mut add = |key: &Key, previous| {
+                Entry { key: key.as_bytes(), revision: change.revision, block, previous }.write(&mut entries);
+            };
+            for event in &change.events {
+                add(&event.key, Entry::previous_of(event));
+                let [from, to] = [&event.previous, &event.record].map(|it| it.as_ref()?.session);
+                for id in [from, to.filter(|_| to != from)].into_iter().flatten() {
+                    add(&session::key(id), Entry::ATTACHED);
+                }
+            }
+        }
+        Arc::new(Self { info, entries: entries.into() })
+    }
+
+    pub fn entries(&self) -> impl Iterator<Item = Entry<'_>> {
+        let mut bytes = &self.entries[..];
+        std::iter::from_fn(move || Entry::take(&mut bytes))
+    }
+}
+
+/// The keys from `start` up to but excluding `end`.
+#[derive(Debug, Clone)]
+pub(super) struct KeyRange {
+    pub start: Vec<u8>,
+    pub end: Option<Vec<u8>>,
+}
+
+impl KeyRange {
+    pub fn single(key: &[u8]) -> Self {
+        Self { start: key.to_vec(), end: Some(Self::successor(key)) }
+    }
+
+    /// Returns the first key after `key`.
+    pub fn successor(key: &[u8]) -> Vec<u8> {
+        [key, &[0]].concat()
+    }
+
+    /// Returns the keys under which the index has the selected events, or `None` for all keys.
+    pub fn of(selection: &Selection) -> Option<Self> {
+        let bytes = |key: &Key| key.as_bytes().to_vec();
+        Some(match selection {
+            Selection::All => return None,
+            Selection::Key(key) => Self::single(key.as_bytes()),
+            Selection::Session(id) => Self::single(session::key(*id).as_bytes()),
+            Selection::Range(start, end) => Self { start: bytes(start), end: Some(bytes(end)) },
+            Selection::Prefix(prefix) => {
+                Self { start: prefix.clone(), end: Key::after_prefix(prefix).as_ref().map(bytes) }
+            }
+        })
+    }
+
+    pub fn contains(&self, key: &[u8]) -> bool {
+        *self.start <= *key && self.end.as_deref().is_none_or(|end| key < end)
+    }
+}
+
+/// Which entries a visitor still needs. It may get others too.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Visit {
+    NextEntry,
+    NextKey,
+    Stop,
+}
+
+/// The last frame of an index file, and the only one that is read at startup.
+#[derive(Debug, Encode, Decode)]
+pub(super) struct Summary {
+    /// The revisions that the segment holds, oldest first.
+    #[n(0)]
+    pub runs: Vec<Run>,
+    /// The length of the segment file.
+    #[n(1)]
+    pub segment_bytes: u64,
+    #[n(2)]
+    blocks_offset: u64,
+    #[n(3)]
+    pages_offset: u64,
+}
+
+impl Summary {
+    fn is_valid(&self) -> bool {
+        self.segment_bytes <= MAX_STORED_SIZE
+            && self.runs.iter().all(|run| run.after < run.last && run.bytes <= MAX_STORED_SIZE)
+            && self.runs.windows(2).all(|two| two[0].last < two[1].after)
+    }
+}
+
+/// Writes the index file of a segment, atomically, and returns its length. The segment must be synced.
+pub(super) fn write(
+    directory: &Directory,
+    number: u64,
+    blocks: &[Arc<OpenBlock>],
+    segment_bytes: u64,
+) -> io::Result<u64> {
+    let mut entries = Vec::new();
+    for block in blocks {
+        entries.extend(block.entries());
+        pause_if_due();
+    }
+    let mut comparisons = 0_usize;
+    entries.sort_unstable_by(|one, other| {
+        comparisons += 1;
+        if comparisons.is_multiple_of(COMPARISONS_PER_CHECK) {
+            pause_if_due();
+        }
+        let rest = |entry: &Entry<'_>| (entry.revision, entry.block, entry.previous);
+        one.key.cmp(other.key).then_with(|| rest(one).cmp(&rest(other)))
+    });
+    let file = directory.open(number, FileKind::NewIndex, OpenMode::Truncate)?;
+    let (mut offset, mut page, mut packed) = (0, Vec::new(), Vec::new());
+    let mut pages: Vec<(ByteVec, u64)> = Vec::new();
+    for (position, entry) in entries.iter().enumerate() {
+        if page.is_empty() {
+            pages.push((entry.key.to_vec().into(), offset));
+        }
+        entry.write(&mut page);
+        if page.len() >= PAGE_BYTES || position + 1 == entries.len() {
+            offset = file.write(offset, &page, &mut packed)?;
+            page.clear();
+            pause_if_due();
+        }
+    }
+    let blocks: Vec<BlockInfo> = blocks.iter().map(|block| block.info).collect();
+    let pages_offset = file.write(offset, &to_cbor(&blocks), &mut packed)?;
+    let summary_offset = file.write(pages_offset, &to_cbor(&pages), &mut packed)?;
+    let summary =
+        Summary { runs: block::runs(blocks.iter()), segment_bytes, blocks_offset: offset, pages_offset };
+    let end = file.write(summary_offset, &to_cbor(&summary), &mut packed)?;
+    file.file.write_at(&[&summary_offset.to_le_bytes()], end)?;
+    file.file.sync()?;
+    let path = |kind| directory.path_of(number, kind);
+    directory.files.rename(&path(FileKind::NewIndex), &path(FileKind::Index))?;
+    Ok(end + 8)
+}
+
+fn to_cbor(value: &impl Encode<()>) -> Vec<u8> {
+    minicbor::to_vec(value).expect("writing to memory cannot fail")
+}
+
+fn read_cbor<T: for<'a> Decode<'a, ()>>(file: &FrameFile, offset: u64) -> io::Result<T> {
+    minicbor::decode(&file.read(offset)?.0)
+        .map_err(|_| damaged("a part of an index cannot be decoded", offset))
+}
+
+/// The open index file of a sealed segment.
+pub(super) struct IndexFile {
+    pub file: FrameFile,
+    pub summary: Summary,
+}
+
+/// The first key and the offset of each page of an index file.
+pub(super) struct Pages(Vec<(ByteVec, u64)>);
+
+impl Pages {
+    /// Returns the pages that may have keys of `range`.
+    pub fn of(&self, range: &KeyRange) -> std::ops::Range<usize> {
+        let before = |key: &[u8]| self.0.partition_point(|(first, _)| first.as_slice() < key);
+        before(&range.start).saturating_sub(1)..range.end.as_deref().map_or(self.0.len(), before)
+    }
+
+    /// Returns whether a page is known to have no other key than `key`.
+    fn has_only(&self, page: usize, key: &[u8]) -> bool {
+        self.0.get(page..page + 2).is_some_and(|two| two.iter().all(|(first, _)| first.as_slice() == key))
+    }
+}
+
+impl IndexFile {
+    pub fn open(directory: &Directory, number: u64) -> io::Result<Self> {
+        let file = directory.open(number, FileKind::Index, OpenMode::Read)?;
+        let mut offset = [0; 8];
+        file.read_exact(&mut offset, file.length.saturating_sub(8))?;
+        // The offset has no checksum, but a wrong one does not lead to the last frame.
+        let offset = u64::from_le_bytes(offset);
+        let (payload, end) = file.read(offset)?;
+        let summary = minicbor::decode(&payload).ok().filter(Summary::is_valid);
+        match summary {
+            Some(summary) if end + 8 == file.length => Ok(Self { file, summary }),
+            _ => Err(damaged("an index has no valid summary", offset)),
+        }
+    }
+
+    pub fn blocks(&self) -> io::Result<Vec<BlockInfo>> {
+        let blocks: Vec<BlockInfo> = read_cbor(&self.file, self.summary.blocks_offset)?;
+        // A reader would take revisions without a block for revisions without a selected event.
+        if block::runs(blocks.iter()) != self.summary.runs {
+            return Err(damaged(
+                "the blocks of an index differ from its summary",
+                self.summary.blocks_offset,
+            ));
+        }
+        Ok(blocks)
+    }
+
+    pub fn pages(&self) -> io::Result<Pages> {
+        read_cbor(&self.file, self.summary.pages_offset).map(Pages)
+    }
+
+    /// Passes the entries of `range` to `visit`, ordered by key and revision.
+    pub fn visit(
+        &self,
+        pages: &Pages,
+        range: &KeyRange,
+        order: Order,
+        visit: &mut dyn FnMut(Entry<'_>) -> Visit,
+    ) -> io::Result<()> {
+        let mut finished_key = Vec::new();
+        for page in in_order(pages.of(range), order) {
+            if pages.has_only(page, &finished_key) {
+                continue;
+            }
+            let offset = pages.0[page].1;
+            let (payload, _) = self.file.read(offset)?;
+            let (mut bytes, mut entries) = (&payload[..], Vec::new());
+            while !bytes.is_empty() {
+                let entry = Entry::take(&mut bytes);
+                entries.push(entry.ok_or_else(|| damaged("an index page cannot be decoded", offset))?);
+            }
+            for entry in in_order(entries.into_iter(), order).filter(|entry| range.contains(entry.key)) {
+                match visit(entry) {
+                    Visit::NextEntry => {}
+                    Visit::NextKey => entry.key.clone_into(&mut finished_key),
+                    Visit::Stop => return Ok(()),
+                }
+            }
+            pause_if_due();
+        }
+        Ok(())
+    }
+}
+
+/// Iterates over ascending items in the given order.
+pub(super) fn in_order<T>(
+    mut items: impl DoubleEndedIterator<Item = T>,
+    order: Order,
+) -> impl Iterator<Item = T> {
+    std::iter::from_fn(move || if order == Order::Ascending { items.next() } else { items.next_back() })
+}

@@ -1,0 +1,194 @@
+//! Appends blocks to a segment file, and finds the valid blocks of a segment whose index is missing or wrong.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use coracle_store::{Change, InjectedBug, Revision};
+
+use super::Shared;
+use super::block::{BLOCK_BYTES, Block, BlockInfo, Piece, Run};
+use super::frame::{Directory, FileKind, FrameFile, MAGIC, is_damage};
+use super::index::OpenBlock;
+use crate::runtime::files::OpenMode;
+use crate::runtime::priority::pause_if_due;
+
+/// How many bytes may be written between syncs. More would be queued ahead of the log's next fsync.
+const UNSYNCED_BYTES: u64 = 512 * 1024;
+/// A segment ends at this many blocks, however small they are.
+const MAX_BLOCKS: usize = 1024;
+/// The bytes that are searched at once for the next frame after a damaged one.
+const SEARCH_BYTES: usize = 4096;
+
+/// A segment that is being written.
+pub(super) struct SegmentWriter {
+    pub number: u64,
+    pub blocks: Vec<Arc<OpenBlock>>,
+    /// The offset after the last block.
+    pub length: u64,
+    file: FrameFile,
+    /// The sum of [`Change::bytes`].
+    bytes: u64,
+    unsynced: u64,
+    is_name_synced: bool,
+    payload: Vec<u8>,
+    packed: Vec<u8>,
+}
+
+impl SegmentWriter {
+    pub fn create(directory: &Directory, number: u64) -> io::Result<Self> {
+        directory.files.create_dir(&directory.path)?;
+        let file = directory.open(number, FileKind::Blocks, OpenMode::Truncate)?;
+        let (blocks, payload, packed) = Default::default();
+        Ok(Self {
+            number,
+            blocks,
+            length: 0,
+            file,
+            bytes: 0,
+            unsynced: 0,
+            is_name_synced: false,
+            payload,
+            packed,
+        })
+    }
+
+    pub fn is_complete(&self, segment_bytes: u64) -> bool {
+        self.bytes >= segment_bytes || self.blocks.len() >= MAX_BLOCKS
+    }
+
+    /// Appends a [batch](super::block::next_batch) of changes. After an error, the next call overwrites what was written.
+    pub fn append(&mut self, shared: &Shared, batch: &[Arc<Change>]) -> io::Result<()> {
+        let Some(run) = Run::of(batch) else { return Ok(()) };
+        let before = (self.length, self.blocks.len());
+        let written = match batch {
+            [change] if run.bytes > shared.block_bytes as u64 && change.events.len() > 1 => {
+                self.append_pieces(shared, change, run)
+            }
+            _ => self.append_block(shared, batch, Piece::default(), run),
+        };
+        if written.is_ok() {
+            self.bytes += run.bytes;
+        } else {
+            self.length = before.0;
+            self.blocks.truncate(before.1);
+        }
+        if self.packed.capacity() > 4 * BLOCK_BYTES {
+            (self.payload, self.packed) = Default::default();
+        }
+        written
+    }
+
+    fn append_pieces(&mut self, shared: &Shared, change: &Change, run: Run) -> io::Result<()> {
+        let count = |change: &Change| u32::try_from(change.events.len()).map_err(io::Error::other);
+        let mut piece = Piece { events_before: 0, events_after: count(change)?, change_bytes: run.bytes };
+        for part in change.split(shared.block_bytes) {
+            let events = count(&part)?;
+            piece.events_after -= events;
+            self.append_block(shared, &[Arc::new(part)], piece, run)?;
+            piece.events_before += events;
+        }
+        Ok(())
+    }
+
+    fn append_block(
+        &mut self,
+        shared: &Shared,
+        changes: &[Arc<Change>],
+        piece: Piece,
+        run: Run,
+    ) -> io::Result<()> {
+        if self.unsynced >= UNSYNCED_BYTES {
+            self.sync(shared)?;
+        }
+        Block::encode(changes, piece, &mut self.payload);
+        shared.pause_unless_behind();
+        let end = self.file.write(self.length, &self.payload, &mut self.packed)?;
+        self.blocks.push(OpenBlock::new(BlockInfo { offset: self.length, run }, self.blocks.len(), changes));
+        self.unsynced += end - self.length;
+        shared.counters.written_bytes.fetch_add(end - self.length, Ordering::Relaxed);
+        self.length = end;
+        shared.pause_unless_behind();
+        Ok(())
+    }
+
+    /// Makes the blocks durable. A failure stops the archive, because a retry could succeed without the data.
+    pub fn sync(&mut self, shared: &Shared) -> io::Result<()> {
+        if self.unsynced > 0 && !InjectedBug::ArchiveNotSynced.is_on() {
+            self.file.file.sync().inspect_err(|error| shared.fail(self.number, error))?;
+            if !self.is_name_synced {
+                // Retrying is safe here, and opening the directory may fail for lack of file descriptors.
+                shared.directory.files.sync_dir(&shared.directory.path)?;
+            }
+            (self.unsynced, self.is_name_synced) = (0, true);
+        }
+        Ok(())
+    }
+}
+
+/// The result of [`scan`].
+#[derive(Default)]
+pub(super) struct ScannedSegment {
+    pub blocks: Vec<Arc<OpenBlock>>,
+    pub length: u64,
+}
+
+/// Reads a whole segment, and indexes its intact changes up to revision `upto`. A missing file has none.
+pub(super) fn scan(directory: &Directory, number: u64, upto: Revision) -> io::Result<ScannedSegment> {
+    let file = match directory.open(number, FileKind::Blocks, OpenMode::Write) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(ScannedSegment::default()),
+        opened => opened?,
+    };
+    let mut blocks: Vec<Arc<OpenBlock>> = Vec::new();
+    // The blocks before `complete` hold whole changes. Those after it hold the first `events` events of another one.
+    let (mut complete, mut events, mut offset) = (0, 0, 0);
+    while offset < file.length {
+        pause_if_due();
+        // An I/O error that repeats counts as damage, or one bad sector would make the whole segment unreadable.
+        let read = Block::read(&file, offset)
+            .or_else(|error| if is_damage(&error) { Err(error) } else { Block::read(&file, offset) });
+        let Ok((Block { mut changes, piece }, next)) = read else {
+            offset = next_magic(&file, offset + 1);
+            continue;
+        };
+        let start = std::mem::replace(&mut offset, next);
+        changes.retain(|change| change.revision <= upto);
+        let Some(mut run) = Run::of(&changes) else { continue };
+        if piece != Piece::default() {
+            run.bytes = piece.change_bytes;
+        }
+        let continues = blocks.get(complete).is_some_and(|first| first.info.run == run);
+        if !continues || piece.events_before as usize != events {
+            blocks.truncate(complete);
+            events = 0;
+            // A failed write can leave older blocks behind those that replaced it.
+            if piece.events_before > 0 || blocks.last().is_some_and(|last| last.info.run.last > run.after) {
+                continue;
+            }
+        }
+        blocks.push(OpenBlock::new(BlockInfo { offset: start, run }, blocks.len(), &changes));
+        events += changes[0].events.len();
+        if piece.events_after == 0 {
+            (complete, events) = (blocks.len(), 0);
+        }
+    }
+    blocks.truncate(complete);
+    // The index that is written next must not refer to blocks that a power failure can still take. This also fails if
+    // the reads failed because the whole disk has.
+    file.file.sync()?;
+    Ok(ScannedSegment { blocks, length: file.length })
+}
+
+/// Returns the first offset from `offset` on at which a frame may start.
+fn next_magic(file: &FrameFile, mut offset: u64) -> u64 {
+    let mut window = [0; SEARCH_BYTES];
+    while offset < file.length {
+        let read = file.file.read_at(&mut window, offset).unwrap_or(0);
+        if let Some(at) = window[..read].windows(MAGIC.len()).position(|bytes| bytes == MAGIC) {
+            return offset + at as u64;
+        }
+        offset += (SEARCH_BYTES - MAGIC.len() + 1) as u64;
+        pause_if_due();
+    }
+    file.length
+}

@@ -1,0 +1,10 @@
+//! Tests of the history archive.
+
+mod damage;
+mod faults;
+mod fixture;
+mod format;
+mod history;
+mod model;
+mod node;
+mod readers;

@@ -1,0 +1,151 @@
+//! Limits how many bytes per second the principals of a role add to the history.
+//!
+//! All principals of a role share its allowance, and a write counts against each role of its principal. The accounting
+//! is replicated and uses log time, so the limit is the same through every node and protocol.
+//!
+//! A write is accepted while the role is less than [`BURST`] ahead of its rate, and is charged afterwards. A write of
+//! any size is therefore accepted eventually, and delays the writes that follow it.
+
+use std::collections::BTreeMap;
+
+use minicbor::{Decode, Encode};
+
+use super::Denial;
+use crate::command::{Action, Operation, Principal};
+use crate::etcd::EtcdCommand;
+use crate::ids::{Millis, Timestamp};
+use crate::program::Program;
+use crate::store::State;
+
+const NANOS_PER_MILLI: u64 = 1_000_000;
+const NANOS_PER_SECOND: u64 = 1_000 * NANOS_PER_MILLI;
+/// How far a role may be ahead of its rate before its writes are rejected, in nanoseconds.
+const BURST: u64 = NANOS_PER_SECOND;
+/// Exempt commands put a role at most this far ahead, so that a large deletion does not block its writes for hours.
+const MAX_EXEMPT_DEBT: u64 = 10 * NANOS_PER_SECOND;
+
+/// What a role has written ahead of its rate.
+#[derive(Debug, Clone, Copy, Encode, Decode)]
+pub(crate) struct WriteDebt {
+    /// The rate at which the debt was computed. It does not apply while the role has another rate.
+    #[n(0)]
+    rate: u64,
+    /// The log time, in nanoseconds, at which the writes so far would have ended at exactly that rate.
+    #[n(1)]
+    paid_until: u64,
+}
+
+/// The debts by role name. A debt that is paid behaves like an absent one, and is not saved.
+pub(crate) type WriteDebts = BTreeMap<Box<str>, WriteDebt>;
+
+/// How write rates apply to a command.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+enum Treatment {
+    /// None of the principal's roles has a write rate.
+    #[default]
+    Unlimited,
+    /// The command is charged, but never rejected.
+    Exempt,
+    Limited,
+}
+
+#[derive(Default)]
+pub(crate) struct WriteRates {
+    debts: WriteDebts,
+    /// For the command that is being applied.
+    treatment: Treatment,
+}
+
+impl WriteRates {
+    pub fn load(debts: Option<WriteDebts>) -> Self {
+        Self { debts: debts.unwrap_or_default(), ..Self::default() }
+    }
+
+    /// The unpaid debts, for the head row.
+    pub fn unpaid(&self, now: Timestamp) -> Option<WriteDebts> {
+        let unpaid = self.debts.iter().filter(|(_, debt)| debt.paid_until > nanos(now));
+        Some(unpaid.map(|(role, debt)| (role.clone(), *debt)).collect())
+            .filter(|it: &WriteDebts| !it.is_empty())
+    }
+
+    /// Whether the command that is being applied has to be charged.
+    pub fn is_charging(&self) -> bool {
+        self.treatment != Treatment::Unlimited
+    }
+
+    /// Lets the command that is being applied be rejected, even if its kind is exempt.
+    pub fn end_exemption(&mut self) {
+        if self.treatment == Treatment::Exempt {
+            self.treatment = Treatment::Limited;
+        }
+    }
+
+    /// The nanoseconds by which a role is ahead of its rate.
+    fn ahead(&self, role: &str, rate: u64, now: u64) -> u64 {
+        let debt = self.debts.get(role).filter(|debt| debt.rate == rate);
+        debt.map_or(0, |debt| debt.paid_until.saturating_sub(now))
+    }
+
+    fn set(&mut self, role: &str, debt: WriteDebt, now: u64) {
+        if let Some(known) = self.debts.get_mut(role) {
+            *known = debt;
+        } else {
+            self.debts.retain(|_, debt| debt.paid_until > now);
+            self.debts.insert(role.into(), debt);
+        }
+    }
+}
+
+impl State {
+    /// Decides how write rates apply to the command that is about to run.
+    pub(crate) fn select_write_rates(
+        &mut self,
+        program: &dyn Program,
+        principal: &Principal,
+        action: &Action,
+    ) {
+        self.write_rates.treatment = if self.policy.write_rates(principal).next().is_none() {
+            Treatment::Unlimited
+        } else if is_exempt(action, program) {
+            Treatment::Exempt
+        } else {
+            Treatment::Limited
+        };
+    }
+
+    /// Charges a change of `bytes` to the principal's roles. If it is rejected, no role is charged.
+    pub(crate) fn charge_write_rates(&mut self, principal: &Principal, bytes: u64) -> Result<(), Denial> {
+        let Self { policy, write_rates: rates, now, .. } = self;
+        let (now, is_limited) = (nanos(*now), rates.treatment == Treatment::Limited);
+        let roles =
+            policy.write_rates(principal).map(|(role, rate)| (rates.ahead(role, rate, now), role, rate));
+        if let Some((ahead, role, rate)) = roles.max().filter(|(ahead, ..)| is_limited && *ahead >= BURST) {
+            return Err(Denial::WriteRateExceeded(
+                role.into(),
+                rate,
+                Millis((ahead - BURST) / NANOS_PER_MILLI + 1),
+            ));
+        }
+        for (role, rate) in policy.write_rates(principal) {
+            let cost = (u128::from(bytes) * u128::from(NANOS_PER_SECOND)).div_ceil(rate.max(1).into());
+            let before = rates.ahead(role, rate, now);
+            let after = before.saturating_add(cost.try_into().unwrap_or(u64::MAX));
+            let ahead = if is_limited { after } else { after.min(MAX_EXEMPT_DEBT).max(before) };
+            rates.set(role, WriteDebt { rate, paid_until: now.saturating_add(ahead) }, now);
+        }
+        Ok(())
+    }
+}
+
+/// A client can always free resources, and keep the sessions and leases that it needs for that.
+fn is_exempt(action: &Action, program: &dyn Program) -> bool {
+    matches!(action.unwrapped(), Action::Etcd(EtcdCommand::Grant(..)))
+        || action.drains_with(&|operation| {
+            matches!(operation, Operation::OpenSession(_) | Operation::UpdateSession(_))
+                || operation.drains(program)
+        })
+}
+
+fn nanos(time: Timestamp) -> u64 {
+    time.0.saturating_mul(NANOS_PER_MILLI)
+}

@@ -1,0 +1,71 @@
+//! Tests that DNS obeys the role in `--dns-role`.
+
+use hickory_proto::op::ResponseCode::{NoError, Refused, ServFail};
+use hickory_proto::rr::RecordType::A;
+use serde_json::json;
+
+use super::{DnsServer, reason};
+
+#[tokio::test]
+async fn lookups_fail_with_a_reason_once_authentication_is_enabled_without_a_role() {
+    let dns = DnsServer::start(|_| {}).await;
+    dns.register("web/a", json!({"address": "10.0.0.1"})).await;
+    assert_eq!(dns.records("web.service.coracle", A).await, ["10.0.0.1"]);
+    assert!(dns.has_metric("role_missing 0").await);
+    dns.anonymous.enable_auth().await;
+    for name in ["web.service.coracle", "pg.leader.coracle"] {
+        let response = dns.query(name, A).await;
+        assert_eq!((response.response_code, response.answers.len()), (ServFail, 0));
+        assert!(reason(&response).contains("without --dns-role"), "{response}");
+    }
+}
+
+#[tokio::test]
+async fn changes_to_the_role_apply_to_the_next_query() {
+    let dns = DnsServer::start(|config| config.dns_role = Some("resolver".to_owned())).await;
+    for service in ["web", "secret"] {
+        dns.register(&format!("{service}/a"), json!({"address": "10.0.0.1"})).await;
+    }
+    let admin = dns.anonymous.enable_auth().await;
+    let codes = async || {
+        let mut codes = Vec::new();
+        for name in ["web.service", "secret.service", "absent.service", "web.leader"] {
+            let response = dns.query(&format!("{name}.coracle"), A).await;
+            assert!(response.response_code == NoError || response.answers.is_empty());
+            codes.push(response.response_code);
+        }
+        codes
+    };
+    assert_eq!(codes().await, [ServFail; 4]);
+    assert!(reason(&dns.query("web.service.coracle", A).await).contains("role=resolver"));
+
+    admin.allow("resolver", &["read services/web"]).await;
+    assert_eq!(codes().await, [NoError, Refused, Refused, Refused]);
+    let denied = dns.query("secret.service.v1.tag.coracle", A).await;
+    assert!(reason(&denied).contains("missing=\"read services/secret\""), "{denied}");
+
+    admin.allow("resolver", &["read elections/*", "read services/s*"]).await;
+    assert_eq!(codes().await, [Refused, NoError, Refused, NoError]);
+
+    admin.expect_ok("DELETE /v1/auth/roles/resolver", "").await;
+    assert_eq!(codes().await, [ServFail; 4]);
+}
+
+#[tokio::test]
+async fn the_dry_run_reports_lookups_that_would_fail() {
+    let dns = DnsServer::start(|config| config.dns_role = Some("resolver".to_owned())).await;
+    dns.register("web/a", json!({"address": "10.0.0.1"})).await;
+    let findings = async || {
+        let report = dns.anonymous.expect_ok("GET /v1/auth/dry-run", "").await;
+        let all = report["rejections"].as_array().cloned().unwrap_or_default();
+        all.into_iter()
+            .filter(|it| it["principal"] == "dns")
+            .map(|it| it["missing"].clone())
+            .collect::<Vec<_>>()
+    };
+    dns.anonymous.allow("resolver", &["read services/other"]).await;
+    assert_eq!(dns.records("web.service.coracle", A).await, ["10.0.0.1"]);
+    assert_eq!(findings().await, [json!(["read services/web"])]);
+    dns.anonymous.allow("resolver", &["read services/*"]).await;
+    assert!(findings().await.is_empty());
+}

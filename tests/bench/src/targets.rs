@@ -1,0 +1,210 @@
+//! Measures Coracle beside etcd on every row that has a performance target.
+
+pub mod chart;
+mod pair;
+pub mod report;
+pub mod row;
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use clap::{Args, ValueEnum};
+
+use self::pair::Pair;
+use self::report::{Outcome, Results};
+use self::row::{Group, Row};
+use crate::cluster::{Cluster, Program};
+use crate::coracle::Coracle;
+use crate::load::{self, Plan};
+use crate::processes::{ToF64, rss_kib};
+use crate::record::{Machine, Setting, commit, now};
+use crate::workload::{Connections, InitialData, Shape, Workload};
+use crate::{ProgramOptions, ServiceName, Sizes, compare, seconds};
+
+#[derive(Args)]
+pub struct Targets {
+    /// Rows to measure [default: all]
+    #[arg(long, value_enum, value_delimiter = ',')]
+    rows: Vec<Row>,
+    /// Number of rounds per row and service
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    rounds: u32,
+    /// Length of each round. The rounds of put-tail are five times as long
+    #[arg(long, default_value_t = 4.0)]
+    seconds: f64,
+    /// Load before each round, in seconds
+    #[arg(long, default_value_t = 0.5)]
+    warmup: f64,
+    /// HTTP/2 connections per node, shared by the gRPC clients, or `each` for one per client
+    #[arg(long, default_value = "2")]
+    connections: Connections,
+    /// Number of keys or messages in the rows that measure a large state
+    #[arg(long, default_value_t = 300_000, value_parser = clap::value_parser!(u32).range(3..))]
+    stored: u32,
+    #[command(flatten)]
+    sizes: Sizes,
+    /// Also show the CPU time and the sleeps of the servers' threads, per operation
+    #[arg(long)]
+    threads: bool,
+    /// Write the results to this file, for the command `report`
+    #[arg(long)]
+    json: Option<PathBuf>,
+    #[command(flatten)]
+    programs: ProgramOptions,
+}
+
+const CLIENTS: usize = 64;
+/// With their defaults, neither service would compact within a run, and Coracle would rarely write a checkpoint.
+const CORACLE_FLAGS: [&str; 2] = ["--checkpoint-bytes=16MiB", "--history-count=50000"];
+const ETCD_FLAGS: [&str; 1] = ["--auto-compaction-retention=10s"];
+/// How long new clusters take puts before the first round, so that their history is full.
+const PRELOAD: Duration = Duration::from_secs(8);
+/// How long a node is idle before its memory is read, so that a checkpoint in progress can end.
+const REST: Duration = Duration::from_secs(2);
+
+pub async fn run(mut options: Targets) -> Result<()> {
+    ensure!(options.connections != Connections::Gateway, "this measures gRPC, not the JSON gateway");
+    load::check(&options.plan()?)?;
+    let selected = |row: &Row| options.rows.is_empty() || options.rows.contains(row);
+    options.rows = Row::value_variants().iter().copied().filter(selected).collect();
+    let programs = [
+        options.program(ServiceName::Coracle, &CORACLE_FLAGS)?,
+        options.program(ServiceName::Etcd, &ETCD_FLAGS)?,
+    ];
+    let directory = options.programs.directory()?;
+    let machine = Machine::describe(Some(directory.path()))?;
+    compare::warn_of_memory(&machine);
+    let (service, version, nodes) = (String::new(), String::new(), options.programs.nodes);
+    let setting = Setting { campaign: now(), commit: commit(), machine, service, version, nodes };
+
+    let mut outcomes = Vec::new();
+    if options.rows_of(Group::Load).next().is_some() {
+        let pair = Pair::start(&programs, &setting, &options, &directory.path().join("load")).await?;
+        outcomes.extend(options.under_load(pair).await?);
+    }
+    if options.rows_of(Group::Keys).next().is_some() {
+        let pair = Pair::start(&programs, &setting, &options, &directory.path().join("keys")).await?;
+        outcomes.extend(options.with_many_keys(pair).await?);
+    }
+    if options.rows.contains(&Row::MessageBytes) {
+        outcomes.push(options.with_many_messages(&programs[0], &directory.path().join("messages")).await?);
+    }
+    outcomes.retain(|outcome| options.rows.contains(&outcome.row));
+    outcomes.sort_by_key(|outcome| outcome.row);
+    let method = options.method(&setting, &programs)?;
+    let results = Results { method, stored: options.stored, outcomes };
+    println!("\n{}", results.table());
+    if let Some(path) = &options.json {
+        let text = serde_json::to_string_pretty(&results)? + "\n";
+        std::fs::write(path, text).with_context(|| format!("write {}", path.display()))?;
+    }
+    options.programs.kept(directory.path());
+    let invalid = results.outcomes.iter().filter(|outcome| outcome.invalid.is_some()).count();
+    ensure!(invalid == 0, "some rows are invalid; see the table count={invalid}");
+    Ok(())
+}
+
+impl Targets {
+    /// The program with `flags`, except for those that the command line sets.
+    fn program(&self, service: ServiceName, flags: &[&str]) -> Result<Program> {
+        let mut program = self.programs.program(service, &[])?;
+        for flag in flags {
+            let name = flag.split('=').next();
+            if program.arguments.iter().all(|given| given.split('=').next() != name) {
+                program.arguments.push((*flag).to_owned());
+            }
+        }
+        Ok(program)
+    }
+
+    fn rows_of(&self, group: Group) -> impl Iterator<Item = Row> {
+        self.rows.iter().copied().filter(move |row| row.group() == group)
+    }
+
+    /// The put workload, from which the plans of all rows are derived.
+    fn plan(&self) -> Result<Plan> {
+        let (warmup, window) = (seconds("warmup", self.warmup)?, seconds("seconds", self.seconds)?);
+        let (keys, value_bytes) = (self.sizes.keys, self.sizes.value_size);
+        let shape = Shape { clients: CLIENTS, keys, value_bytes, sessions: 1 };
+        Ok(Plan { workload: Workload::Put, shape, warmup, window, rate: None })
+    }
+
+    async fn under_load(&self, mut pair: Pair) -> Result<Vec<Outcome>> {
+        let plan = self.plan()?;
+        pair.preload(&Plan { window: PRELOAD, ..plan }).await?;
+        let mut outcomes = pair.measure(self.rows_of(Group::Load), plan, self.rounds).await?;
+        outcomes.push(pair.peak_memory(Row::LoadMemory)?);
+        Ok(outcomes)
+    }
+
+    async fn with_many_keys(&self, mut pair: Pair) -> Result<Vec<Outcome>> {
+        let mut plan = self.plan()?;
+        let mut bytes = Vec::new();
+        for cluster in &pair.clusters {
+            let fill = async |first, keys| {
+                let shape = Shape { keys, ..plan.shape };
+                let service = crate::etcd::Etcd::open(&cluster.hosts(), shape, self.connections).await?;
+                load::prepare_from(&service, InitialData::Keys, shape, first).await
+            };
+            bytes.push(vec![self.bytes_per_item(cluster, fill).await?]);
+        }
+        let (etcd, coracle) = (bytes.remove(1), bytes.remove(0));
+        let mut outcomes =
+            vec![Outcome::new(Row::KeyBytes, coracle, etcd), pair.peak_memory(Row::KeysMemory)?];
+        plan.shape.keys = self.stored;
+        outcomes.extend(pair.measure(self.rows_of(Group::Keys), plan, self.rounds).await?);
+        Ok(outcomes)
+    }
+
+    async fn with_many_messages(&self, program: &Program, directory: &Path) -> Result<Outcome> {
+        let (cluster, plan) = (program.start(self.programs.nodes, directory).await?, self.plan()?);
+        let fill = async |first, keys| {
+            let shape = Shape { keys, ..plan.shape };
+            let service = Coracle::new(&cluster.hosts(), shape);
+            load::prepare_from(&service, InitialData::Messages, shape, first).await
+        };
+        Ok(Outcome::new(Row::MessageBytes, vec![self.bytes_per_item(&cluster, fill).await?], Vec::new()))
+    }
+
+    /// The mean growth of a node's resident memory per item. The first third of the items only fills the caches.
+    /// `fill` writes the items from its first argument up to its second.
+    async fn bytes_per_item(
+        &self,
+        cluster: &Cluster,
+        fill: impl AsyncFn(u32, u32) -> Result<()>,
+    ) -> Result<f64> {
+        let third = self.stored / 3;
+        let mut kib = Vec::new();
+        for (first, end) in [(0, third), (third, self.stored)] {
+            // A server that writes fewer than 100 items per second is considered to hang.
+            let limit = Duration::from_mins(1) + Duration::from_millis(10) * (end - first);
+            let filled = tokio::time::timeout(limit, fill(first, end)).await;
+            filled.with_context(|| format!("writing timed out after {limit:?}"))??;
+            tokio::time::sleep(REST).await;
+            let resident = cluster.pids().into_iter().map(rss_kib).collect::<Result<Vec<_>>>()?;
+            eprintln!("{:?} holds {end} items, rss {resident:?} KiB", cluster.kind);
+            kib.push(resident.iter().sum::<u64>().to_f64() / (resident.len() as u64).to_f64());
+        }
+        Ok((kib[1] - kib[0]) * 1024.0 / f64::from(self.stored - third))
+    }
+
+    fn method(&self, setting: &Setting, [ours, theirs]: &[Program; 2]) -> Result<String> {
+        let Self { rounds, seconds, warmup, connections, .. } = self;
+        let Setting { campaign, nodes, .. } = setting;
+        let Machine { cpu, cores, memory_gib, kernel, filesystem } = &setting.machine;
+        let (keys, bytes) = (crate::table::grouped(self.sizes.keys.into()), self.sizes.value_size);
+        Ok(format!(
+            "Measured {date}; {}, {}.\n\n\
+             - Machine: {cpu}, {cores} cores shared with the load generator, {memory_gib} GiB, Linux {kernel}, {filesystem}.\n\
+             - Setup: {nodes} nodes, {keys} keys of {bytes} B and {CLIENTS} clients, unless a row says otherwise. gRPC uses {connections}.\n\
+             - Flags: `{}` for Coracle, and `{}` for etcd.\n\
+             - Method: {rounds} alternating rounds of {seconds} s, each after {warmup} s of warm-up. Values are medians, and ratios are median (min … max).",
+            ours.version()?,
+            theirs.version()?,
+            ours.arguments.join(" "),
+            theirs.arguments.join(" "),
+            date = campaign.split('T').next().unwrap_or_default(),
+        ))
+    }
+}

@@ -1,0 +1,153 @@
+//! The rows of the comparison with etcd: what each one measures, and its target.
+
+use clap::ValueEnum;
+use serde::{Deserialize, Serialize};
+
+use crate::load::Plan;
+use crate::processes::ToF64;
+use crate::record::Record;
+use crate::table::{grouped, millis};
+use crate::workload::{Shape, Workload};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Row {
+    /// Put throughput over HTTP/1.1
+    HttpPut,
+    /// Linearizable get throughput over HTTP/1.1
+    HttpGet,
+    /// Put throughput over gRPC
+    GrpcPut,
+    /// Linearizable get throughput over gRPC
+    GrpcGet,
+    /// Throughput of Kubernetes-style transactions
+    GrpcTxn,
+    /// Lease keep-alive throughput, with one stream per client
+    GrpcKeepAlive,
+    /// Put throughput of one client
+    SinglePut,
+    /// The p99.9 of puts from 8 clients, with many keys
+    PutTail,
+    /// The p99 from write to event, with 100 watchers
+    Watch,
+    /// Peak memory of the largest node under load
+    LoadMemory,
+    /// Peak memory of the largest node after writing many keys
+    KeysMemory,
+    /// Memory per key
+    KeyBytes,
+    /// Memory per queued message
+    MessageBytes,
+}
+
+/// Rows that are measured on the same clusters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Group {
+    Load,
+    Keys,
+    Messages,
+}
+
+#[derive(Clone, Copy)]
+pub enum Target {
+    /// A lower bound on Coracle ÷ etcd.
+    AtLeast(f64),
+    /// An upper bound on Coracle ÷ etcd.
+    AtMost(f64),
+    /// An upper bound on Coracle's own value.
+    Bytes(f64),
+}
+
+/// A rate that etcd sustains on two slow cores. Above its capacity, the latency would only measure its backlog.
+const WATCH_WRITES_PER_SECOND: f64 = 200.0;
+
+impl Row {
+    pub const fn group(self) -> Group {
+        match self {
+            Self::PutTail | Self::KeysMemory | Self::KeyBytes => Group::Keys,
+            Self::MessageBytes => Group::Messages,
+            _ => Group::Load,
+        }
+    }
+
+    pub const fn target(self) -> Target {
+        match self {
+            Self::HttpPut | Self::HttpGet => Target::AtLeast(4.0),
+            Self::GrpcPut | Self::GrpcTxn => Target::AtLeast(3.5),
+            Self::GrpcGet => Target::AtLeast(3.0),
+            Self::GrpcKeepAlive => Target::AtLeast(2.0),
+            Self::SinglePut => Target::AtLeast(2.2),
+            Self::PutTail | Self::Watch => Target::AtMost(0.33),
+            Self::LoadMemory => Target::AtMost(1.0),
+            Self::KeysMemory => Target::AtMost(0.5),
+            Self::KeyBytes => Target::Bytes(450.0),
+            Self::MessageBytes => Target::Bytes(700.0),
+        }
+    }
+
+    pub fn title(self, stored: u32) -> String {
+        let stored = grouped(stored.into());
+        match self {
+            Self::HttpPut => "HTTP put",
+            Self::HttpGet => "HTTP linearizable get",
+            Self::GrpcPut => "gRPC put",
+            Self::GrpcGet => "gRPC linearizable get",
+            Self::GrpcTxn => "gRPC transaction",
+            Self::GrpcKeepAlive => "gRPC lease keep-alive",
+            Self::SinglePut => "HTTP put, 1 client",
+            Self::PutTail => return format!("p99.9 of puts, 8 clients, {stored} keys"),
+            Self::Watch => "p99 of watch delivery, 100 watchers, 200 writes/s",
+            Self::LoadMemory => "Peak memory under load",
+            Self::KeysMemory => return format!("Peak memory with {stored} keys"),
+            Self::KeyBytes => "Memory per key",
+            Self::MessageBytes => "Memory per queued message",
+        }
+        .to_owned()
+    }
+
+    /// Whether Coracle is called through etcd's API. etcd always is.
+    pub const fn uses_grpc(self) -> bool {
+        matches!(self, Self::GrpcPut | Self::GrpcGet | Self::GrpcTxn | Self::GrpcKeepAlive)
+    }
+
+    /// Whether the row is invalid unless Coracle writes a checkpoint and compacts its history during it.
+    pub const fn needs_background_work(self) -> bool {
+        matches!(self, Self::HttpPut | Self::GrpcPut | Self::GrpcTxn | Self::PutTail)
+    }
+
+    /// The row's load, as a variation of `base`. A memory row has none.
+    pub fn plan(self, base: Plan) -> Option<Plan> {
+        let clients = base.shape.clients;
+        let (workload, clients, window) = match self {
+            Self::HttpPut | Self::GrpcPut => (Workload::Put, clients, base.window),
+            Self::HttpGet | Self::GrpcGet => (Workload::Get, clients, base.window),
+            Self::GrpcTxn => (Workload::Update, clients, base.window),
+            Self::GrpcKeepAlive => (Workload::Renew, clients, base.window),
+            Self::SinglePut => (Workload::Put, 1, base.window),
+            Self::PutTail => (Workload::Put, 8, 5 * base.window),
+            Self::Watch => (Workload::WatchRate, 100, base.window),
+            Self::LoadMemory | Self::KeysMemory | Self::KeyBytes | Self::MessageBytes => return None,
+        };
+        let shape = Shape { clients, ..base.shape };
+        let rate = (self == Self::Watch).then_some(WATCH_WRITES_PER_SECOND);
+        Some(Plan { workload, shape, warmup: base.warmup, window, rate })
+    }
+
+    /// The row's value in one round of its load.
+    pub fn value(self, record: &Record) -> f64 {
+        match self {
+            Self::PutTail => record.latency_us.p999.to_f64(),
+            Self::Watch => record.latency_us.p99.to_f64(),
+            _ => record.per_second,
+        }
+    }
+
+    pub fn with_unit(self, value: f64) -> String {
+        match self {
+            Self::PutTail | Self::Watch => millis(value),
+            Self::LoadMemory | Self::KeysMemory => format!("{value:.0} MiB"),
+            Self::KeyBytes | Self::MessageBytes => format!("{value:.0} B"),
+            _ => format!("{}/s", grouped(value)),
+        }
+    }
+}
