@@ -135,7 +135,7 @@ impl<F: AsyncFn() -> Result<Vec<u8>>> Scenario<F> {
 
     /// Waits until each of these instances has responded.
     async fn until_reaches(&self, expected: &[u8]) {
-        let missing = Cell::new(BTreeSet::from_iter(expected.iter().copied()));
+        let missing = Cell::new(expected.iter().copied().collect::<BTreeSet<_>>());
         wait::until("every instance responds", TIMEOUT, || async {
             let responded = self.sample().await?;
             let left = &missing.take() - &responded;
