@@ -165,7 +165,7 @@ impl Auth {
         self.client.request_json(ApiCall::get(path("roles", name))).await
     }
 
-    /// Creates a role, or replaces its rules and limits. It keeps the write rate, which [`Self::set_role_v2`] sets.
+    /// Creates a role, or replaces its rules and limits. It keeps the write rate, which [`Self::configure_role`] sets.
     pub async fn set_role(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<Role, Error> {
         self.client.request_json(put("roles", name, expect).json(role)?).await
     }
@@ -185,8 +185,13 @@ impl Auth {
         all_pages(&self.client, &ApiCall::get("/v1/auth/roles")).await
     }
 
-    /// Like [`Self::set_role`], with the write rate, and warnings about rules that are probably mistyped.
-    pub async fn set_role_v2(
+    /// Like [`Self::set_role`], with warnings about rules that are probably mistyped.
+    pub async fn set_role_v2(&self, name: &str, role: &RoleConfig, expect: Expect) -> Result<RoleV2, Error> {
+        self.client.request_json(put("roles", name, expect).json(role)?).await
+    }
+
+    /// Like [`Self::set_role_v2`], and can also set the write rate, which requires feature level 8.
+    pub async fn configure_role(
         &self,
         name: &str,
         role: &RoleConfigV2,

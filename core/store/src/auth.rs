@@ -58,7 +58,7 @@ pub struct RoleLimits {
     /// Total size of the data under the names that the role may write, regardless of who wrote it.
     #[n(4)]
     pub bytes: Option<u64>,
-    /// Bytes per second that all principals of the role together may add to the history. From level 7 on.
+    /// Bytes per second that all principals of the role together may add to the history. From level 8 on.
     #[n(5)]
     pub write_rate: Option<u64>,
 }

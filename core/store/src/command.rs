@@ -126,11 +126,11 @@ pub enum Action {
     /// Proposed by the leader: begin the epoch of a restored state, unless it has begun. Requires feature level 7.
     #[n(15)]
     BeginEpoch(#[n(0)] Epoch),
-    /// A change to the versions of keys, or a rollback. Requires feature level 7.
+    /// A change to the versions of keys, or a rollback. Requires feature level 8.
     #[n(16)]
     Versions(#[n(0)] Box<VersionCommand>),
     /// Run the action, and store this comment with the versions that it records. It goes inside
-    /// [`Self::WithCredential`]. Requires feature level 7.
+    /// [`Self::WithCredential`]. Requires feature level 8.
     #[n(17)]
     WithComment(#[n(0)] Box<str>, #[n(1)] Box<Action>),
 }
@@ -168,7 +168,7 @@ pub struct Settings {
     /// The size in bytes above which the history may be compacted.
     #[n(3)]
     pub history_bytes: u64,
-    /// See [`Self::history_memory`]. `None` is the default, and the only value below level 7.
+    /// See [`Self::history_memory`]. `None` is the default, and the only value below level 8.
     #[n(4)]
     pub history_memory: Option<u64>,
 }

@@ -32,11 +32,14 @@ impl FeatureLevel {
     pub const ETCD_API: Self = Self(5);
     /// Level 6: users, roles and tokens.
     pub const ACCESS_CONTROL: Self = Self(6);
-    /// Level 7, unreleased: eviction of waiters that lose access, and self-service tokens (see
-    /// [`crate::auth::AuthChange::required_level`]). `CHANGELOG.md` marks its changes with (7).
+    /// Level 7: eviction of waiters that lose access, and self-service tokens (see
+    /// [`crate::auth::AuthChange::required_level`]).
     pub const WAITER_EVICTION: Self = Self(7);
+    /// Level 8, unreleased: history on disk, key versions, write rates and the results of health checks.
+    /// `CHANGELOG.md` marks its changes with (8).
+    pub const HISTORY_ARCHIVE: Self = Self(8);
     /// The highest level that this build supports.
-    pub const NEWEST: Self = Self::WAITER_EVICTION;
+    pub const NEWEST: Self = Self::HISTORY_ARCHIVE;
 
     /// Whether this build knows the rules of this level.
     #[must_use]
@@ -225,12 +228,14 @@ rules! {
         receiver_owners,
         /// Dead letters can be redriven by ID. Below, the operation is rejected as malformed.
         redrive_by_id,
-        /// A service instance stores a note with its status, and whether it is unverified. Below, an operation with
-        /// either is rejected as malformed.
-        instance_health_details,
         /// A change records the user or token that made it, and the causes that recipes give for its events. Below, it
         /// records neither.
         annotates_changes,
+    }
+    HISTORY_ARCHIVE {
+        /// A service instance stores a note with its status, and whether it is unverified. Below, an operation with
+        /// either is rejected as malformed.
+        instance_health_details,
         /// Only a tail of the history stays in memory, and older changes are evicted to each node's archive. The
         /// default retention is longer. Below, all history is in memory, and an oversized change clears it.
         archives_history,

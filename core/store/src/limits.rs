@@ -25,7 +25,7 @@ pub const TRANSACTION_SCAN_KEYS: usize = 1_000_000;
 /// The maximum size of one snapshot row, in bytes.
 pub const ROW_BYTES: usize = 63 * 1024 * 1024;
 /// The maximum size of a change that the tail of the history keeps, in bytes, including the names of content types. A
-/// change must fit into one row with its new and previous values. A larger change is evicted at once. Below level 7, it
+/// change must fit into one row with its new and previous values. A larger change is evicted at once. Below level 8, it
 /// clears the history.
 pub const CHANGE_BYTES: usize = 30 * 1024 * 1024;
 /// The maximum number of changes that one compaction entry removes from the tail of the history.

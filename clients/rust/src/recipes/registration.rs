@@ -217,7 +217,7 @@ impl Registration {
     }
 
     /// Like [`Self::set_status`], with a reason that is stored if the status changes. It is shortened to 256 bytes, and
-    /// control characters become spaces. The cluster ignores the note below feature level 7.
+    /// control characters become spaces. The cluster ignores the note below feature level 8.
     pub fn set_status_with_note(&self, status: Status, note: &str) {
         let (mut body, mut updates) = (lock(&self.shared.body), lock(&self.shared.updates));
         (body.status, body.note) = (Some(status), health::to_note(note));

@@ -75,7 +75,7 @@ impl AuthChange {
         )
     }
 
-    /// Whether the state machine accepts the change. Level 6 stores any role, so at that level only the proposing node
+    /// Whether the state machine accepts the change. Every level accepts any role, so for roles only the proposing node
     /// checks [`Self::required_level`].
     pub(crate) fn applies_at(&self, level: FeatureLevel) -> bool {
         matches!(self, Self::Role(..)) || level >= self.required_level()
@@ -87,11 +87,8 @@ impl AuthChange {
         let is_privilege = |rule: &super::Rule| rule.names.first().resource_type() == ResourceType::AUTH;
         match self {
             Self::Rotate(..) | Self::IssueOwn(..) | Self::RevokeOwn(_) => FeatureLevel::WAITER_EVICTION,
-            Self::Role(_, role, _)
-                if role.limits.write_rate.is_some() || role.rules.iter().any(is_privilege) =>
-            {
-                FeatureLevel::WAITER_EVICTION
-            }
+            Self::Role(_, role, _) if role.limits.write_rate.is_some() => FeatureLevel::HISTORY_ARCHIVE,
+            Self::Role(_, role, _) if role.rules.iter().any(is_privilege) => FeatureLevel::WAITER_EVICTION,
             _ => FeatureLevel::ACCESS_CONTROL,
         }
     }

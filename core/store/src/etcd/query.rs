@@ -37,7 +37,7 @@ pub struct RangeQuery {
     pub modified: Option<(i64, i64)>,
     /// Set in a transaction that writes if the proposing node has already read this range at its past revision: the
     /// [size](RangeResult::response_bytes) of that result. The state machine then checks the revision and the size of
-    /// the response, and returns an empty result for the node to replace. Requires feature level 7.
+    /// the response, and returns an empty result for the node to replace. Requires feature level 8.
     #[n(8)]
     pub resolved_bytes: Option<u64>,
 }

@@ -6,7 +6,7 @@
 //!
 //! *Compaction* discards changes for good, when a log entry says so. *Eviction* moves them from the tail to the node's
 //! archive, after every entry that leaves the tail too large. Both depend only on the log, so replicas agree on both
-//! boundaries. Below feature level 7 nothing is evicted, and the tail starts at the compact revision.
+//! boundaries. Below feature level 8 nothing is evicted, and the tail starts at the compact revision.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ impl Store {
         self.state.history.start()
     }
 
-    /// Returns whether the tail exceeds its memory, as after the raise to level 7 or a lower setting. Each
+    /// Returns whether the tail exceeds its memory, as after the raise to level 8 or a lower setting. Each
     /// [`crate::Action::Compact`] then evicts one batch.
     #[must_use]
     pub fn is_tail_too_large(&self) -> bool {
@@ -110,7 +110,7 @@ impl State {
     fn pop_change(&mut self) -> Option<Arc<Change>> {
         let change = self.history.pop()?;
         if self.level.tombstones() {
-            self.tombstones.record(&change, self.compacted);
+            self.tombstones.record(&change, self.compacted, self.level);
         } else {
             self.tombstones.since = change.revision;
         }

@@ -13,6 +13,7 @@ use std::ops::Bound;
 
 use minicbor::{Decode, Encode};
 
+use crate::feature_level::FeatureLevel;
 use crate::ids::{Key, ResourceType, Revision};
 use crate::mvcc::record::Change;
 
@@ -34,6 +35,7 @@ pub(crate) struct Tombstone {
     pub is_prefix: bool,
     /// There was no deletion between these two revisions, both exclusive. The first was compacted when the second was
     /// recorded. Without this, a deletion that is still in the archive would hide when the earlier ones happened.
+    /// `None` if the tombstone was recorded below feature level 8.
     #[n(2)]
     pub quiet: Option<(Revision, Revision)>,
 }
@@ -59,7 +61,7 @@ pub(crate) struct Tombstones {
 
 impl Tombstones {
     /// Records the deletions of a change that is leaving the tail.
-    pub fn record(&mut self, change: &Change, compacted: Revision) {
+    pub fn record(&mut self, change: &Change, compacted: Revision, level: FeatureLevel) {
         let deleted = change
             .events
             .iter()
@@ -72,6 +74,7 @@ impl Tombstones {
             };
             self.unsaved.insert(key.clone());
             let quiet = match self.by_key.get(&key) {
+                _ if !level.archives_history() => None,
                 Some(old) if old.revision > compacted => old.quiet,
                 old => Some((old.map_or(Revision(0), |old| old.revision), change.revision)),
             };
@@ -157,9 +160,10 @@ fn merge(
         group.chunk_by(|(a, _), (b, _)| a.as_bytes().get(common) == b.as_bytes().get(common)).collect();
     if branches.len() > budget {
         let revision = group.iter().map(|(_, it)| it.revision).max().unwrap_or_default();
-        let quiet = group.iter().try_fold((Revision(0), revision), |(earlier, later), (_, it)| {
-            it.quiet.map(|quiet| (earlier.max(quiet.0), later.min(quiet.1)))
-        });
+        // A tombstone from before the archive has no interval, but it has been quiet since its revision.
+        let earlier = group.iter().map(|(_, it)| it.quiet.map_or(it.revision, |(earlier, _)| earlier)).max();
+        let later = group.iter().filter_map(|(_, it)| it.quiet).map(|(_, later)| later).min();
+        let quiet = earlier.zip(later);
         return emit(group, Some((truncated(first, common), Tombstone { revision, is_prefix: true, quiet })));
     }
     branches.sort_by_key(|branch| branch.len());
@@ -173,4 +177,26 @@ fn merge(
 
 fn truncated(key: &Key, bytes: usize) -> Key {
     Key::from_bytes(&key.as_bytes()[..bytes]).expect("all keys share their resource type byte")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Merges a tombstone of level 7, at revision 3, with one at revision 9.
+    fn merged_with(quiet: Option<(Revision, Revision)>) -> Tombstone {
+        let group = [(b"a", 3, None), (b"b", 9, quiet)].map(|(name, at, quiet)| {
+            (Key::new(ResourceType::KV, name), Tombstone { revision: Revision(at), is_prefix: false, quiet })
+        });
+        let mut result = None;
+        merge(&group, 1, &mut |_, merged| result = merged);
+        result.unwrap().1
+    }
+
+    #[test]
+    fn merging_with_a_tombstone_of_level_7_keeps_the_quiet_interval() {
+        let merged = merged_with(Some((Revision(0), Revision(9))));
+        assert_eq!([8, 9].map(|upto| merged.last_deletion(Revision(upto)).0), [3, 9]);
+        assert_eq!(merged_with(None).quiet, None);
+    }
 }

@@ -144,8 +144,8 @@ fn an_oversized_change_is_evicted_and_erases_no_history() {
 }
 
 #[test]
-fn eviction_and_longer_defaults_begin_at_level_7() {
-    let mut store = store(FeatureLevel::ACCESS_CONTROL, 0);
+fn eviction_and_longer_defaults_begin_at_level_8() {
+    let mut store = store(FeatureLevel::WAITER_EVICTION, 0);
     assert_eq!(*store.settings(), Settings::default());
     apply(&mut store, Action::Configure(Settings { history_count: 500, ..Settings::default() }));
     for _ in 0..10 {

@@ -190,8 +190,8 @@ fn a_restore_keeps_versions_and_rejects_the_revisions_that_it_lost() {
 }
 
 #[test]
-fn policies_and_comments_need_feature_level_7() {
-    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::ACCESS_CONTROL);
+fn policies_and_comments_need_feature_level_8() {
+    let mut store = Store::new(Box::new(NoProgram), FeatureLevel::WAITER_EVICTION);
     let commented = Action::WithComment("why".into(), Box::new(Action::One(put(&kv("a"), b"1"))));
     assert_eq!(apply(&mut store, commented), Err(Rejection::Malformed));
     assert_eq!(apply(&mut store, set_policy("c/", 1)), Err(Rejection::Malformed));

@@ -169,9 +169,9 @@ fn new_rate_starts_without_debt() {
 }
 
 #[test]
-fn write_rate_needs_level_7() {
-    assert_eq!(role("slow", Some(1)).required_level(), FeatureLevel::WAITER_EVICTION);
-    let mut store = cluster(FeatureLevel::ACCESS_CONTROL);
+fn write_rate_needs_level_8() {
+    assert_eq!(role("slow", Some(1)).required_level(), FeatureLevel::HISTORY_ARCHIVE);
+    let mut store = cluster(FeatureLevel::WAITER_EVICTION);
     let revision = store.revision();
     apply(&mut store, 0, "root", Action::Auth(vec![role("slow", None)])).unwrap();
     assert_eq!(store.revision(), revision, "the role was stored without its write rate");

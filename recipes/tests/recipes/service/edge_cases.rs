@@ -138,7 +138,7 @@ fn names_do_not_run_into_each_other() {
 
 #[test]
 fn notes_and_unverified_instances_need_their_feature_level() {
-    let mut store = Store::new(Box::new(Recipes), FeatureLevel::ACCESS_CONTROL);
+    let mut store = Store::new(Box::new(Recipes), FeatureLevel::WAITER_EVICTION);
     run(&mut store, register("web", 1, Attach::None)).unwrap();
     let Operation::Register(plain) = register("web", 2, Attach::None) else { unreachable!() };
     let (status, note) = (Some(Status::Critical), Some(Box::from("down")));

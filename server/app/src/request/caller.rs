@@ -21,7 +21,7 @@ pub struct Caller {
     pub dry_run: Option<Arc<DryRunRequest>>,
     /// Conditions that must hold for the write to be applied.
     pub guards: Vec<Condition>,
-    /// Stored with the key versions that the write records. Requires feature level 7.
+    /// Stored with the key versions that the write records. Requires feature level 8.
     pub comment: Option<Box<str>>,
     /// The client's idempotency key, by which a retry gets the result of the first attempt.
     pub idempotency: Option<IdempotencyKey>,

@@ -91,10 +91,10 @@ pub async fn register(
     mut register: Register,
 ) -> Result<(AppReply<InstanceRegistered>, UndoGuard), ApiError> {
     if register.unverified.is_some() {
-        app.require_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await?;
+        app.require_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await?;
     }
     // As in a renewal, a note must not keep an instance from being registered.
-    if register.note.is_some() && !app.has_level(FeatureLevel::WAITER_EVICTION, caller.deadline).await? {
+    if register.note.is_some() && !app.has_level(FeatureLevel::HISTORY_ARCHIVE, caller.deadline).await? {
         register.note = None;
     }
     let received = caller.received;

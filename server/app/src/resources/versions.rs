@@ -14,7 +14,7 @@ use crate::{ApiError, App, Caller};
 pub use read::{DiffPage, VersionPage, VersionPosition, diff, list, resolve_cursor_name};
 
 /// The feature level that versions and comments require.
-pub const LEVEL: FeatureLevel = FeatureLevel::WAITER_EVICTION;
+pub const LEVEL: FeatureLevel = FeatureLevel::HISTORY_ARCHIVE;
 
 /// Returns the policies of the prefixes that the caller may read, in order.
 #[must_use]

@@ -113,7 +113,7 @@ pub async fn run(connection: &Connection, role: RoleCommand) -> Result<(), Failu
             // The printed request cannot depend on the current role, so it always names the write rate.
             let mut config = set.apply_to(RoleInfo::default())?;
             config.write_rate.get_or_insert(0);
-            print_role(connection, &auth.set_role_v2(&set.name, &config, Expect::Anything).await?)
+            print_role(connection, &auth.configure_role(&set.name, &config, Expect::Anything).await?)
         }
         RoleCommand::Set(set) => print_role(connection, &set.send(&auth).await?),
         RoleCommand::Show { name } => print_role(connection, &auth.role_v2(&name).await?),
@@ -152,7 +152,7 @@ impl RoleSetArgs {
                 }
                 Err(error) => return Err(error.into()),
             };
-            match auth.set_role_v2(&self.name, &self.apply_to(before)?, expect).await {
+            match auth.configure_role(&self.name, &self.apply_to(before)?, expect).await {
                 Err(error)
                     if matches!(
                         error.code(),

@@ -90,7 +90,7 @@ impl Instance {
     }
 
     /// Lets a health check decide the status. The instance is not picked until the check first succeeds. This needs
-    /// feature level 7.
+    /// feature level 8.
     pub fn check(mut self, check: HealthCheck) -> Self {
         self.check = Some(check);
         self

@@ -49,7 +49,7 @@ impl Archive {
         let mut wakes = before < wake_bytes && catalog.queued_bytes >= wake_bytes;
         if compacted > catalog.compacted {
             catalog.compacted = compacted;
-            // Below feature level 7 the archive is empty, and the writer has nothing to do.
+            // Below feature level 8 the archive is empty, and the writer has nothing to do.
             wakes |= !catalog.dequeue(compacted).is_empty() || !catalog.segments.is_empty();
         }
         if catalog.queued_bytes > MAX_QUEUE_BYTES && shared.is_stuck() {
