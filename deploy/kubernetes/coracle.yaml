@@ -79,7 +79,7 @@ spec:
                   matchLabels: {app.kubernetes.io/name: coracle}
       containers:
         - name: coracle
-          image: coracle:0.1.2
+          image: coracle:0.1.3
           args: [serve]
           env:
             - name: POD_NAME

@@ -577,7 +577,7 @@ type ClusterSettings struct {
 	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
 	QuotaBytes int64 `json:"quota_bytes"`
 	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent
-	// below feature level 7, where all history is in memory.
+	// below feature level 8, where all history is in memory.
 	HistoryMemoryBytes int64 `json:"history_memory_bytes,omitzero"`
 }
 

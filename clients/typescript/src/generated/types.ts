@@ -401,7 +401,7 @@ export interface ClusterSettings {
   quota_bytes: number;
   /**
    * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. Absent below
-   * feature level 7, where all history is in memory.
+   * feature level 8, where all history is in memory.
    */
   history_memory_bytes?: number;
 }

@@ -450,7 +450,7 @@ public final class Model {
      * @param historyCount The maximum number of changes retained in history. 9007199254740991 means unlimited.
      * @param quotaBytes The storage quota, in bytes of live data. Above it, writes that add data are rejected.
      * @param historyMemoryBytes The size of the newest history that each node keeps in memory, in bytes. Older
-     * history is on disk. Absent below feature level 7, where all history is in memory.
+     * history is on disk. Absent below feature level 8, where all history is in memory.
      */
     public record ClusterSettings(Duration historyAge, long historyBytes, long historyCount,
             long quotaBytes, @Nullable Long historyMemoryBytes) {
