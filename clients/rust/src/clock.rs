@@ -3,11 +3,24 @@
 //! `std::time::Instant` and tokio's timers stop during a suspend on Linux and macOS. They are good enough for timeouts,
 //! but not for deciding how long a session or claim is still valid.
 
+use std::cell::Cell;
 use std::ops::Add;
 use std::time::Duration;
 
 /// The longest interval between two clock reads, which bounds how late a deadline is noticed after a resume.
 pub(crate) const TICK: Duration = Duration::from_millis(200);
+
+thread_local! {
+    /// The readings of both clocks when a test called [`use_runtime_clock`] on this thread.
+    static RUNTIME_ORIGIN: Cell<Option<(Duration, tokio::time::Instant)>> = const { Cell::new(None) };
+}
+
+/// Makes validity on this thread follow tokio's clock, which a test can control. A suspend then goes unnoticed.
+///
+/// This function exists for the crate's own tests, and is not part of its stable API.
+pub fn use_runtime_clock() {
+    RUNTIME_ORIGIN.set(RUNTIME_ORIGIN.get().or_else(|| Some((read(), tokio::time::Instant::now()))));
+}
 
 /// A point in time on the suspend-aware clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,7 +28,7 @@ pub(crate) struct BootInstant(Duration);
 
 impl BootInstant {
     pub fn now() -> Self {
-        let now = Self(read());
+        let now = Self(RUNTIME_ORIGIN.get().map_or_else(read, |(boot, runtime)| boot + runtime.elapsed()));
         #[cfg(test)]
         let now = now + SUSPENDED.get();
         now
@@ -75,7 +88,7 @@ fn read() -> Duration {
 #[cfg(test)]
 thread_local! {
     /// Simulates a suspend for the test on this thread: how far this clock is ahead of the timers.
-    static SUSPENDED: std::cell::Cell<Duration> = const { std::cell::Cell::new(Duration::ZERO) };
+    static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
 #[cfg(test)]

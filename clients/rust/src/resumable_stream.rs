@@ -2,12 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use coracle_api::{Code, Effect, Problem, Retry, Span};
 use futures::stream::{BoxStream, StreamExt};
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 use crate::call::{ApiCall, MAX_WAIT};

@@ -10,6 +10,8 @@
 use std::io::{self, BufRead, BufReader};
 use std::process::{Child, Command, Stdio};
 
+#[doc(hidden)]
+pub use crate::clock::use_runtime_clock;
 use crate::{Coracle, Error};
 
 /// A single node on free loopback ports, with a temporary data directory. It stops and removes its data when this

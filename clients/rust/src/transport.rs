@@ -13,13 +13,14 @@ pub(crate) mod tls;
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use coracle_api::{Code, Effect, Problem};
 use reqwest::StatusCode;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue, RETRY_AFTER};
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 pub(crate) use self::affinity::ClusterAffinity;
 pub(crate) use self::credentials::{CredentialSource, Credentials};

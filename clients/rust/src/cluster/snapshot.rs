@@ -2,11 +2,12 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use coracle_api::{Code, Effect, Retry, Span};
 use futures::stream::{BoxStream, Stream, StreamExt};
+use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 use crate::call::ApiCall;

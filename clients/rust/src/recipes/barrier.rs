@@ -1,10 +1,11 @@
 //! Barriers: waiting at a gate, and entering and leaving cyclic and double barriers.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api as api;
 use coracle_api::SessionId;
 use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
 
 use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::cleanup::{DEFAULT_CLEANUP_TIMEOUT, RetryLimit};

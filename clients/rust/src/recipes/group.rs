@@ -1,7 +1,7 @@
 //! Groups: joining, listing the members, and dividing work among them.
 
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api as api;
 use coracle_api::Value;
@@ -9,6 +9,7 @@ use coracle_api::name::answers;
 use reqwest::{Method, StatusCode};
 use tokio::sync::{Notify, watch};
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
 use crate::backoff::Backoff;
 use crate::call::{ApiCall, MAX_LONG_POLL};

@@ -1,9 +1,10 @@
 //! Latches: counting down, and waiting for the count to reach zero.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api as api;
 use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
 
 use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::escape::escape;

@@ -1,13 +1,14 @@
 //! Acquires locks, semaphore permits and leadership through their wait queues, and manages locks.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{
     AcquireMany, AcquiredMany, Broken, Code, Lock, LockConfig, Mode, Released, Renewed, SessionId, Value,
     Waiting,
 };
 use reqwest::{Method, StatusCode};
+use tokio::time::Instant;
 
 use crate::call::{ApiCall, MAX_LONG_POLL};
 use crate::claim_target::{ClaimRoutes, ClaimTarget};

@@ -1,10 +1,11 @@
 //! Receiving, acknowledging and renewing deliveries, shared by queues and durable subscriptions.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Effect, Receipts, SessionId, SettledMany, Span};
 use reqwest::Method;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
 use crate::call::{ApiCall, truncate_text};
 use crate::cleanup::{

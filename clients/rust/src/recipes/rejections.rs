@@ -1,6 +1,8 @@
 //! Decides when a service registration or group membership stops retrying after 401 or 403 responses.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::{Coracle, LossReason};
 

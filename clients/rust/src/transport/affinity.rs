@@ -6,11 +6,12 @@
 //! Responses without the header, from older servers and from proxies, are always accepted.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{ClusterIdentity, Effect};
 use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::{RequestBuilder, Response, StatusCode};
+use tokio::time::Instant;
 
 use super::{AttemptError, Route, Transport};
 

@@ -3,7 +3,9 @@
 //! If the client has reached a node before, that node is probably restarting. If it never has, the URL may be wrong.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use super::{AttemptError, Transport};
 

@@ -4,10 +4,11 @@
 //! is in place, so a client that has been accepted before also keeps trying for a grace period.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Code;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::{AttemptError, Transport};
 use crate::call::ApiCall;

@@ -1,10 +1,11 @@
 //! Tests tokens and logins on calls and streams, and the handling of 401, 403 and 429 responses.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_client::api::Code;
 use coracle_client::api::auth::{OwnTokenConfig, RoleConfig, Rotation, Secret, TokenConfig, UserConfig};
 use coracle_client::{Builder, Coracle, Expect, LossReason, SessionState};
+use tokio::time::Instant;
 
 use crate::document::DOCUMENT;
 use crate::fake::{Fake, Reply, Request};

@@ -66,7 +66,7 @@ async fn permits_are_waited_for_across_nodes() {
         _ => permits(),
     };
     let server = Fake::start(server(renewed, script)).await;
-    let dead = nobody().await;
+    let dead = nobody();
     let permits = client(&[&dead, &server.url])
         .semaphore("gpu")
         .permits(2)
@@ -183,9 +183,9 @@ async fn another_claim_of_that_name_and_token_is_another() {
             .header("coracle-revision", "900")
     };
     let (_server, permits) = held(false, renew).await;
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = tokio::time::Instant::now() + PATIENCE;
     while notifications.load(Ordering::Relaxed) < 2 {
-        assert!(std::time::Instant::now() < end, "renewed");
+        assert!(tokio::time::Instant::now() < end, "renewed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     permits.check().expect("a lock was broken, not the semaphore");

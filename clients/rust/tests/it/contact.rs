@@ -9,10 +9,11 @@ use coracle_client::{Builder, Coracle, Error};
 use futures::StreamExt;
 use tokio::net::TcpSocket;
 
-use crate::fake::{Fake, Reply, Request, serve, until};
+use crate::fake::{Fake, Reply, Request, serve, start_clock, until};
 
 /// Returns a reserved port that is not listening, and a client builder for it without a deadline.
 fn closed() -> (TcpSocket, Builder) {
+    start_clock();
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = socket.local_addr().unwrap().to_string();

@@ -1,11 +1,12 @@
 //! A scripted HTTP/1.1 server: one closure answers every request.
 
 use std::fmt::Write as _;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, LazyLock, Mutex};
 use std::time::Duration;
 
+use futures::FutureExt;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpSocket};
 
 use crate::document::fault;
 
@@ -101,6 +102,7 @@ async fn accept(port: std::net::TcpListener, script: Script, seen: Arc<Mutex<Vec
     let listener = TcpListener::from_std(port).unwrap();
     loop {
         let (stream, _) = listener.accept().await.unwrap();
+        stream.set_nodelay(true).unwrap();
         tokio::spawn(serve(stream, Arc::clone(&script), Arc::clone(&seen)));
     }
 }
@@ -108,8 +110,13 @@ async fn accept(port: std::net::TcpListener, script: Script, seen: Arc<Mutex<Vec
 type Script = Arc<Mutex<dyn FnMut(&Request) -> Reply + Send>>;
 
 impl Fake {
-    /// Starts a server that answers each request with the reply from `script`.
+    /// Starts a server that answers each request with the reply from `script`, and switches to the stepped clock.
     pub async fn start(script: impl FnMut(&Request) -> Reply + Send + 'static) -> Self {
+        start_clock();
+        Self::start_in_real_time(script).await
+    }
+
+    pub async fn start_in_real_time(script: impl FnMut(&Request) -> Reply + Send + 'static) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let seen = Arc::new(Mutex::new(Vec::new()));
@@ -131,17 +138,34 @@ impl Fake {
 
 /// Waits until a condition is true.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let end = std::time::Instant::now() + Duration::from_secs(20);
+    let end = tokio::time::Instant::now() + Duration::from_secs(20);
     while !holds() {
-        assert!(std::time::Instant::now() < end, "{what}");
+        assert!(tokio::time::Instant::now() < end, "{what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// Returns an address at which nothing is listening.
-pub async fn nobody() -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    format!("http://{}", listener.local_addr().unwrap())
+/// Switches the test and its clients to the stepped clock. It can run fast, because the servers share the test's thread.
+pub fn start_clock() {
+    crate::clock::start(10);
+    coracle_client::testing::use_runtime_clock();
+}
+
+/// Advances the stepped clock without letting any task run, as if the thread were blocked.
+pub fn block_for(time: Duration) {
+    // The first poll moves the clock.
+    let _ = tokio::time::advance(time).now_or_never();
+}
+
+/// Returns an address that refuses connections. Its port stays bound, so that no other test can listen on it.
+pub fn nobody() -> String {
+    static SOCKET: LazyLock<TcpSocket> = LazyLock::new(|| {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        socket
+    });
+    start_clock();
+    format!("http://{}", SOCKET.local_addr().unwrap())
 }
 
 pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(

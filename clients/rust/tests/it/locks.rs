@@ -94,7 +94,7 @@ async fn a_wait_goes_on_at_another_node() {
         _ => acquired(),
     }))
     .await;
-    let dead = nobody().await;
+    let dead = nobody();
     let positions = Arc::new(Mutex::new(Vec::new()));
     let reported = Arc::clone(&positions);
     let lock = client(&[&dead, &server.url])
@@ -184,7 +184,7 @@ async fn a_block_is_cancelled_when_the_lock_is_lost() {
         Reply::json(200, r#"{"valid_for":"900ms","holds":[]}"#)
             .header("coracle-revision", &revision.to_string())
     };
-    let start = std::time::Instant::now();
+    let start = tokio::time::Instant::now();
     let (error, cancelled) = run_until_lost(renew).await;
     assert!(matches!(error, Error::ClaimLost { reason: LossReason::Revoked, .. }), "{error:?}");
     assert!(cancelled);
@@ -208,7 +208,7 @@ async fn a_block_that_ends_too_late_is_a_loss() {
     let lock = client(&[&server.url]).lock("x").acquire().await.unwrap();
     // Blocks the thread past the end of validity, as a long pause of the process would.
     let result = lock.run(|_| async {
-        std::thread::sleep(Duration::from_secs(1));
+        crate::fake::block_for(Duration::from_secs(1));
         Ok::<_, Error>(())
     });
     assert!(matches!(result.await, Err(Error::ClaimLost { reason: LossReason::OutOfTime, .. })));

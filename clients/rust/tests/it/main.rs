@@ -3,6 +3,8 @@
 mod access;
 mod calls;
 mod claims;
+#[path = "../../../../tests/src/clock.rs"]
+mod clock;
 mod close;
 mod contact;
 mod document;

@@ -1,10 +1,11 @@
 //! Tests when a call is retried, on which node, and with which idempotency key.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_client::api::{Code, Effect};
 use coracle_client::{Coracle, Error, Fence, Update};
 use futures::StreamExt;
+use tokio::time::Instant;
 
 use crate::fake::{Fake, Reply, Then, nobody};
 
@@ -59,7 +60,7 @@ async fn retry_after_is_honoured() {
 
 #[tokio::test]
 async fn the_next_endpoint_takes_over_and_stays() {
-    let dead = nobody().await;
+    let dead = nobody();
     let server = Fake::start(|_| Reply::json(201, PUT)).await;
     let client = client(&[&dead, &server.url]);
     assert_eq!(client.endpoint(), dead);
@@ -100,7 +101,7 @@ async fn refusals_are_not_retried() {
 #[tokio::test]
 async fn the_deadline_ends_it_and_the_effect_is_told_honestly() {
     let short = |endpoint: &str| client(&[endpoint]).with_deadline(Duration::from_millis(700));
-    let error = short(&nobody().await).kv().put("a", "1").await.unwrap_err();
+    let error = short(&nobody()).kv().put("a", "1").await.unwrap_err();
     assert!(matches!(error, Error::Unreachable { effect: Effect::None, .. }), "{error:?}");
 
     let server = Fake::start(|_| Reply::Cut).await;

@@ -99,9 +99,9 @@ async fn renewals_that_find_nobody_are_tried_again_before_the_end() {
     .await;
     let instance = Instance::new("10.0.0.7", 80).id("a").ttl(Duration::from_secs(3));
     let registration = client(&server).service("web").register(instance).await.unwrap();
-    let end = std::time::Instant::now() + Duration::from_secs(20);
+    let end = tokio::time::Instant::now() + Duration::from_secs(20);
     while server.lines().iter().filter(|line| line.contains("/renew")).count() < 4 {
-        assert!(std::time::Instant::now() < end, "{:?}", server.lines());
+        assert!(tokio::time::Instant::now() < end, "{:?}", server.lines());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert_eq!((registration.state(), registration.generation()), (RegistrationState::Registered, 1));

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_client::api::Code;
 use coracle_client::{Coracle, LossReason, SessionState};
 use futures::StreamExt;
+use tokio::time::Instant;
 
 use crate::fake::{Fake, Reply, Request};
 
@@ -157,7 +158,7 @@ async fn the_server_has_the_last_word() {
 #[tokio::test]
 async fn validity_counts_from_sending() {
     let server = Fake::start(move |_| {
-        std::thread::sleep(Duration::from_millis(250));
+        crate::fake::block_for(Duration::from_millis(250));
         Reply::json(201, format!(r#"{{"id":"{ID}","ttl":"900ms","valid_for":"900ms","revision":1}}"#))
     })
     .await;

@@ -9,7 +9,7 @@ use rustls::RootCertStore;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 
-use crate::fake::{Fake, Reply, serve, until};
+use crate::fake::{Fake, Reply, serve, start_clock, until};
 
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
@@ -34,6 +34,7 @@ impl Authority {
 
 /// Starts a TLS server signed by `authority` that requires client certificates from the same CA.
 async fn start(authority: &Authority) -> String {
+    start_clock();
     let provider = coracle_tls::provider();
     let mut roots = RootCertStore::empty();
     roots.add(authority.certificate.der().clone()).unwrap();
@@ -55,6 +56,7 @@ async fn start(authority: &Authority) -> String {
     tokio::spawn(async move {
         loop {
             let (stream, _) = listener.accept().await.unwrap();
+            stream.set_nodelay(true).unwrap();
             let acceptor = acceptor.clone();
             tokio::spawn(async move {
                 let stream = acceptor.accept(stream).await.ok()?;
@@ -83,20 +85,19 @@ async fn certificates_both_ways() {
     let foreign_ca = file("foreign.pem", foreign.certificate.pem());
     let connect = |tls| {
         let builder = Coracle::builder().endpoints([&url]).tls(tls);
-        builder.deadline(Duration::from_millis(500)).build()
+        builder.deadline(Duration::from_mins(1)).build()
     };
 
     let all = TlsOptions { ca_file: ca_file.clone(), cert_file: cert_file.clone(), key_file };
     assert_eq!(connect(all.clone()).unwrap().version().await.unwrap().version, "9");
 
     let anonymous = TlsOptions { ca_file, ..TlsOptions::default() };
-    let error =
-        connect(anonymous).unwrap().with_deadline(Duration::from_mins(1)).version().await.unwrap_err();
+    let error = connect(anonymous).unwrap().version().await.unwrap_err();
     assert!(error.to_string().contains("requires a client certificate"), "{error}");
 
     let distrusting = TlsOptions { ca_file: foreign_ca, ..all.clone() };
-    let patient = connect(distrusting).unwrap().with_deadline(Duration::from_mins(1));
-    let start = std::time::Instant::now();
+    let patient = connect(distrusting).unwrap();
+    let start = tokio::time::Instant::now();
     let error = patient.version().await.unwrap_err();
     assert!(matches!(&error, Error::Tls(detail) if detail.contains("certificate")), "{error}");
     assert!(start.elapsed() < Duration::from_secs(5), "no patience with what stays the same");
@@ -134,11 +135,12 @@ async fn replaced_files_are_loaded_once_they_fit_together() {
 
 /// Programs may delete these files after reading them, or drop the permission to read them.
 #[test]
+#[ignore = "slow tier: cleanup at shutdown has one second of real time"]
 fn the_end_of_a_runtime_needs_no_files() {
     let runtime = || tokio::runtime::Runtime::new().unwrap();
     let (of_server, of_client) = (runtime(), runtime());
     let session = format!(r#"{{"id":"{}","ttl":"10m","valid_for":"10m","revision":1}}"#, crate::sessions::ID);
-    let server = of_server.block_on(Fake::start(move |_| Reply::json(200, &session)));
+    let server = of_server.block_on(Fake::start_in_real_time(move |_| Reply::json(200, &session)));
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, Authority::new().certificate.pem()).unwrap();
     let tls = TlsOptions { ca_file: Some(file.path().into()), ..TlsOptions::default() };

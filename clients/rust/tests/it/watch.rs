@@ -182,7 +182,7 @@ async fn a_refusal_ends_the_watch_and_trouble_does_not() {
 
 #[tokio::test]
 async fn a_watch_that_never_stood_gives_up() {
-    let dead = crate::fake::nobody().await;
+    let dead = crate::fake::nobody();
     let mut watch = client(&[&dead]).kv().watch("a").from_now();
     loop {
         match watch.next().await.unwrap() {

@@ -66,7 +66,7 @@ fn keys(server: &Fake) -> Vec<String> {
 #[tokio::test]
 async fn a_lost_answer_is_asked_for_again_under_the_same_key() {
     let server = Fake::start(queue(vec![Reply::Cut, received("")], || settled(true))).await;
-    let dead = nobody().await;
+    let dead = nobody();
     let job = one_job(&client(&[&server.url, &dead])).await;
     assert_eq!((job.bytes(), job.receipt()), (&b"hello"[..], "r1:7-0.9"));
     let keys = keys(&server);
@@ -134,7 +134,7 @@ async fn a_delivery_that_is_somebody_elses_is_lost() {
 
 #[tokio::test]
 async fn a_delivery_that_cannot_be_renewed_is_lost_in_time() {
-    let start = std::time::Instant::now();
+    let start = tokio::time::Instant::now();
     let server = Fake::start(queue(vec![received(THREE_SECONDS)], || Reply::Hang)).await;
     let job = one_job(&client(&[&server.url])).await;
     assert_eq!(tokio::time::timeout(PATIENCE, job.lost()).await, Ok(LossReason::OutOfTime));
@@ -172,7 +172,7 @@ async fn a_late_delivery_is_renewed_first_unless_the_server_tells_how_long_it_wa
         let mut script = queue(vec![answer], || settled(true));
         let server = Fake::start(move |request| {
             if request.target.contains("/receive") {
-                std::thread::sleep(Duration::from_secs(1));
+                crate::fake::block_for(Duration::from_secs(1));
             }
             script(request)
         })

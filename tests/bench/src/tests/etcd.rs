@@ -20,8 +20,7 @@ fn against<T>(
     connections: Connections,
     work: impl AsyncFnOnce(Etcd) -> T,
 ) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    super::on_one_thread(async {
         work(Etcd::open(&[serve(state.clone()).await], shape, connections).await.unwrap()).await
     })
 }

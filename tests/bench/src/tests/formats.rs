@@ -113,8 +113,7 @@ async fn serve_grpc() -> String {
 
 #[test]
 fn grpc_calls_share_a_connection_and_report_status() {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    super::on_one_thread(async {
         let channel = Channel::dial(&serve_grpc().await).await.unwrap();
         let good = channel.method("/t.T/Good").unwrap();
         let (first, second) = tokio::join!(channel.unary(&good, b"one"), channel.unary(&good, b"two"));

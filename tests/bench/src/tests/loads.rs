@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::fake::{Shared, serve};
+use super::on_one_thread;
 use crate::coracle::Coracle;
 use crate::gateway::Gateway;
 use crate::load::{LoadResults, Plan, offer, prepare};
@@ -12,11 +13,6 @@ use crate::service::Service;
 use crate::workload::{Shape, Workload};
 
 const SHAPE: Shape = Shape { clients: 4, keys: 50, value_bytes: 64, sessions: 30 };
-
-fn on_one_thread<T>(work: impl Future<Output = T>) -> T {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, work)
-}
 
 /// A short load of the workload, and the server's state after it.
 fn load(workload: Workload, state: &Shared, rate: Option<f64>) -> LoadResults {

@@ -1,6 +1,8 @@
 //! Tests of the generator itself: what it sends, what it refuses to count, and its arithmetic.
 
 mod background_work;
+#[path = "../../../src/clock.rs"]
+mod clock;
 mod clusters;
 mod dns;
 mod etcd;
@@ -13,3 +15,10 @@ mod peers;
 mod steadiness;
 mod tables;
 mod targets;
+
+/// Runs `work` on the stepped clock, so that a busy machine does not shorten the window of a load.
+fn on_one_thread<T>(work: impl Future<Output = T>) -> T {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    runtime.block_on(async { clock::start(1) });
+    tokio::task::LocalSet::new().block_on(&runtime, work)
+}

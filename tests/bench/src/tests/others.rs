@@ -23,8 +23,7 @@ fn load<S: Service, F: Future<Output = ()> + 'static>(
     serve: impl Fn(TcpStream) -> F + 'static,
     service: impl FnOnce(&[String]) -> S,
 ) -> LoadResults {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
-    tokio::task::LocalSet::new().block_on(&runtime, async {
+    super::on_one_thread(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let host = listener.local_addr().unwrap().to_string();
         tokio::task::spawn_local(async move {

@@ -1,9 +1,10 @@
 //! The background loop that renews a registration, sends its updates, and registers it again after a loss.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::{Code, InstanceRenewed, Status};
+use tokio::time::Instant;
 
 use super::{InstanceUpdates, RegistrationEnd, RegistrationShared, RegistrationState, lock};
 use crate::LossReason;
