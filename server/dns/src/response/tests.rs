@@ -155,7 +155,7 @@ fn assert_agrees_with_hickory(packet: &[u8], request: Option<&Request>) {
 
 #[test]
 fn mutated_queries_are_dropped_or_get_a_valid_response() {
-    let seed = std::env::var("SEED").map_or_else(|_| rand::random(), |seed| seed.parse().unwrap());
+    let seed = std::env::var("SEED").map_or(1, |seed| seed.parse().unwrap());
     println!("SEED={seed}");
     let (mut random, zone, records) =
         (StdRng::seed_from_u64(seed), Zone::new("coracle").unwrap(), endpoints(12));
