@@ -1,5 +1,5 @@
-//! Performs a few simulation runs with debug assertions enabled in all crates. `.ci/run` performs more, and the
-//! mutation check.
+//! Performs a few simulation runs with debug assertions enabled in all crates. `.ci/run --full` performs more, and
+//! the mutation check.
 
 use std::ops::ControlFlow;
 use std::process::Command;
@@ -30,6 +30,7 @@ fn seed_is_deterministic_across_processes() {
 }
 
 #[test]
+#[ignore = "slow tier: minimizing repeats the run for a minute"]
 fn failing_run_is_minimized() {
     let (code, story) =
         sim("run --from 1 --runs 20 --threads 1 --flaw GuardTakesOldToken --loads locks,counters");

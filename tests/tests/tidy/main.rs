@@ -303,10 +303,12 @@ fn nothing_is_left_undone_in_silence() {
         concat!("unimplemented", "!("),
         concat!("dbg", "!("),
     ];
+    // `tests/slow` runs the tests with this mark.
+    let slow_tier = concat!("#[", "ignore = \"slow tier: ");
     let mut wrong = String::new();
     for path in tracked(|path| path.ends_with(".rs")) {
         for (number, line) in code_lines(&path) {
-            for word in words.iter().filter(|word| line.contains(**word)) {
+            for word in words.iter().filter(|word| line.contains(**word) && !line.contains(slow_tier)) {
                 writeln!(wrong, "{path}:{number} has {word}").unwrap();
             }
         }
