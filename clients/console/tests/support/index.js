@@ -44,7 +44,7 @@ export function inBothModes(name, body) {
  * - `auth`, whether authentication is enabled, and `t`, the test context.
  */
 function declare(name, auth, body) {
-  test(name, async (t) => {
+  test(name, { timeout: 300_000 }, async (t) => {
     if (!clusters.has(auth)) clusters.set(auth, startCluster({ auth }));
     const [cluster] = await Promise.all([clusters.get(auth), (browser ??= launchBrowser())]);
     const api = cluster.api();

@@ -1,0 +1,203 @@
+# shellcheck shell=bash disable=SC2034 # .ci/run reads the lists of phases.
+# Defines what .ci/run checks. A step is a function `step_NAME`, which stops at its first failed command. It installs
+# and builds what it needs, so that it can run alone. The README's commands run as written there.
+
+# Each string is a phase, and lists its steps as NAME:TIMEOUT. A timeout is at least three times the step's usual time.
+gate=(
+	'format:10m generated:2m tidy:2m runner:5m'
+	'lint_scripts:10m lint_python:10m lint_typescript:10m lint_console:10m lint_go:10m lint_java:10m lint_etcd:15m dependencies:15m'
+	'clippy:20m'
+	'build:25m'
+	'api_compatibility:10m round_trips:10m'
+	'fast_tests:20m'
+)
+extended=(
+	'release:30m old_binaries:30m simulation_build:30m'
+	'readme:40m slow_tests:90m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
+	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
+	generators:10m injected_bugs:90m client_mutations:45m advisories:15m
+	other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
+)
+
+export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
+export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+# Keep the current toolchain first, also after Debian's has been installed beside it.
+PATH=$(dirname "$(command -v cargo)"):$PATH
+installed=$PWD/target/installed
+
+# --- The gate
+
+step_format() {
+	cargo fmt --version || rustup component add rustfmt
+	cargo fmt --all --check
+}
+
+step_generated() {
+	python3 -m api.codegen --check
+	python3 docs/recipes/snippets.py --check
+}
+
+# The fast tier has these tests too. They use only the standard library, so they need not wait for its build.
+step_tidy() {
+	need_c_compiler
+	CARGO_MANIFEST_DIR=$PWD/tests rustc --edition 2024 --test tests/tests/tidy/main.rs -o target/tidy
+	target/tidy
+}
+
+step_runner() { .ci/test-runner; }
+
+step_lint_scripts() {
+	install_packages shellcheck pyflakes3
+	need_python
+	git grep -lE '^#!.*(bash|/sh)|^# shellcheck shell' -- ':!*.rs' ':!*.md' ':!examples' | xargs shellcheck --external-sources
+	pyflakes3 deploy/checks tests/fixtures/record tests/schemathesis tests/generators
+	with_tool actionlint 1.7.12 actionlint
+	clients/check tools
+}
+
+step_lint_python() { need_python && clients/python/lint; }
+step_lint_typescript() { clients/typescript/lint; }
+step_lint_console() { clients/console/lint; }
+step_lint_go() { clients/go/lint; }
+step_lint_java() { need_maven && clients/java/check format lint types; }
+step_lint_etcd() { tests/etcd/go/lint && tests/etcd/programs/run lint; }
+step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
+
+step_clippy() {
+	cargo clippy --version || rustup component add clippy
+	cargo clippy --workspace --locked --keep-going --all-targets -- -D warnings
+	# `--all-targets` leaves out the test programs of the slow tier.
+	cargo clippy --workspace --locked --keep-going --test '*' -- -D warnings
+}
+
+step_build() { readme_command 'Run the tests' --no-run --locked; }
+step_api_compatibility() { tests/api-compat/run; }
+step_round_trips() { need_maven && clients/round-trips; }
+step_fast_tests() { some_test_passes with_test_times readme_command 'Run the tests' --no-fail-fast; }
+
+# --- The extended checks
+
+step_release() { CARGO_INSTALL_ROOT=$installed readme_command 'Install it'; }
+step_old_binaries() { tests/old-binary/build; }
+step_simulation_build() { cargo build --profile sim -p coracle-sim --locked; }
+
+# Starts the README's server, then types the README's examples against it with the installed program.
+step_readme() {
+	local command server code=0
+	install_packages curl
+	command=$(from_readme 'Run a durable server') || return
+	[ ! -e coracle-data ] || { echo "./coracle-data exists, and this step needs an empty server: move it away" && return 1; }
+	! curl --silent --output /dev/null localhost:7070 || { echo "error: port 7070 is in use: stop that server" && return 1; }
+	step_release && cargo test --workspace --locked --test pages --no-run || return
+	echo "$ $command"
+	$command >"target/ci/readme-server" 2>&1 &
+	server=$!
+	curl --silent --fail --retry 300 --retry-delay 1 --retry-all-errors localhost:7070/readyz &&
+		CORACLE_BIN=$installed/bin/coracle CORACLE_PAGES_PORT=7070 some_test_passes cargo test --workspace --test pages readme ||
+		code=1
+	kill $server && wait $server || code=1
+	[ $code -eq 0 ] || cat "target/ci/readme-server"
+	rm -rf coracle-data
+	return $code
+}
+
+step_slow_tests() {
+	install_packages curl iproute2 btrfs-progs prometheus haproxy bind9-dnsutils dnsmasq-base nginx
+	with_test_times readme_command 'Run the slow tests'
+}
+
+step_simulation() { cargo sim run --from 1 --runs 200 && cargo sim run --from 201 --runs 50 --twice; }
+step_etcd_go() { with_release tests/etcd/go/run; }
+step_etcd_programs() { with_release tests/etcd/programs/run; }
+step_openapi_fuzzing() { need_python && with_release tests/schemathesis/run; }
+step_instructions() { install_packages valgrind && tests/bench/instructions/run; }
+
+step_client_python() { need_python && with_release clients/check python; }
+step_client_typescript() { with_release clients/check typescript; }
+step_client_go() { with_release clients/check go; }
+step_client_java() { need_maven && with_release clients/check java; }
+step_client_rust() { with_release clients/check rust; }
+step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console; }
+step_generators() { need_python && clients/check generators; }
+
+step_injected_bugs() { cargo sim mutations; }
+step_client_mutations() { need_python && with_release clients/check mutations; }
+
+# The advisory database is a git repository on the internet, which a build machine may not be allowed to reach.
+step_advisories() {
+	install_packages curl ca-certificates
+	if [ -n "${CORACLE_REQUIRE_ADVISORIES:-}" ] ||
+		curl --silent --fail --head --max-time 30 --output /dev/null https://github.com/RustSec/advisory-db; then
+		cargo_deny advisories
+	else
+		echo "NOT CHECKED: security advisories, because the RustSec database on GitHub is not reachable"
+	fi
+}
+
+step_server_packages() { install_packages binutils && with_release clients/check server-packages; }
+step_other_systems() { install_packages rustc-web cargo-web rust-web-src && .ci/other-systems; }
+
+step_packages() {
+	install_packages dpkg-dev xz-utils iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
+}
+
+step_release_artifacts() {
+	install_packages dpkg-dev xz-utils && rm -rf target/artifacts && with_release deploy/release target/artifacts
+}
+
+# --- What the steps share
+
+need_c_compiler() { command -v cc >/dev/null || install_packages gcc libc6-dev; }
+need_maven() { command -v mvn >/dev/null || install_packages maven; }
+need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
+
+# with_tool NAME VERSION COMMAND...: runs the command with that program on PATH. A missing one comes from conda-forge.
+with_tool() {
+	local cache=${CORACLE_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/coracle}
+	local PATH=$PATH:$cache/$1-$2/bin
+	command -v "$1" >/dev/null || MAMBA_ROOT_PREFIX=$cache/mamba micromamba create --yes --quiet --prefix "$cache/$1-$2" \
+		--override-channels --channel conda-forge "$1=$2"
+	"${@:3}"
+}
+
+cargo_deny() { with_tool cargo-deny 0.19.0 cargo deny --locked check "$@"; }
+
+install_packages() {
+	local missing=() package as_root=()
+	for package; do
+		[ "$(dpkg-query --show --showformat '${db:Status-Status}' "$package" 2>/dev/null)" = installed ] || missing+=("$package")
+	done
+	[ ${#missing[@]} -gt 0 ] || return 0
+	[ "$(id -u)" -eq 0 ] || as_root=(sudo)
+	"${as_root[@]}" apt-get update -qq &&
+		"${as_root[@]}" env DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "${missing[@]}"
+}
+
+# Prints the code block that follows the README's line starting with $1.
+from_readme() {
+	awk -v after="$1" 'index($0, after) == 1 { found = 1 } found && /^```/ { inside = !inside; if (!inside) exit; next } inside' README.md |
+		grep . || { echo "error: the README has no command after \"$1\"" >&2 && return 1; }
+}
+
+# readme_command START ARGUMENT...: runs that code block with further arguments.
+readme_command() {
+	local command
+	command=$(from_readme "$1") || return
+	echo "$ $command ${*:2}"
+	bash -c "$command ${*:2}"
+}
+
+with_release() {
+	cargo build --release --locked && CORACLE_BIN=$PWD/target/release/coracle "$@"
+}
+
+# Cargo succeeds if a filter matches no test.
+some_test_passes() {
+	"$@" 2>&1 | awk '{ print; fflush() } /^test result: ok\. [1-9]/ { found = 1 } END { if (!found) print "error: no test passed"; exit !found }'
+}
+
+with_test_times() {
+	local host
+	host=$(rustc --print host-tuple | tr 'a-z-' 'A-Z_')
+	(export "CARGO_TARGET_${host}_RUNNER=$PWD/.ci/time-tests" && "$@")
+}
