@@ -2,19 +2,20 @@
 //!
 //! `level-N.lz4` holds the entries, each followed by two bytes of the state hash. When a level is released,
 //! `LEVEL_ENDS=1` writes its file: the entries of the previous level and newly generated ones, hashed under the current
-//! rules. Then raise [`RELEASED`].
+//! rules. It also writes the [`digests`]. Then raise [`RELEASED`].
 
 #![allow(clippy::disallowed_methods, reason = "tests may look around, what they test may not")]
 
+mod digests;
 mod generator;
 
 use std::path::PathBuf;
 
-use coracle_recipes::Recipes;
+use coracle_recipes::{Condition, Operation as RecipeOperation, Recipes, queue};
 use coracle_store::auth::{
     AuthChange, NameSet, PasswordHash, Role, RoleLimits, Rule, SessionAccess, User, Verb,
 };
-use coracle_store::command::Precondition;
+use coracle_store::command::{Condition as Guard, Precondition};
 use coracle_store::{
     Action, Command, FeatureLevel, Operation, Principal, Rejection, ResourceType, Store, Timestamp,
 };
@@ -22,7 +23,7 @@ use coracle_store::{
 use crate::feature_levels::generator::Generator;
 
 /// The highest level of a release. Its rules must not change, even while it is still the newest level.
-const RELEASED: FeatureLevel = FeatureLevel::ACCESS_CONTROL;
+const RELEASED: FeatureLevel = FeatureLevel::WAITER_EVICTION;
 
 fn file(level: FeatureLevel) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join(format!("tests/levels/level-{}.lz4", level.0))
@@ -51,6 +52,11 @@ fn entries(tape: &[u8]) -> Vec<Entry> {
         });
     }
     found
+}
+
+/// Returns the entries of a level's recording that the previous level's lacks.
+fn added_entries(tape: &[u8], level: FeatureLevel) -> Vec<Entry> {
+    entries(tape).split_off(entries(&read(FeatureLevel(level.0 - 1))).len())
 }
 
 fn read(level: FeatureLevel) -> Vec<u8> {
@@ -234,7 +240,7 @@ fn append_generated(tape: &mut Vec<u8>) {
 fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
     let tape = read(FeatureLevel::ACCESS_CONTROL);
     let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
-    let generated = entries(&tape).split_off(entries(&read(FeatureLevel::ETCD_API)).len());
+    let generated = added_entries(&tape, FeatureLevel::ACCESS_CONTROL);
     for run in generated.chunk_by(|a, b| a.run == b.run) {
         let mut store = Store::new(Box::new(Recipes), FeatureLevel::ACCESS_CONTROL);
         for entry in run {
@@ -255,6 +261,45 @@ fn level_6_has_accepted_and_rejected_entries_of_each_new_command() {
     assert!(counts.len() == 7 && counts.values().flatten().all(|count| *count >= 100), "{counts:?}");
 }
 
+fn kind_at_level_7(command: &Command) -> Option<&'static str> {
+    Some(match &command.action {
+        Action::Auth(changes) => match changes.first()? {
+            AuthChange::Rotate(..) => "rotate",
+            AuthChange::IssueOwn(..) => "issue",
+            AuthChange::RevokeOwn(_) => "revoke",
+            _ => return None,
+        },
+        Action::One(Operation::Program(bytes)) => match RecipeOperation::decode(bytes).ok()? {
+            RecipeOperation::Queue(queue::Operation::RedriveIds(..)) => "redrive",
+            RecipeOperation::Queue(queue::Operation::Receive(it)) if it.owner.is_some() => "owner",
+            _ => {
+                let Guard::Program(guard) = command.guards.last()? else { return None };
+                matches!(Condition::decode(guard), Ok(Condition::LockTokensUpTo(..)))
+                    .then_some("max token")?
+            }
+        },
+        _ => return None,
+    })
+}
+
+#[test]
+fn level_7_has_entries_of_each_new_command_with_and_without_effect() {
+    let tape = read(FeatureLevel::WAITER_EVICTION);
+    let mut counts = std::collections::BTreeMap::<_, [u32; 2]>::new();
+    for run in added_entries(&tape, FeatureLevel::WAITER_EVICTION).chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), FeatureLevel::WAITER_EVICTION);
+        for entry in run {
+            let (bytes, before) = (&tape[entry.command.clone()], store.revision());
+            let has_effect = store.apply(entry.time, bytes).result.is_ok() && store.revision() > before;
+            if let Some(kind) = kind_at_level_7(&Command::decode(bytes).unwrap()) {
+                counts.entry(kind).or_default()[usize::from(has_effect)] += 1;
+            }
+        }
+    }
+    println!("without and with effect: {counts:?}");
+    assert!(counts.len() == 6 && counts.values().flatten().all(|count| *count >= 20), "{counts:?}");
+}
+
 #[test]
 fn the_level_that_ends_is_written_down() {
     if std::env::var_os("LEVEL_ENDS").is_none() || file(FeatureLevel::NEWEST).exists() {
@@ -268,4 +313,6 @@ fn the_level_that_ends_is_written_down() {
         tape[at..at + 2].copy_from_slice(&hash);
     }
     std::fs::write(file(FeatureLevel::NEWEST), lz4_flex::compress_prepend_size(&tape)).unwrap();
+    let lines = digests::lines(FeatureLevel::NEWEST);
+    std::fs::write(digests::file(FeatureLevel::NEWEST), lines.join("\n") + "\n").unwrap();
 }

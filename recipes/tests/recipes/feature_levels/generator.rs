@@ -4,6 +4,8 @@
 //! is stored in `tests/levels`, so changing this module affects only levels that are recorded later. Add the commands
 //! of a new level here before that level is recorded.
 
+mod level_7;
+
 use coracle_recipes::{Recipes, etcd_v2};
 use coracle_store::auth::{
     AccessToken, AuthChange, AuthKeyKind, CredentialId, NameSet, PasswordHash, Role, RoleLimits, Rule, User,
@@ -35,7 +37,7 @@ impl Generator {
         let policy = this.initial_policy();
         this.apply(Timestamp(0), &command(Principal::cluster(), Action::Auth(policy)));
         for (time, original) in recorded {
-            this.issue(time, original);
+            this.issue_with_level_7(time, original);
             let action = match this.below(10) {
                 0 | 1 => Action::Auth(vec![this.access_change()]),
                 2..=4 => Action::Etcd(this.etcd()),

@@ -1,0 +1,45 @@
+//! Checks what the state hash does not cover: replies, and the rows of snapshots and backups.
+//!
+//! From level 7, `level-N.digests` has a line for each run that the level added to the recording.
+
+use std::path::PathBuf;
+
+use coracle_recipes::Recipes;
+use coracle_store::{FeatureLevel, Store};
+
+use super::{RELEASED, added_entries, read};
+
+pub fn file(level: FeatureLevel) -> PathBuf {
+    super::file(level).with_extension("digests")
+}
+
+/// One step of FNV-1a for each byte.
+fn digest(start: u64, bytes: &[u8]) -> u64 {
+    bytes.iter().fold(start, |sum, byte| (sum ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
+}
+
+/// Returns the lines of a level's file, according to this build.
+pub fn lines(level: FeatureLevel) -> Vec<String> {
+    let (tape, mut lines) = (read(level), Vec::new());
+    for run in added_entries(&tape, level).chunk_by(|a, b| a.run == b.run) {
+        let mut store = Store::new(Box::new(Recipes), level);
+        let replies = run.iter().fold(1, |sum, entry| {
+            digest(sum, &minicbor::to_vec(store.apply(entry.time, &tape[entry.command.clone()])).unwrap())
+        });
+        let rows =
+            store.rows().into_iter().fold(1, |sum, row| digest(digest(sum, &row.key), &row.value.unwrap()));
+        lines.push(format!("run={} replies={replies:016x} rows={rows:016x}", run[0].run));
+    }
+    lines
+}
+
+#[test]
+fn replies_and_rows_are_those_of_the_release() {
+    for level in (FeatureLevel::WAITER_EVICTION.0..=RELEASED.0).map(FeatureLevel) {
+        let (actual, recorded) = (lines(level), std::fs::read_to_string(file(level)).unwrap());
+        assert_eq!(actual.len(), recorded.lines().count());
+        for (actual, recorded) in actual.iter().zip(recorded.lines()) {
+            assert_eq!(actual, recorded, "level {}", level.0);
+        }
+    }
+}
