@@ -25,13 +25,14 @@ pub struct Release {
     pub version: &'static str,
     /// The highest feature level that it supports.
     pub level: u64,
-    /// The newest format of a data directory that it writes.
-    pub format: u32,
+    /// The folder in `tests/fixtures` with data that it wrote.
+    pub fixtures: &'static str,
 }
 
 impl Release {
-    pub const V0_1_0: Self = Self { version: "0.1.0", level: 1, format: 1 };
-    pub const V0_1_1: Self = Self { version: "0.1.1", level: 6, format: 2 };
+    pub const V0_1_0: Self = Self { version: "0.1.0", level: 1, fixtures: "format-1" };
+    pub const V0_1_1: Self = Self { version: "0.1.1", level: 6, fixtures: "format-2" };
+    pub const V0_1_2: Self = Self { version: "0.1.2", level: 7, fixtures: "level-7" };
 
     /// Its binary in the directory `CORACLE_OLD_BINS`. If that variable is unset, reports the test as skipped and returns
     /// `None`.

@@ -1,14 +1,17 @@
 //! Data directories and backups written by the releases open with all their data. No old binary is needed.
 //!
-//! `tests/fixtures/format-1` was written by 0.1.0, which has no backups, and `format-2` by 0.1.1. In each, `stopped.lz4` is
-//! the directory after a clean shutdown, with everything in the checkpoint. `killed.lz4` is the directory after `kill -9`,
-//! with everything in the log, which this build must apply as the release did. The JSON files hold the release's responses
-//! at its last revision. `tests/fixtures/record` writes such a folder.
+//! `tests/fixtures/format-1` was written by 0.1.0, which has no backups, `format-2` by 0.1.1, and `level-7` by 0.1.2. In
+//! each, `stopped.lz4` is the directory after a clean shutdown, with everything in the checkpoint. `killed.lz4` is the
+//! directory after `kill -9`, with everything in the log, which this build must apply as the release did. The JSON files
+//! hold the release's responses at its last revision. `tests/fixtures/record` writes such a folder.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use coracle_raft::restore::{RestoreAmendment, RestoreOptions, RestoreSource, restore_cluster};
+use coracle_recipes::Recipes;
+use coracle_store::{Operation, Reply, Store};
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::program::{self, Release};
@@ -20,7 +23,7 @@ pub fn fixtures() -> PathBuf {
 }
 
 fn fixture(release: Release, name: &str) -> PathBuf {
-    fixtures().join(format!("format-{}/{name}", release.format))
+    fixtures().join(release.fixtures).join(name)
 }
 
 /// What `release` returned for the directory `stopped` or `killed`: its state `hash`, and its `answers` by request.
@@ -95,21 +98,53 @@ pub fn missing(was: &Value, is: &Value, at: &str) -> Option<String> {
     }
 }
 
+/// The state after a fixture's last log entry. A running node cannot report it, because it fires the timers that have
+/// become due since the recording.
+#[derive(Default)]
+struct StoredState {
+    revision: u64,
+    hash: String,
+}
+
+impl StoredState {
+    /// Runs a recovery, which loads the checkpoint, replays the log, and shows the result to its amendment.
+    async fn of(packed: &[u8]) -> Self {
+        let folder = tempfile::tempdir().expect("a folder");
+        let (from, to) = (folder.path().join("from"), folder.path().join("to"));
+        unpack(packed, &from);
+        let (source, mut state) = (RestoreSource::Directory(&from), Self::default());
+        let recovery =
+            restore_cluster(source, &to, RestoreOptions::default(), || Box::new(Recipes), &mut state);
+        Box::pin(recovery).await.expect("a readable directory");
+        state
+    }
+}
+
+impl RestoreAmendment for StoredState {
+    fn plan(&mut self, store: &Store) -> Vec<Operation> {
+        *self = Self { revision: store.revision().0, hash: format!("{:032x}", store.hash()) };
+        Vec::new()
+    }
+
+    fn check(&mut self, _: Vec<Reply>) -> Result<(), String> {
+        Ok(())
+    }
+}
+
 async fn opens_whole(release: Release, life: &str) {
     let folder = tempfile::tempdir().expect("a folder");
     let expected = recorded(release, life);
     let mut node = node_for(&expected, folder.path());
-    unpack(&fs::read(fixture(release, &format!("{life}.lz4"))).expect("a fixture"), node.data());
+    let packed = fs::read(fixture(release, &format!("{life}.lz4"))).expect("a fixture");
+    let state = StoredState::of(&packed).await;
+    assert_eq!(expected["hash"]["revision"], state.revision, "{life}");
+    assert_eq!(expected["hash"]["hash"], state.hash, "{life}");
+    unpack(&packed, node.data());
     for start in ["first", "second"] {
         node.restart().await;
         for (path, was) in expected["answers"].as_object().expect("answers by path") {
             let is = query(&node, path).await;
             assert_eq!(missing(was, &is, path), None, "{life}, {start} start");
-        }
-        // Compare hashes only if no timer has changed the state since the recording.
-        let hash = node.http().get("/v1/maintenance/hash").expect(200).await.json();
-        if hash["revision"] == expected["hash"]["revision"] {
-            assert_eq!(hash["hash"], expected["hash"]["hash"], "{life}, {start} start");
         }
         // The data is still usable: the holder releases the lock, and the waiter gets it.
         if start == "first" {
@@ -152,6 +187,16 @@ async fn format_2_log_opens_with_all_data() {
     opens_whole(Release::V0_1_1, "killed").await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn level_7_checkpoint_opens_with_all_data() {
+    opens_whole(Release::V0_1_2, "stopped").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn level_7_log_opens_with_all_data() {
+    opens_whole(Release::V0_1_2, "killed").await;
+}
+
 /// Runs `coracle snapshot COMMAND BACKUP ARGUMENTS`, and returns its result.
 fn snapshot(command: &str, backup: &Path, arguments: &[&str]) -> Value {
     let mut coracle = Command::new(program::path());
@@ -163,6 +208,15 @@ fn snapshot(command: &str, backup: &Path, arguments: &[&str]) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_0_1_1_is_verified_and_restored() {
+    verifies_and_restores_backup(Release::V0_1_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_of_0_1_2_is_verified_and_restored() {
+    verifies_and_restores_backup(Release::V0_1_2).await;
+}
+
+async fn verifies_and_restores_backup(release: Release) {
     /// Requests whose responses a restore does not change. It ends sessions and leases, and all that they hold.
     const UNCHANGED: [&str; 9] = [
         "/v1/auth/roles",
@@ -175,7 +229,7 @@ async fn a_backup_of_0_1_1_is_verified_and_restored() {
         "/v1/topics/orders.paid/messages?",
         "/v1/topics/settings/messages?",
     ];
-    let (expected, backup) = (recorded(Release::V0_1_1, "stopped"), fixture(Release::V0_1_1, "backup.snap"));
+    let (expected, backup) = (recorded(release, "stopped"), fixture(release, "backup.snap"));
     // This loads every row, and reports the state hash and the records of each resource type.
     let verified = snapshot("verify", &backup, &[]);
     assert_eq!(missing(&expected["backup"], &verified, "verify"), None);

@@ -3,12 +3,13 @@
 //! A release may have the same feature level as this build, or a lower one. Tests that depend on which it is ask
 //! [`has_newer_level`], so they need no change when a new level begins.
 
-/// Defines the tests `$test::v0_1_0` and `$test::v0_1_1`, which call `$test` with a release and its binary.
+/// Defines a test for each release, such as `$test::v0_1_0`, which calls `$test` with the release and its binary.
 macro_rules! for_each_release {
     ($test:ident) => {
         mod $test {
             for_each_release!($test, v0_1_0, V0_1_0);
             for_each_release!($test, v0_1_1, V0_1_1);
+            for_each_release!($test, v0_1_2, V0_1_2);
         }
     };
     ($test:ident, $name:ident, $release:ident) => {
@@ -22,6 +23,7 @@ macro_rules! for_each_release {
 }
 
 mod golden_requests;
+mod held_features;
 mod history;
 mod stored;
 mod transfer;

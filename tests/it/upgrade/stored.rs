@@ -17,6 +17,9 @@ use crate::storage::formats::{fixtures, missing, query, recorded};
 
 /// Retains so little log that a new member needs a snapshot.
 const FORGETFUL: [&str; 2] = ["--keep-log-entries=1", "--checkpoint-interval=200ms"];
+/// The scripts that store data, each with the feature level that it needs.
+const SCRIPTS: [(u64, &str); 3] =
+    [(1, "every-family.sh"), (6, "etcd-and-users.sh"), (7, "owners-and-tombstones.sh")];
 
 /// A node's responses for each resource type, by path.
 struct Answers(BTreeMap<String, Value>);
@@ -24,8 +27,7 @@ struct Answers(BTreeMap<String, Value>);
 impl Answers {
     /// Stores every resource type that `release` has, and makes the requests that were recorded with its fixtures.
     async fn after_a_life(node: &Node, release: Release) -> Self {
-        let etcd_and_users = (release != Release::V0_1_0).then_some("etcd-and-users.sh");
-        for script in ["every-family.sh"].into_iter().chain(etcd_and_users) {
+        for (_, script) in SCRIPTS.into_iter().filter(|(level, _)| *level <= release.level) {
             let output = Command::new("bash").arg(fixtures().join(script)).arg(node.url()).output().unwrap();
             assert!(output.status.success(), "{output:?}");
         }
