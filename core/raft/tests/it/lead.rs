@@ -24,7 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
 use crate::network::fixture::{FakeIncoming, Myself, listen};
-use crate::node::{program, put, soon};
+use crate::node::{addresses, program, put, soon};
 
 /// The response of a version that does not know a query: `Failed(Unknown)` in CBOR.
 const NO_IDEA: [u8; 4] = [0x82, 8, 0x81, 3];
@@ -132,14 +132,9 @@ struct Pair {
 }
 
 async fn pair() -> Pair {
-    let (ours, theirs) = (listen().await, listen().await);
-    let member = |name: &str, at: &tokio::net::TcpListener| {
-        let peer = at.local_addr().unwrap().to_string();
-        Member::new(name, peer, "")
-    };
-    let members = vec![member("n1", &ours), member("n2", &theirs)];
-    let address = ours.local_addr().unwrap();
-    drop(ours);
+    let (address, theirs) = (addresses(1)[0], listen().await);
+    let member = |name: &str, peer: std::net::SocketAddr| Member::new(name, peer.to_string(), "");
+    let members = vec![member("n1", address), member("n2", theirs.local_addr().unwrap())];
     let data = TempDir::new().unwrap();
     let start = StartMode::Bootstrap { members: members.clone(), token: "test".into() };
     let options = Options::new(data.path().to_owned(), members[0].clone(), address, start);

@@ -1,6 +1,6 @@
 //! Tests whole nodes in one process, with real sockets and directories but without recipes or HTTP.
 
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,10 +25,9 @@ pub fn soon() -> Instant {
     Instant::now() + Duration::from_mins(1)
 }
 
-/// Returns addresses that are currently unused.
+/// Reserves addresses, which stay free while their nodes are down.
 pub fn addresses(count: usize) -> Vec<SocketAddr> {
-    let listeners: Vec<_> = (0..count).map(|_| TcpListener::bind("127.0.0.1:0").unwrap()).collect();
-    listeners.iter().map(|listener| listener.local_addr().unwrap()).collect()
+    (0..count).map(|_| ([127, 0, 0, 1], crate::ports::reserve()).into()).collect()
 }
 
 /// Each initial member writes the first log entry itself, when it knows only its own client URL. The entry must still
@@ -78,8 +77,9 @@ impl Cluster {
         Self::start_some(count, count).await
     }
 
-    /// Configures `count` initial members, and starts the first `running` of them.
+    /// Configures `count` initial members, and starts the first `running` of them on the stepped clock.
     pub async fn start_some(count: usize, running: usize) -> Self {
+        crate::clock::start(1);
         let members = members(&addresses(count));
         let data = (0..count).map(|_| TempDir::new().unwrap()).collect();
         let mut cluster = Self { members, data, nodes: vec![None; count] };

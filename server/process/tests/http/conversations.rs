@@ -8,11 +8,14 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::Path;
+use std::time::Duration;
 
+use coracle_store::Revision;
 use tokio::task::JoinHandle;
+use tokio::time::{Instant, sleep};
 
 use crate::openapi;
-use crate::support::client::{Client, Frames, RawResponse};
+use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
 use crate::support::server::{TestServer, start};
 
 const HEADERS: [&str; 13] = [
@@ -44,11 +47,11 @@ struct ConversationRunner {
 fn run_file(name: &str) {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../testdata").join(name);
     let text = std::fs::read_to_string(&path).unwrap();
-    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let actual = runtime.block_on(async {
         let running = start(|config| {
             config.request_timeout = "5s".parse().unwrap();
-            // A file that begins with streams leaves the connection below unused while the schemas compile.
+            // A file that begins with streams leaves the connection below unused for a while.
             config.header_timeout = "2m".parse().unwrap();
         })
         .await;
@@ -155,27 +158,33 @@ impl ConversationRunner {
                 head
             }
             Some((name, _)) => {
-                let before = self.running.parked().await;
+                let next = Revision(self.running.state().0.0 + 1);
                 let mut client = Client::connect(self.running.address).await;
                 client.send(&crate::support::client::request(method, path, &headers, body.as_bytes())).await;
+                // A send to a barrier queue counts as parked before it is committed.
+                if method == "POST" && path.contains("/messages?") {
+                    self.running.server.node().wait_revision(next, Instant::now() + PATIENCE).await.unwrap();
+                }
                 let (method, path) = (method.to_owned(), path.to_owned());
                 let waiting = tokio::spawn(async move {
                     let answer = client.response(false).await;
                     openapi::check(&method, &path, &answer);
                     answer
                 });
-                // Whoever comes next comes later. One that ends the wait of another leaves as many as there were.
-                let end = std::time::Instant::now() + std::time::Duration::from_secs(1);
-                while !waiting.is_finished()
-                    && self.running.parked().await <= before
-                    && std::time::Instant::now() < end
-                {
-                    tokio::time::sleep(std::time::Duration::from_millis(5)).await;
-                }
-                tokio::time::sleep(std::time::Duration::from_millis(100)).await;
                 self.parked.insert(name.to_owned(), waiting);
+                self.until_all_are_parked().await;
                 "...".to_owned()
             }
+        }
+    }
+
+    /// Waits until each running request is parked or answered, so that the next request is ordered after it.
+    async fn until_all_are_parked(&self) {
+        let end = Instant::now() + PATIENCE;
+        let unanswered = || self.parked.values().filter(|request| !request.is_finished()).count() as u64;
+        while unanswered() > self.running.parked().await {
+            assert!(Instant::now() < end, "a request is neither parked nor answered");
+            sleep(Duration::from_millis(5)).await;
         }
     }
 

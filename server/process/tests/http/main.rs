@@ -2,6 +2,8 @@
 
 mod auth;
 mod capacity;
+#[path = "../../../../tests/src/clock.rs"]
+mod clock;
 mod conversations;
 mod dns;
 mod etcd;

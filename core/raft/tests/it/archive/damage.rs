@@ -27,7 +27,8 @@ fn length(fixture: &Fixture, file: &Path) -> usize {
     fixture.disk.contents(file).unwrap().len()
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+#[ignore = "slow tier: repairs the archive once for each byte of a segment"]
 async fn a_flipped_bit_in_a_segment_is_an_error_and_loses_only_its_block() {
     let (mut fixture, file) = (Fixture::small(), path(1, "seg"));
     let intact = fixture.disk.copy();
@@ -46,7 +47,7 @@ async fn a_flipped_bit_in_a_segment_is_an_error_and_loses_only_its_block() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flipped_bit_in_an_index_is_detected_and_loses_nothing() {
     let (mut fixture, file) = (Fixture::small(), path(1, "idx"));
     let intact = fixture.disk.copy();
@@ -66,7 +67,7 @@ async fn a_flipped_bit_in_an_index_is_detected_and_loses_nothing() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_truncated_file_is_never_read_as_a_shorter_history() {
     let mut fixture = Fixture::small();
     let intact = fixture.disk.copy();
@@ -88,7 +89,7 @@ async fn a_truncated_file_is_never_read_as_a_shorter_history() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_removed_or_swapped_segment_becomes_a_hole() {
     for (swaps, restarts) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut fixture = Fixture::with_changes(100);
@@ -112,7 +113,7 @@ async fn a_removed_or_swapped_segment_becomes_a_hole() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_files_of_another_data_directory_are_discarded() {
     let mut fixture = Fixture::with_changes(100);
     let other = path(1, "seg").with_file_name("notes.txt");
@@ -125,7 +126,7 @@ async fn the_files_of_another_data_directory_are_discarded() {
 }
 
 /// As when the log and the checkpoint are deleted, and the node starts again with its identity.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_archive_that_is_ahead_of_the_checkpoint_does_not_leak_into_a_new_history() {
     let mut fixture = Fixture::with_changes(100);
     (fixture.durable.end, fixture.history) = (0, History::new(2, 0));
@@ -136,7 +137,7 @@ async fn an_archive_that_is_ahead_of_the_checkpoint_does_not_leak_into_a_new_his
     fixture.assert_complete().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_unreadable_index_does_not_prevent_a_start() {
     let mut fixture = Fixture::small();
     fixture.disk.fail(Operation::Read, 0, ErrorKind::Other);
@@ -144,7 +145,7 @@ async fn an_unreadable_index_does_not_prevent_a_start() {
     assert_eq!((fixture.disk.failed(), read_small(&fixture).await), (1, 0));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_segment_that_cannot_be_checked_does_not_stop_the_writer() {
     let mut fixture = Fixture::small();
     fixture.disk.fail(Operation::Read, 0, ErrorKind::Other);
@@ -157,7 +158,7 @@ async fn a_segment_that_cannot_be_checked_does_not_stop_the_writer() {
 }
 
 /// The old segment then has a run of which only both ends are used, so the run's totals do not describe them.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn times_stay_exact_when_a_replaced_block_becomes_readable_again() {
     let mut fixture = Fixture::small();
     let intact = fixture.disk.image();

@@ -15,7 +15,7 @@ use super::readers::Reads;
 
 const MIB: usize = 1 << 20;
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_crash_at_any_operation_keeps_what_a_checkpoint_relies_on() {
     for crash_at in 0.. {
         let mut fixture = Fixture::new(crash_at, 4 << 10, History::new(3, 0));
@@ -39,7 +39,7 @@ async fn a_crash_at_any_operation_keeps_what_a_checkpoint_relies_on() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_full_disk_keeps_changes_readable_and_a_compaction_frees_it() {
     let mut fixture = Fixture::with_changes(200);
     fixture.disk.set_capacity(Some(fixture.disk.used()));
@@ -52,7 +52,7 @@ async fn a_full_disk_keeps_changes_readable_and_a_compaction_frees_it() {
     fixture.assert_complete().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_archive_opens_on_a_full_disk() {
     let mut fixture = Fixture::small();
     fixture.disk.force_remove(&path(1, "idx"));
@@ -62,7 +62,7 @@ async fn an_archive_opens_on_a_full_disk() {
     fixture.assert_complete().await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_failed_sync_is_never_retried() {
     let mut fixture = Fixture::small();
     fixture.evict_to(5);
@@ -72,7 +72,7 @@ async fn a_failed_sync_is_never_retried() {
     assert!(reason.contains("cannot sync /data/history/0000000000000002.seg"), "{reason}");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_writer_that_has_died_fails_the_archive() {
     let mut fixture = Fixture::small();
     fixture.evict_to(5);
@@ -82,7 +82,7 @@ async fn a_writer_that_has_died_fails_the_archive() {
     assert!(archive.sync(Revision(5)).now_or_never().unwrap().is_err());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_queue_of_a_failing_writer_is_bounded_and_what_it_drops_is_a_hole() {
     let mut history = History::new(0, 0);
     history.push(vec![put("a", vec![0; MIB])], 1, false);
@@ -102,7 +102,7 @@ async fn the_queue_of_a_failing_writer_is_bounded_and_what_it_drops_is_a_hole() 
 }
 
 /// Regression test: after a range deletion of 240 MB, all writes waited for seconds until it was archived.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn applying_waits_for_a_backlog_but_not_for_one_huge_change() {
     let mut history = History::new(0, 0);
     history.push((0..20).map(|name| put(&name.to_string(), vec![0; MIB])).collect(), 1, false);
@@ -118,7 +118,7 @@ async fn applying_waits_for_a_backlog_but_not_for_one_huge_change() {
     assert!(fixture.archive.wait_for_writer().now_or_never().is_some());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_segment_that_is_deleted_during_a_read_is_not_reported_as_damaged() {
     let mut fixture = Fixture::with_changes(100);
     let Fixture { archive, writer, .. } = &mut fixture;
@@ -138,7 +138,7 @@ async fn a_segment_that_is_deleted_during_a_read_is_not_reported_as_damaged() {
     assert_eq!(archive.stats().damaged_blocks, 0);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn size_and_age_are_exact_after_a_compaction_and_a_restart() {
     let mut fixture = Fixture::with_changes(200);
     for compacted in [1, 33, 34, 150] {
@@ -161,7 +161,7 @@ async fn size_and_age_are_exact_after_a_compaction_and_a_restart() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_start_and_a_lookup_read_no_blocks_that_they_do_not_need() {
     let mut fixture = Fixture::with_changes(400);
     fixture.restart(DataLoss::Nothing);
@@ -179,7 +179,7 @@ async fn a_start_and_a_lookup_read_no_blocks_that_they_do_not_need() {
     assert!(fixture.archive.stats().blocks_read <= 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_oversized_change_is_read_in_bounded_parts() {
     let names: Vec<String> = (0..=CHANGE_BYTES / MIB).map(|number| format!("{number:02}")).collect();
     let mut history = History::new(0, 0);

@@ -1,4 +1,6 @@
 //! An archive on a simulated disk, whose writer the test runs step by step.
+//!
+//! Its tests pause tokio's clock, because a sync gives up once writes have been failing for a few seconds.
 
 use std::path::{Path, PathBuf};
 use std::pin::pin;

@@ -135,7 +135,7 @@ impl Run {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn all_readers_agree_with_the_model_across_crashes_and_faults() {
     let setting = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
     let runs = RUNS * setting("LONG").unwrap_or(1);

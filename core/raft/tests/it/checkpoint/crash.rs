@@ -149,6 +149,7 @@ fn lose_power_everywhere(options: Options, step: u64, operations_min: u64) {
 /// redb ignores the errors of some writes, and Linux reports a lost page only once. 17 of these 68 cases once went
 /// unnoticed, and the log was then purged behind an unreadable checkpoint.
 #[test]
+#[ignore = "slow tier: writes a checkpoint for each of its syncs"]
 fn a_write_that_was_lost_is_noticed_at_every_sync() {
     // So small that pages leave the cache in the middle of a write, each time with a sync.
     let options = Options { cache_bytes: 64 * 1024, unsynced_bytes: 8 * 1024, ..Options::default() };

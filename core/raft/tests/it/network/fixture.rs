@@ -301,8 +301,10 @@ impl SnapshotSource for FakeSnapshot {
     }
 }
 
+/// Listens on a reserved port, and switches the test to the stepped clock.
 pub async fn listen() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").await.unwrap()
+    crate::clock::start(1);
+    TcpListener::bind(crate::node::addresses(1)[0]).await.unwrap()
 }
 
 /// A listening node 2, and node 1's connections to it.

@@ -25,8 +25,9 @@ async fn peers_of_one_cluster_talk() {
     assert_eq!((forward.bytes_out, forward.bytes_in), (18, 18));
     assert_eq!(pair.peers.round_trip(2), None, "only pings are measured");
     pair.peers.ping(2, false);
+    tokio::time::advance(Duration::from_millis(1)).await;
     pair.ask("after the pong").await.unwrap();
-    assert!(pair.peers.round_trip(2) > Some(Duration::ZERO));
+    assert!(pair.peers.round_trip(2) >= Some(Duration::from_millis(1)));
     // The listener has its own counters, which exclude the handshake's frames.
     assert_eq!(pair.server.traffic().connects, 1);
 }

@@ -19,7 +19,7 @@ async fn reaches(who: &TestPrincipal, limit: &str, line: &str) {
     assert_eq!(answer.json()["limit"], limit);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn rate_limits_are_per_principal_and_exempt_releases() {
     let (_running, admin) = start_with_auth().await;
     let [one, two] = limited(&admin, json!({ "rate": 2 })).await;

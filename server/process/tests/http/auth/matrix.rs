@@ -210,6 +210,7 @@ async fn denials_do_not_reveal_whether_an_object_exists() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow tier: sends every operation with four kinds of credentials"]
 async fn permissions_are_the_same_for_every_kind_of_credential() {
     let directory = tempfile::tempdir().unwrap();
     let (_running, addresses) = crate::protocol::tls::behind_proxies(directory.path()).await;
@@ -247,6 +248,7 @@ async fn permissions_are_the_same_for_every_kind_of_credential() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow tier: sends every operation with eight roles"]
 async fn within_a_rule_each_operation_needs_its_verb_and_no_other() {
     let (_running, admin) = start_with_auth().await;
     for name in ["b.PLANTED", "aPLANTED"] {

@@ -2,7 +2,7 @@
 //!
 //! No entry is applied while a read holds the state, not even a lock renewal. Every `GET` must therefore process at
 //! most [`ROWS`] rows at a time. `LOOKS=100000` runs the same test with that many objects and a 64 MB backlog, and
-//! prints how much repeated reads slow down puts (with `--nocapture`).
+//! prints how much repeated reads slow down puts (with `--include-ignored --nocapture`).
 
 mod dataset;
 mod put_latency;
@@ -14,8 +14,8 @@ use coracle_raft::node::LongestRead;
 use coracle_store::limits;
 
 use crate::openapi;
-use crate::support::client::{Client, Frames};
-use crate::support::server::{TestServer, start};
+use crate::support::client::{Client, Frames, PATIENCE};
+use crate::support::server::{TestServer, start_in_real_time};
 use dataset::Dataset;
 use put_latency::PutLatencies;
 
@@ -262,16 +262,23 @@ fn every_get_route_is_covered() {
 }
 
 macro_rules! families {
-    ($($family:ident)*) => {
+    (fast: $($fast:ident)*; slow: $($slow:ident)*) => {
         $(#[tokio::test]
-        async fn $family() {
-            beside(stringify!($family)).await;
+        async fn $fast() {
+            beside(stringify!($fast)).await;
+        })*
+
+        $(#[tokio::test]
+        #[ignore = "slow tier: creates thousands of objects, and lists them at a past revision"]
+        async fn $slow() {
+            beside(stringify!($slow)).await;
         })*
     };
 }
 
 families!(
-    keys versions sessions locks semaphores elections queues topics barriers latches counters fences groups services
+    fast: keys versions sessions fences;
+    slow: locks semaphores elections queues topics barriers latches counters groups services
 );
 
 async fn fill(crowd: &Dataset, family: &str) {
@@ -319,7 +326,7 @@ async fn prepare(running: &TestServer, family: &str, receiver: &str) {
 async fn beside(family: &str) {
     let requested = std::env::var("LOOKS").ok().and_then(|many| many.parse().ok());
     let many = requested.unwrap_or(MANY);
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|config| config.request_timeout = PATIENCE.into()).await;
     let node = running.server.node().clone();
     let crowd = Dataset { node, many, backlog: if requested.is_some() { 64 } else { 3 } };
     fill(&crowd, family).await;

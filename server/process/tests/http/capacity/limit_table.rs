@@ -25,11 +25,13 @@ enum LimitCheck {
     Min(fn(u64) -> LimitRequest, &'static str),
     /// A dedicated scenario.
     Scenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> BoxFuture<'a, ()>),
+    /// A scenario that needs thousands of objects, and runs in the slow tier.
+    LongScenario(for<'a> fn(&'a TestServer, &'a mut Client, u64) -> BoxFuture<'a, ()>),
     /// Another test, because this one would need hours or tens of thousands of sessions: a file, and text in it.
     Elsewhere(&'static str, &'static str),
 }
 
-use LimitCheck::{Elsewhere, Max, Min, Scenario};
+use LimitCheck::{Elsewhere, LongScenario, Max, Min, Scenario};
 
 /// A request that probes a limit.
 struct LimitRequest {
@@ -119,7 +121,7 @@ const ROWS: &[(&str, LimitCheck)] = &[
     ("session_ttl_max", Max(|n| post("/v1/sessions", format!(r#"{{"ttl":"{n}ms"}}"#)), "invalid_argument")),
     (
         "holds_per_session_max",
-        Scenario(|_, client, most| {
+        LongScenario(|_, client, most| {
             Box::pin(of_one_session(client, most, "holds_per_session_max", "kv/hold/N?"))
         }),
     ),
@@ -201,9 +203,9 @@ const ROWS: &[(&str, LimitCheck)] = &[
         "messages_per_key_max",
         Max(|n| put("/v1/topics/table", format!(r#"{{"max_per_key":{n}}}"#)), "invalid_argument"),
     ),
-    ("subscriptions_per_topic_max", Scenario(|_, client, most| Box::pin(subscriptions(client, most)))),
-    ("deliveries_in_flight_max", Scenario(|_, client, most| Box::pin(deliveries(client, most)))),
-    ("generation_items_max", Scenario(|_, client, most| Box::pin(a_generation(client, most)))),
+    ("subscriptions_per_topic_max", LongScenario(|_, client, most| Box::pin(subscriptions(client, most)))),
+    ("deliveries_in_flight_max", LongScenario(|_, client, most| Box::pin(deliveries(client, most)))),
+    ("generation_items_max", LongScenario(|_, client, most| Box::pin(a_generation(client, most)))),
     (
         "generation_ids_max",
         Max(
@@ -303,7 +305,6 @@ async fn running() -> TestServer {
     start(|config| {
         config.max_streams = 3;
         config.max_waiters = 3;
-        config.request_timeout = "20s".parse().unwrap();
     })
     .await
 }
@@ -328,22 +329,32 @@ fn every_published_limit_is_tested() {
 
 #[tokio::test]
 async fn every_limit_is_enforced_exactly() {
+    check_limits(|check| !matches!(check, LongScenario(_))).await;
+}
+
+#[tokio::test]
+#[ignore = "slow tier: creates tens of thousands of objects"]
+async fn large_limits_are_enforced_exactly() {
+    check_limits(|check| matches!(check, LongScenario(_))).await;
+}
+
+async fn check_limits(is_selected: fn(&LimitCheck) -> bool) {
     let running = running().await;
     let mut client = Client::connect(running.address).await;
     let limits = client.get("/v1/limits").await.json();
     for LimitRequest { method, path, body, .. } in [
         put("/v1/kv/there", "x"),
         put("/v1/services/web/instances/a?permanent=true", r#"{"address":"10.0.0.7","port":80}"#),
-        put("/v1/groups/crew/members/w1?ttl=1m", "x"),
+        put("/v1/groups/crew/members/w1?ttl=1h", "x"),
     ] {
         assert!(client.call(method, &path, &[], &body).await.status < 300, "{path}");
     }
-    for (name, documented) in ROWS {
+    for (name, documented) in ROWS.iter().filter(|(_, check)| is_selected(check)) {
         let limit = number(name, &limits[name]);
         let (made, refused, code) = match documented {
             Max(made, code) => (made, limit + 1, code),
             Min(made, code) => (made, limit - 1, code),
-            Scenario(story) => {
+            Scenario(story) | LongScenario(story) => {
                 story(&running, &mut client, limit).await;
                 continue;
             }

@@ -105,6 +105,7 @@ async fn a_long_read_continues_when_its_revision_leaves_memory() {
 
 /// Regression test: each page of a listing read all old values of the range, only to count them.
 #[tokio::test]
+#[ignore = "slow tier: archives many megabytes"]
 async fn a_page_of_an_archived_revision_counts_the_other_keys_without_reading_their_values() {
     let (running, app) = without_tail().await;
     let (caller, archive) = (caller(PATIENCE), running.server.node().archive());

@@ -1,10 +1,10 @@
 //! Tests that malformed HTTP gets a response or a closed connection, and leaves the server healthy.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::support::client::{Client, PATIENCE, request};
 use crate::support::server::{TestServer, start};

@@ -121,6 +121,7 @@ async fn a_full_window_of_keep_alives_is_answered() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: sends a million frames"]
 async fn unread_one_byte_frames_fill_the_windows_and_get_no_more() {
     // A million frames take long on a busy machine, and no deadline is under test here.
     let running = start(|config| {

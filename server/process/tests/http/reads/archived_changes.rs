@@ -7,14 +7,14 @@ use tokio::time::Instant;
 
 use crate::openapi;
 use crate::support::client::{Client, Frames, PATIENCE};
-use crate::support::server::{TestServer, start};
+use crate::support::server::{TestServer, start, start_in_real_time};
 
 /// No tail at all, and one of about twenty small changes.
 const TAILS: [&str; 2] = ["0", "4KiB"];
 
 /// Starts a server, and waits until its tail is limited to `tail`.
 pub async fn start_with_tail(tail: &str) -> TestServer {
-    let running = start(|config| config.history_memory = tail.parse().unwrap()).await;
+    let running = start_in_real_time(|config| config.history_memory = tail.parse().unwrap()).await;
     let end = Instant::now() + PATIENCE;
     while running.server.node().read(|store| store.settings().history_memory()) > 4096 {
         assert!(Instant::now() < end, "the setting shall take effect");

@@ -1,10 +1,12 @@
 //! Tests which objects of each resource type `attention=true` selects.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::support::client::Client;
 use crate::support::pages::{pages, sum, texts};
-use crate::support::server::{TestServer, start};
+use crate::support::server::{TestServer, start_in_real_time};
 
 /// Sends requests, each written as `METHOD PATH [BODY]` with the path after `/v1/`.
 async fn run(running: &TestServer, requests: &[&str]) {
@@ -43,7 +45,7 @@ async fn fail_one(running: &TestServer, source: &str) {
 
 #[tokio::test]
 async fn claims_need_attention_if_they_have_waiters_or_are_overdue() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let wait = "ttl=1h&wait=1ms&keep=true";
     run(&running, &[r#"PUT locks/idle {"max_hold":"1h"}"#, "POST locks/held/acquire?ttl=1h"]).await;
     run(&running, &[r#"PUT locks/overdue {"max_hold":"1ms"}"#, "POST locks/overdue/acquire?ttl=1h"]).await;
@@ -74,7 +76,7 @@ async fn claims_need_attention_if_they_have_waiters_or_are_overdue() {
 
 #[tokio::test]
 async fn queues_need_attention_if_they_are_paused_broken_or_have_dead_letters() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let barrier = r#"{"kind":"barrier","barrier":{"size":3}}"#;
     run(
         &running,
@@ -103,7 +105,7 @@ async fn queues_need_attention_if_they_are_paused_broken_or_have_dead_letters() 
 
 #[tokio::test]
 async fn topics_need_attention_if_a_subscription_lags_or_has_dead_letters() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     // The lagging subscription is not in the first batch that is read.
     for number in 0..40 {
         run(&running, &[&format!(r#"PUT topics/many/subscriptions/s{number:02} {{"filter":"k{number}"}}"#)])
@@ -125,7 +127,7 @@ async fn topics_need_attention_if_a_subscription_lags_or_has_dead_letters() {
 
 #[tokio::test]
 async fn services_need_attention_unless_all_instances_are_healthy() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     run(
         &running,
         &[
@@ -146,7 +148,7 @@ async fn services_need_attention_unless_all_instances_are_healthy() {
 
 #[tokio::test]
 async fn a_stalled_session_needs_attention() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     run(
         &running,
         &["POST sessions?ttl=1h&name=fine", r#"POST sessions?ttl=1h&name=stalled {"stall_after":"1s"}"#],
@@ -157,7 +159,7 @@ async fn a_stalled_session_needs_attention() {
 
 #[tokio::test]
 async fn a_session_that_is_not_renewed_needs_attention() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     run(&running, &["POST sessions?ttl=1h&name=fine"]).await;
     let deadline = Instant::now() + Duration::from_mins(1);
     // A session is suspect only briefly before it expires, so there must always be another one.

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use crate::support::client::Client;
 use crate::support::pages::{pages, sum, texts};
-use crate::support::server::start;
+use crate::support::server::start_in_real_time;
 
 /// For each recipe, the request that creates the object `NAME`.
 const CREATE: &[(&str, &str, &str, &str)] = &[
@@ -23,7 +23,7 @@ const CREATE: &[(&str, &str, &str, &str)] = &[
 
 #[tokio::test]
 async fn every_recipe_is_filtered_and_counted() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     assert_eq!(CREATE.len() + 1, coracle_recipes::RECIPE_NAMES.len(), "all but the keys of etcd's v2 API");
     for (family, method, rest, body) in CREATE {
@@ -55,7 +55,7 @@ async fn every_recipe_is_filtered_and_counted() {
 
 #[tokio::test]
 async fn the_leftovers_of_a_deleted_object_are_not_counted() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     for (family, limit) in [("locks", ""), ("semaphores", "&limit=1")] {
         running.expect(200, "POST", &format!("/v1/{family}/a/acquire?ttl=1h{limit}"), "").await;
         // The reason is stored under the object's name for a moment, and the revision of the break still has it.
@@ -68,7 +68,7 @@ async fn the_leftovers_of_a_deleted_object_are_not_counted() {
 
 #[tokio::test]
 async fn sessions_match_by_name_or_id_and_can_be_brief() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let open = async |name: &str| {
         let opened = running.expect(201, "POST", &format!("/v1/sessions?ttl=1h&name={name}"), "").await;
         opened.json()["id"].as_str().unwrap().to_owned()
@@ -106,7 +106,7 @@ async fn sessions_match_by_name_or_id_and_can_be_brief() {
 
 #[tokio::test]
 async fn keys_are_filtered_before_they_are_grouped_into_folders() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let mut keys: Vec<String> =
         ["a", "a/", "a/X", "a/y/x", "b/", "c/", "c/y", "cx", "x/", "x/a", "z"].map(Into::into).into();
@@ -143,7 +143,7 @@ async fn keys_are_filtered_before_they_are_grouped_into_folders() {
 
 #[tokio::test]
 async fn a_filter_is_never_ignored() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     for list in [
         "locks?contains=a",

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::client::{Client, Frames};
-use crate::support::server::start;
+use crate::support::server::start_in_real_time;
 
 /// Reads all pages of a list, applying `between` after each page.
 async fn pages(client: &mut Client, path: &str, between: &mut dyn FnMut(u64) -> Vec<Change>) -> Vec<Value> {
@@ -46,7 +46,7 @@ fn timeless(mut items: Vec<Value>) -> Vec<Value> {
 
 #[tokio::test]
 async fn locks_and_sessions_page_at_one_revision_while_they_change() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let mut holders = Vec::new();
     for i in 0..10 {
@@ -86,7 +86,7 @@ async fn locks_and_sessions_page_at_one_revision_while_they_change() {
 
 #[tokio::test]
 async fn a_cursor_expires_with_its_revision_and_fits_only_its_list() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     for i in 0..3 {
         assert_eq!(client.post(&format!("/v1/locks/l{i}/acquire?ttl=1m"), b"").await.status, 200);
@@ -115,7 +115,7 @@ async fn a_cursor_expires_with_its_revision_and_fits_only_its_list() {
 
 #[tokio::test]
 async fn sessions_are_listed_by_id_prefix() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     let mut ids = Vec::new();
     for _ in 0..20 {
@@ -144,7 +144,7 @@ async fn sessions_are_listed_by_id_prefix() {
 
 #[tokio::test]
 async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let mut client = Client::connect(running.address).await;
     for i in 0..600 {
         let path = format!("/v1/locks/l{i:03}/acquire?ttl=1m");
@@ -184,7 +184,7 @@ async fn a_long_snapshot_comes_in_chunks_of_one_revision() {
 
 #[tokio::test]
 async fn locks_with_escaped_names_are_listed_in_order_and_watched_by_name() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let session = running.session().await;
     let post = async |path: &str| {
         running.expect(200, "POST", &format!("/v1/locks/{path}?session={session}"), "").await;

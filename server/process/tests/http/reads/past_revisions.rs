@@ -159,6 +159,7 @@ async fn a_large_object_is_read_from_the_archive() {
 }
 
 #[tokio::test]
+#[ignore = "slow tier: archives many megabytes"]
 async fn a_page_holds_a_bounded_size_of_archived_values() {
     let running = start_with_tail("0").await;
     let value = "x".repeat(1 << 20);

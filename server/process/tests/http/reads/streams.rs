@@ -1,6 +1,8 @@
 //! Tests of long-lived streams: heartbeats, slow readers and shutdown.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::support::client::{Client, Frames, PATIENCE};
 use crate::support::server::start;

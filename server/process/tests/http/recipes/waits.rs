@@ -1,7 +1,7 @@
 //! Tests of waits that end without a response, and of holds that end with their connection.
 
 use std::task::Poll;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use coracle_api::Code;
 use coracle_app::claim::{ClaimResult, WaitOptions};
@@ -10,7 +10,8 @@ use coracle_app::wait::deferred::Deferred;
 use coracle_app::{ApiError, App, AppReply, Caller};
 use coracle_recipes::lock::{Acquire, Mode};
 use coracle_server::Config;
-use coracle_store::{Attach, Epoch, Principal, SessionId};
+use coracle_store::{Attach, Epoch, Principal, Revision, SessionId};
+use tokio::time::Instant;
 
 use crate::support::client::{Client, Frames, PATIENCE, request};
 use crate::support::server::start;
@@ -148,7 +149,9 @@ async fn a_lock_passes_from_stream_to_stream() {
 async fn waiting_for_an_unreached_revision_reports_it() {
     let running = start(|config| config.request_timeout = "300ms".parse().unwrap()).await;
     let mut client = Client::connect(running.address).await;
+    // On a slow disk the write outlasts its request.
     client.put("/v1/kv/a", b"1").await;
+    running.server.node().wait_revision(Revision(1), Instant::now() + PATIENCE).await.unwrap();
     for path in ["/v1/kv/a?min_revision=7", "/v1/kv?min_revision=7", "/v1/locks?min_revision=7"] {
         let answer = client.get(path).await;
         let body = answer.json();
@@ -173,7 +176,7 @@ async fn a_release_waiter_follows_a_recreated_queue() {
     }
     let mut waiting = Client::connect(running.address).await;
     waiting.send(&request("POST", "/v1/queues/news/receive?wait=1m", &[], b"")).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
+    running.until_parked(1).await;
     assert_eq!(client.call("DELETE", "/v1/queues/news", &[], b"").await.status, 200);
     assert_eq!(client.put("/v1/queues/news", settings(1).as_bytes()).await.status, 201);
     assert_eq!(client.post("/v1/queues/news/messages", b"new").await.status, 201);
@@ -206,7 +209,7 @@ async fn instance_waiters_return_once_instances_exist() {
     let mut waiting = Vec::new();
     for _ in 0..300 {
         let mut one = Client::connect(running.address).await;
-        one.send(&request("GET", "/v1/services/api?tag=fast&min=2&wait=10s", &[], b"")).await;
+        one.send(&request("GET", "/v1/services/api?tag=fast&min=2&wait=10m", &[], b"")).await;
         waiting.push(one);
     }
     running.until_parked(300).await;
@@ -275,7 +278,7 @@ async fn at_the_door(
     app: &App,
     wait_options: WaitOptions,
 ) -> impl Future<Output = Result<AppReply<ClaimResult<lock::LockClaim>>, ApiError>> + Unpin {
-    let caller = Caller::new(Principal("anonymous".into()), Instant::now().into(), app.deadline());
+    let caller = Caller::new(Principal("anonymous".into()), Instant::now(), app.deadline());
     let (lock, mode, owner, meta) = ("door".into(), Mode::Exclusive, "".into(), "".into());
     let attach = wait_options.attach.clone();
     let acquire = Acquire { lock, mode, attach, owner, meta, wait: true, reentrant: false, convert: false };

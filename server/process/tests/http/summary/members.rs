@@ -36,8 +36,9 @@ fn member<'a>(summary: &'a Value, name: &str) -> &'a Value {
     find(&summary["members"], "name", name)
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test]
 async fn the_fault_tolerance_follows_the_members() {
+    crate::clock::start(1);
     let directory = tempfile::tempdir().unwrap();
     let configs = configs(directory.path());
     let (n1, n2, n3) = tokio::join!(start(&configs[0]), start(&configs[1]), start(&configs[2]));

@@ -6,6 +6,7 @@ use std::time::Duration;
 use coracle_server::{Config, Server};
 use coracle_store::Revision;
 use tempfile::TempDir;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
 use crate::support::client::{Client, PATIENCE, RawResponse};
@@ -17,8 +18,16 @@ pub struct TestServer {
     _data: TempDir,
 }
 
-/// Starts a single-node cluster with settings for tests.
+/// Starts a single-node cluster with long timeouts. A single-threaded test also switches to the stepped clock.
 pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
+    if Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread {
+        crate::clock::start(1);
+    }
+    start_in_real_time(change).await
+}
+
+/// Like [`start`], for tests of scans. The stepped clock stands still while a task runs, so a time slice never ends.
+pub async fn start_in_real_time(change: impl FnOnce(&mut Config)) -> TestServer {
     let data = tempfile::tempdir().unwrap();
     let mut config = Config::default();
     config.data = data.path().join("data");
@@ -29,6 +38,8 @@ pub async fn start(change: impl FnOnce(&mut Config)) -> TestServer {
     if let Ok(size) = std::env::var("HISTORY_MEMORY") {
         config.history_memory = size.parse().unwrap();
     }
+    let long = (PATIENCE / 2).into();
+    (config.request_timeout, config.header_timeout, config.body_timeout) = (long, long, long);
     change(&mut config);
     let server = Server::start(config).await.unwrap();
     let address = server.address();

@@ -5,7 +5,9 @@
 //! schema, headers and the fields of bodies. `hostile.rs` sends values that violate a schema and malformed JSON to every
 //! endpoint, and `document.rs` sends unknown parameters, so those need no row here.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 use crate::support::client::{Client, PATIENCE};
 use crate::support::rejections::{all_are_rejected, bad};

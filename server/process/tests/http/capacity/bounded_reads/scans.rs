@@ -6,7 +6,7 @@ use serde_json::Value;
 
 use super::dataset::{Dataset, attached, put};
 use crate::support::pages::{pages, pages_from, sum, texts};
-use crate::support::server::start;
+use crate::support::server::start_in_real_time;
 
 const MAX_SCANNED: usize = 20_000;
 const MANY: usize = MAX_SCANNED + 300;
@@ -27,7 +27,7 @@ fn acquire(name: &str, session: usize) -> recipes::Operation {
 
 #[tokio::test]
 async fn locks_are_filtered_and_counted_across_the_scan_limit() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let dataset = Dataset { node: running.server.node().clone(), many: 0, backlog: 0 };
     let names: Vec<_> = (0..MANY).map(|number| format!("Lock-{number:05}")).collect();
     let contended = [0, 7, MAX_SCANNED - 1, MAX_SCANNED, MANY - 1].map(|number| names[number].clone());
@@ -62,7 +62,7 @@ async fn locks_are_filtered_and_counted_across_the_scan_limit() {
 
 #[tokio::test]
 async fn keys_are_filtered_and_counted_across_the_scan_limit() {
-    let running = start(|_| {}).await;
+    let running = start_in_real_time(|_| {}).await;
     let dataset = Dataset { node: running.server.node().clone(), many: 0, backlog: 0 };
     // The scan limit falls on `b/`, which has the name of a folder whose only match comes next.
     let mut keys: Vec<_> = (1..MAX_SCANNED).map(|number| format!("a/{number:05}")).collect();

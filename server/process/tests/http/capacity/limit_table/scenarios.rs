@@ -132,9 +132,9 @@ pub async fn a_full_store() {
     let running = start(|config| config.quota.0 = quota).await;
     let mut client = Client::connect(running.address).await;
     // The leader writes its settings into the log once it leads.
-    let end = std::time::Instant::now() + PATIENCE;
+    let end = tokio::time::Instant::now() + PATIENCE;
     while client.get("/v1/limits").await.json()["quota_bytes"] != quota {
-        assert!(std::time::Instant::now() < end, "the quota is that of the node");
+        assert!(tokio::time::Instant::now() < end, "the quota is that of the node");
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }
     let live = async |client: &mut Client| -> u64 {
