@@ -8,6 +8,7 @@ mod document;
 mod fixture;
 
 use std::process::{Command, Output};
+use std::sync::LazyLock;
 
 /// The discard port on loopback, where nothing listens.
 const UNREACHABLE_URL: &str = "http://127.0.0.1:9";
@@ -112,6 +113,13 @@ fn commands(path: &[String], found: &mut Vec<(Vec<String>, String)>) {
     found.push((path.to_vec(), help));
 }
 
+/// The path and the help of every command. The tests share them, because each takes a process to read.
+static COMMANDS: LazyLock<Vec<(Vec<String>, String)>> = LazyLock::new(|| {
+    let mut all = Vec::new();
+    commands(&[], &mut all);
+    all
+});
+
 /// Splits an example into words. Returns `None` if it needs a shell.
 fn words(line: &str) -> Option<Vec<String>> {
     // Text after two spaces is a comment.
@@ -137,13 +145,11 @@ fn method_and_target(line: &str) -> (&str, &str) {
 
 #[test]
 fn every_command_shows_its_curl_or_says_that_there_is_none() {
-    let mut all = Vec::new();
-    commands(&[], &mut all);
     let mut tried = 0;
     let folder = tempfile::tempdir().unwrap();
     let txn = folder.path().join("txn.json");
     std::fs::write(&txn, r#"{"then":[{"op":"get","key":"a"}]}"#).unwrap();
-    for (path, help) in &all {
+    for (path, help) in &*COMMANDS {
         let is_many_calls =
             ["kv edit", "kv export", "queue work", "bench", "cluster health", "cluster replace", "role set"];
         let is_by_name = ["cluster delete", "cluster promote", "cluster transfer"];
@@ -214,11 +220,9 @@ fn every_command_shows_its_curl_or_says_that_there_is_none() {
 
 #[test]
 fn every_command_can_be_completed() {
-    let mut all = Vec::new();
-    commands(&[], &mut all);
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = String::from_utf8(coracle(&["completion", shell]).stdout).unwrap();
-        for word in all.iter().flat_map(|(path, _)| path) {
+        for word in COMMANDS.iter().flat_map(|(path, _)| path) {
             assert!(script.contains(word.as_str()), "{shell} does not know {word}");
         }
     }
