@@ -93,19 +93,17 @@ async fn ensure_member_is_down(
     client: &Coracle,
     old: &Member,
 ) -> Result<(), Failure> {
-    let refused = || {
-        report!(
-            "coracle: cannot replace {} (member {}): it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster delete {}`",
-            old.name,
-            old.id,
-            old.id
-        );
+    let refused = |reason: &str| {
+        report!("coracle: cannot replace {} (member {}): {reason}", old.name, old.id);
         Err(Failure::Exit(CONDITION_FAILED))
     };
     if !old.client_url.is_empty() {
         let itself = connection.client_for_node(&old.client_url, Duration::from_secs(1))?;
         if itself.cluster().status().await.is_ok_and(|status| status.member_id == old.id) {
-            return refused();
+            return refused(&format!(
+                "it is still running. Start the new member first with `coracle serve --join`, then run `coracle cluster delete {}`",
+                old.id
+            ));
         }
     }
     let end = Instant::now() + DOWN_DETECTION_TIMEOUT;
@@ -115,7 +113,11 @@ async fn ensure_member_is_down(
             return Ok(());
         }
         if Instant::now() > end {
-            return refused();
+            // With a raised election timeout, the leader takes longer to notice a failure.
+            return refused(&format!(
+                "the leader still reports it as up. If it has just failed, run this command again once it is reported as down. If it is still running, start the new member first with `coracle serve --join`, then run `coracle cluster delete {}`",
+                old.id
+            ));
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
