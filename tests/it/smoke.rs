@@ -1,19 +1,15 @@
 //! The real-process tests of the fast tier: a subset of `main.rs`, run against the debug build with its assertions.
 //!
-//! A module belongs here only if it takes a few seconds and needs no other program and no privilege.
+//! A module belongs here only if it takes a few seconds and needs no other program and no privilege. It must
+//! also pass on a machine that stalls, so clusters of several nodes use `Cluster::start_stable`.
 
 mod api {
     mod idempotency;
 }
 mod cluster {
     mod join;
-    mod timeouts;
-}
-mod faults {
-    mod crash;
 }
 mod process {
-    mod demo;
     mod signals;
     mod startup;
 }

@@ -12,6 +12,9 @@ use crate::http::HttpClient;
 use crate::node::{Node, START_TIMEOUT};
 use crate::wait;
 
+/// `serve` arguments with which a stall of a second or two causes no election. A failover takes about six seconds.
+pub const STABLE_TIMEOUTS: &[&str] = &["--election-timeout", "2s", "--request-timeout", "10s"];
+
 /// The nodes `n1`, `n2`, … of one cluster, including those that joined later.
 pub struct Cluster {
     pub nodes: Vec<Node>,
@@ -23,6 +26,11 @@ impl Cluster {
     /// Starts `count` nodes and waits until all serve.
     pub async fn start(count: usize) -> Self {
         Self::start_with(count, &[]).await
+    }
+
+    /// Like [`Self::start`], with [`STABLE_TIMEOUTS`].
+    pub async fn start_stable(count: usize) -> Self {
+        Self::start_with(count, STABLE_TIMEOUTS).await
     }
 
     /// Like [`Self::start`], with extra `serve` arguments for every node.

@@ -1,14 +1,12 @@
 //! Tests that a request retried with its `Idempotency-Key` is applied once, across nodes, leader changes and restarts.
 
-use std::time::Duration;
-
 use coracle_tests::cluster::Cluster;
 use coracle_tests::wait;
 use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_retry_through_another_node_after_a_kill_has_one_effect() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_stable(3).await;
     let leader = cluster.leader().await;
     let first =
         cluster.nodes[leader].http().put("/v1/kv/a", "1").header("idempotency-key", "k1").expect(201).await;
@@ -20,7 +18,7 @@ async fn a_retry_through_another_node_after_a_kill_has_one_effect() {
         .await;
     cluster.nodes[leader].kill9();
     let other = cluster.nodes[(leader + 1) % 3].http().clone();
-    let again = wait::until("a retry is answered", Duration::from_secs(20), || async {
+    let again = wait::until("a retry is answered", wait::TIMEOUT, || async {
         let reply = other.put("/v1/kv/a", "1").header("idempotency-key", "k1").send().await?;
         anyhow::ensure!(reply.status < 500, "{reply:?}");
         anyhow::Ok(reply)
@@ -117,7 +115,7 @@ async fn another_request_under_the_same_key_is_refused() {
 /// Concurrent requests with one key have one effect. Each gets the same response or a "still running" error.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_same_request_many_times_at_once_has_one_effect() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_stable(3).await;
     let calls = (0..30).map(|n| {
         let http = cluster.nodes[n % 3].http().clone();
         async move {

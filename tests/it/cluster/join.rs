@@ -2,9 +2,8 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
-use coracle_tests::cluster::Cluster;
+use coracle_tests::cluster::{Cluster, STABLE_TIMEOUTS};
 use coracle_tests::http::HttpClient;
 use coracle_tests::node::Node;
 use coracle_tests::{ports, program, wait};
@@ -12,7 +11,7 @@ use serde_json::Value;
 
 /// Waits until the node's log contains `words`.
 async fn wait_for_log(node: &mut Node, words: &str) {
-    wait::until(&format!("{} says {words:?}", node.name), Duration::from_secs(20), || async {
+    wait::until(&format!("{} says {words:?}", node.name), wait::TIMEOUT, || async {
         anyhow::ensure!(node.log().contains(words), "{}", node.log());
         anyhow::Ok(())
     })
@@ -27,9 +26,10 @@ async fn members(cluster: &Cluster) -> Vec<Value> {
 #[tokio::test(flavor = "multi_thread")]
 async fn joining_node_waits_for_the_cluster_and_logs_why() {
     let mut cluster = Cluster::prepare(1);
+    cluster.nodes[0].add_args(STABLE_TIMEOUTS);
     let nobody = format!("http://127.0.0.1:{}", ports::reserve());
     let urls = format!("{nobody},{}", cluster.nodes[0].url());
-    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &urls]);
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &urls]).with_args(STABLE_TIMEOUTS);
     node.start();
     wait_for_log(&mut node, "connection refused at").await;
     assert!(node.log().contains(&nobody), "{}", node.log());
@@ -44,9 +44,11 @@ async fn joining_node_waits_for_the_cluster_and_logs_why() {
 /// Regression test: the node kept running, and reported that a leader would be elected.
 #[tokio::test(flavor = "multi_thread")]
 async fn removed_learner_exits() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_stable(1).await;
     let url = cluster.nodes[0].url();
-    let mut learner = Node::new("n2", cluster.folder()).with_args(&["--join", &url, "--learner"]);
+    let mut learner = Node::new("n2", cluster.folder())
+        .with_args(&["--join", &url, "--learner"])
+        .with_args(STABLE_TIMEOUTS);
     learner.restart().await;
     assert_eq!(coracle(&url, "cluster remove n2").0, Some(0));
     assert!(learner.wait_for_exit(wait::TIMEOUT).await.success(), "{}", learner.log());
@@ -54,7 +56,7 @@ async fn removed_learner_exits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wrong_join_url_is_explained() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_stable(1).await;
     let peers = format!("http://{}", cluster.nodes[0].peer_address());
     let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &peers]);
     assert!(node.expect_start_failure().await.contains("peer port"));
@@ -87,7 +89,7 @@ impl Drop for Process {
 fn nameless(data: &Path, join: Option<&str>) -> (Process, HttpClient) {
     let (listen, peers) = (ports::reserve(), ports::reserve());
     let mut command = std::process::Command::new(program::path());
-    command.arg("serve").arg("--data").arg(data);
+    command.arg("serve").arg("--data").arg(data).args(STABLE_TIMEOUTS);
     command.args(["--listen", &format!("127.0.0.1:{listen}")]);
     command.args(["--peer-listen", &format!("127.0.0.1:{peers}")]);
     if let Some(join) = join {
@@ -98,7 +100,7 @@ fn nameless(data: &Path, join: Option<&str>) -> (Process, HttpClient) {
 }
 
 async fn name(http: &HttpClient) -> String {
-    wait::until("it is a member", Duration::from_secs(40), || async {
+    wait::until("it is a member", wait::TIMEOUT, || async {
         let status = http.get("/v1/cluster").send().await?.json();
         anyhow::ensure!(status["leader"].is_string() && status["role"] == "voter", "{status}");
         Ok::<_, anyhow::Error>(status["name"].as_str().unwrap_or_default().to_owned())
@@ -109,7 +111,7 @@ async fn name(http: &HttpClient) -> String {
 /// A node without a name is assigned one, even when several join at once, and keeps it wherever it is started.
 #[tokio::test(flavor = "multi_thread")]
 async fn new_members_take_the_first_free_names() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_stable(1).await;
     let data = ["a", "b"].map(|name| cluster.folder().join(name));
     let url = cluster.nodes[0].url();
     let nodes = data.each_ref().map(|data| nameless(data, Some(&url)));
@@ -135,7 +137,7 @@ fn coracle(url: &str, line: &str) -> (Option<i32>, String) {
 /// Runs `cluster replace` for a live member, then for a dead one. The joining node takes its place and becomes a voter.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_member_is_replaced_by_one_command() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_stable(3).await;
     let gone = cluster.follower().await;
     let url = cluster.nodes[(gone + 1) % 3].url();
     let name = cluster.nodes[gone].name.clone();
@@ -146,11 +148,19 @@ async fn a_dead_member_is_replaced_by_one_command() {
     cluster.nodes[gone].kill9();
     // The new node has the dead member's name, and waits until that member is replaced.
     let folder = cluster.folder().join("new");
-    let mut new = Node::new(&name, &folder).with_args(&["--join", &url]);
+    let mut new = Node::new(&name, &folder).with_args(&["--join", &url]).with_args(STABLE_TIMEOUTS);
     new.start();
     wait_for_log(&mut new, "cluster replace").await;
     let line = format!("cluster replace {name} -o json");
-    let (code, output) = tokio::task::spawn_blocking(move || coracle(&url, &line)).await.expect("no panic");
+    // With the raised election timeout, the leader notices the failure later than the command waits for it.
+    let (code, output) = wait::until("the member is reported as down", 2 * wait::TIMEOUT, || async {
+        let (url, line) = (url.clone(), line.clone());
+        let (code, output) =
+            tokio::task::spawn_blocking(move || coracle(&url, &line)).await.expect("no panic");
+        let is_too_early = code == Some(4) && output.contains("run this command again");
+        if is_too_early { Err(output) } else { Ok((code, output)) }
+    })
+    .await;
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("\"role\": \"voter\""), "{output}");
     new.ready().await;
@@ -164,9 +174,9 @@ async fn a_dead_member_is_replaced_by_one_command() {
 /// A member admitted by `cluster join` can be started, and repeating the command returns the same member.
 #[tokio::test(flavor = "multi_thread")]
 async fn previously_admitted_member_can_start() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_stable(1).await;
     let url = cluster.nodes[0].url();
-    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &url]);
+    let mut node = Node::new("n2", cluster.folder()).with_args(&["--join", &url]).with_args(STABLE_TIMEOUTS);
     let (peer, client) = (node.peer_address(), node.url());
     let (code, output) =
         coracle(&url, &format!("cluster join n2 --peer {peer} --client-url {client} -o table"));
@@ -182,7 +192,7 @@ async fn previously_admitted_member_can_start() {
 /// Guards apply to membership changes too, and a retry has no second effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn membership_changes_are_guarded_and_idempotent() {
-    let cluster = Cluster::start(1).await;
+    let cluster = Cluster::start_stable(1).await;
     let http = cluster.nodes[0].http();
     let admit =
         || http.post("/v1/members", r#"{"name":"n2","peer":"127.0.0.1:9"}"#).header("idempotency-key", "k1");
@@ -203,10 +213,11 @@ async fn dead_member_is_unhealthy_when_another_node_has_its_address() {
     let first = cluster.nodes[0].url();
     cluster.nodes[2].add_args(&["--advertise-url", &first]);
     for node in &mut cluster.nodes {
+        node.add_args(STABLE_TIMEOUTS);
         node.start();
     }
     cluster.ready().await;
-    wait::until("n3 has announced its URL", Duration::from_secs(20), || async {
+    wait::until("n3 has announced its URL", wait::TIMEOUT, || async {
         let members = members(&cluster).await;
         anyhow::ensure!(members.iter().all(|member| member["client_url"] != ""), "{members:?}");
         anyhow::Ok(())

@@ -110,7 +110,7 @@ async fn sigterm_exits_cleanly_with_waiting_and_watching_clients() {
             http.post("/v1/locks/l/acquire?ttl=1m&wait=1m", "").timeout(Duration::from_secs(30)).send().await
         }
     });
-    coracle_tests::wait::until("the request is in the wait queue", Duration::from_secs(10), || async {
+    coracle_tests::wait::until("the request is in the wait queue", TIMEOUT, || async {
         let lock = http.get("/v1/locks/l").send().await?.json();
         anyhow::ensure!(lock["waiters"].as_array().is_some_and(|waiters| waiters.len() == 1), "{lock}");
         anyhow::Ok(())

@@ -22,7 +22,7 @@ async fn lock(http: &HttpClient, name: &str) -> Value {
 
 /// Waits until the lock has this many waiters.
 async fn waiters(http: &HttpClient, name: &str, count: usize) {
-    wait::until(&format!("{count} waiters for {name}"), Duration::from_secs(15), || async {
+    wait::until(&format!("{count} waiters for {name}"), wait::TIMEOUT, || async {
         let lock = lock(http, name).await;
         let found = lock["waiters"].as_array().map_or(0, Vec::len);
         if found == count { Ok(()) } else { Err(lock.to_string()) }
@@ -44,7 +44,7 @@ fn wait_for(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_granted_in_arrival_order_across_nodes() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_stable(3).await;
     let http = cluster.nodes[0].http().clone();
     let first = open(&http).await;
     let mut token =
@@ -105,8 +105,9 @@ async fn tokens_rise_over_release_deletion_and_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "slow tier: measures the expiry of a TTL in real time"]
 async fn lock_passes_on_when_the_holder_dies() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_stable(3).await;
     let leader = cluster.leader().await;
     let (http, other) =
         (cluster.nodes[(leader + 1) % 3].http().clone(), cluster.nodes[(leader + 2) % 3].http().clone());
@@ -136,7 +137,7 @@ async fn lock_passes_on_when_the_holder_dies() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn disconnected_client_leaves_the_wait_queue() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_stable(3).await;
     let http = cluster.nodes[0].http().clone();
     let holder = open(&http).await;
     http.post(&format!("/v1/locks/l/acquire?session={holder}"), "").expect(200).await;
@@ -164,7 +165,7 @@ async fn disconnected_client_leaves_the_wait_queue() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kept_position_is_resumed_on_another_node() {
-    let mut cluster = Cluster::start(3).await;
+    let mut cluster = Cluster::start_stable(3).await;
     let leader = cluster.leader().await;
     let (one, two) =
         (cluster.nodes[(leader + 1) % 3].http().clone(), cluster.nodes[(leader + 2) % 3].http().clone());
@@ -183,7 +184,7 @@ async fn kept_position_is_resumed_on_another_node() {
     assert_eq!(again.number("position"), 1);
     cluster.nodes[(leader + 1) % 3].restart().await;
     cluster.nodes[leader].kill9();
-    let waiting = wait::until("the waiter is queued again", Duration::from_secs(20), || async {
+    let waiting = wait::until("the waiter is queued again", wait::TIMEOUT, || async {
         let reply = two.post(&format!("/v1/locks/l/acquire?session={late}&keep=true"), "").send().await?;
         anyhow::ensure!(reply.status == 202, "{reply:?}");
         anyhow::Ok(reply)
@@ -199,7 +200,7 @@ async fn kept_position_is_resumed_on_another_node() {
 /// Twenty contenders acquire the lock fifty times each, and their holds never overlap.
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_are_mutually_exclusive() {
-    let cluster = Cluster::start(3).await;
+    let cluster = Cluster::start_stable(3).await;
     let inside = std::sync::Arc::new(std::sync::atomic::AtomicU64::new(0));
     let contenders: Vec<_> = (0..12)
         .map(|n| {
