@@ -48,6 +48,7 @@ async fn a_flipped_bit_in_a_segment_is_an_error_and_loses_only_its_block() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow tier: repairs the archive once for each byte of an index"]
 async fn a_flipped_bit_in_an_index_is_detected_and_loses_nothing() {
     let (mut fixture, file) = (Fixture::small(), path(1, "idx"));
     let intact = fixture.disk.copy();

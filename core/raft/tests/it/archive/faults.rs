@@ -16,6 +16,7 @@ use super::readers::Reads;
 const MIB: usize = 1 << 20;
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow tier: reads the whole archive after each possible crash"]
 async fn a_crash_at_any_operation_keeps_what_a_checkpoint_relies_on() {
     for crash_at in 0.. {
         let mut fixture = Fixture::new(crash_at, 4 << 10, History::new(3, 0));

@@ -15,6 +15,7 @@ use super::history::History;
 use super::readers::Reads;
 
 const RUNS: u64 = 18;
+const FAST_RUNS: u64 = 3;
 const STEPS: usize = 70;
 
 struct Run {
@@ -137,8 +138,18 @@ impl Run {
 
 #[tokio::test(start_paused = true)]
 async fn all_readers_agree_with_the_model_across_crashes_and_faults() {
+    check_runs(FAST_RUNS).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "slow tier: repeats the model test with more seeds"]
+async fn all_readers_agree_with_the_model_in_many_runs() {
+    check_runs(RUNS).await;
+}
+
+async fn check_runs(count: u64) {
     let setting = |name| std::env::var(name).ok().map(|value| value.parse::<u64>().unwrap());
-    let runs = RUNS * setting("LONG").unwrap_or(1);
+    let runs = count * setting("LONG").unwrap_or(1);
     let first = setting("SEED").unwrap_or(0) * runs;
     for seed in first..first + runs {
         println!("run {seed}");
