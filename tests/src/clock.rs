@@ -39,9 +39,9 @@ pub fn start(speed: u32) {
         }
     });
     tokio::spawn(async move {
-        let _running = running;
         while ticks.recv().await.is_some() {
             tokio::time::advance(STEP).await;
         }
+        drop(running);
     });
 }
