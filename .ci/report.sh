@@ -9,15 +9,16 @@ unfinished_tests() { # LOG
 
 # excerpt PREFIX RESULT LINES: prints what best explains a failure, from the step's files PREFIX.*.
 excerpt() {
-	local errors='panicked at|^ *--- FAIL|^panic: |^E  |^error|^\[ERROR|^ *✖|^BROKEN|^Diff in|SKIPPED'
+	local errors='panicked at|^ *--- FAIL|^panic: |^E  |^error|: error|^\[ERROR|^ *✖|^BROKEN|^Diff in|SKIPPED'
 	if [ "$2" = FAILED ]; then
 		grep -aE '^test .* \.\.\. FAILED' "$1.log"
-		grep -aE -A 2 --no-group-separator "$errors" "$1.log" || tail -n "$3" "$1.log"
+		grep -aE -A 2 --no-group-separator "$errors" "$1.log"
+		tail -n $(($3 * 2 / 3)) "$1.log"
 	else
 		unfinished_tests "$1.log"
 		tail -n 3 "$1.processes"
 		tail -n 5 "$1.log"
-	fi | grep -a . | cut -c 1-300 | head -n "$3"
+	fi | awk 'NF && !seen[$0]++' | cut -c 1-300 | head -n "$3"
 }
 
 # report FOLDER PLANNED 'NAME RESULT SECONDS'...: PLANNED is the number of steps, including those that did not run.

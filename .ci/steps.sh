@@ -13,14 +13,16 @@ gate=(
 )
 extended=(
 	'release:30m old_binaries:30m simulation_build:30m'
-	'readme:40m slow_tests:90m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
+	'readme:40m slow_tests:90m debug_crashes:40m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	generators:10m injected_bugs:90m client_mutations:45m advisories:15m
 	other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
 )
 
-export CARGO_TERM_COLOR=never CARGO_INCREMENTAL=${CARGO_INCREMENTAL:-0} RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
+export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 CORACLE_NO_SKIPS=1
 export PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1
+# Incremental compilation slows a first build. A working copy keeps it, or the steps would not share its build.
+[ -z "${CI:-}" ] || export CARGO_INCREMENTAL=0
 # Keep the current toolchain first, also after Debian's has been installed beside it.
 PATH=$(dirname "$(command -v cargo)"):$PATH
 installed=$PWD/target/installed
@@ -39,7 +41,6 @@ step_generated() {
 
 # The fast tier has these tests too. They use only the standard library, so they need not wait for its build.
 step_tidy() {
-	need_c_compiler
 	CARGO_MANIFEST_DIR=$PWD/tests rustc --edition 2024 --test tests/tests/tidy/main.rs -o target/tidy
 	target/tidy
 }
@@ -106,6 +107,13 @@ step_slow_tests() {
 	with_test_times readme_command 'Run the slow tests'
 }
 
+# The slow tier runs these against the release build, which has no debug assertions.
+step_debug_crashes() {
+	step_build
+	CORACLE_BIN=$PWD/target/debug/coracle some_test_passes \
+		cargo test --workspace --locked --test slow -- faults::crash:: cluster::timeouts:: process::demo::
+}
+
 step_simulation() { cargo sim run --from 1 --runs 200 && cargo sim run --from 201 --runs 50 --twice; }
 step_etcd_go() { with_release tests/etcd/go/run; }
 step_etcd_programs() { with_release tests/etcd/programs/run; }
@@ -138,7 +146,7 @@ step_server_packages() { install_packages binutils && with_release clients/check
 step_other_systems() { install_packages rustc-web cargo-web rust-web-src && .ci/other-systems; }
 
 step_packages() {
-	install_packages dpkg-dev xz-utils iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
+	install_packages dpkg-dev xz-utils curl iproute2 lintian systemd buildah busybox docker-compose && deploy/checks/run
 }
 
 step_release_artifacts() {
@@ -147,7 +155,6 @@ step_release_artifacts() {
 
 # --- What the steps share
 
-need_c_compiler() { command -v cc >/dev/null || install_packages gcc libc6-dev; }
 need_maven() { command -v mvn >/dev/null || install_packages maven; }
 need_python() { python3 -c 'import ensurepip' 2>/dev/null || install_packages python3-venv; }
 
@@ -188,7 +195,7 @@ readme_command() {
 }
 
 with_release() {
-	cargo build --release --locked && CORACLE_BIN=$PWD/target/release/coracle "$@"
+	install_packages curl && cargo build --release --locked && CORACLE_BIN=$PWD/target/release/coracle "$@"
 }
 
 # Cargo succeeds if a filter matches no test.

@@ -100,7 +100,7 @@ fn matches_the_committed_file() {
     assert!(
         committed == coracle_server::openapi(),
         "api/openapi.json is another, first line (committed, made): {differs:#?}\n\
-         REWRITE=1 cargo test -p coracle-server --test http document:: writes it; then read the diff"
+         tests/regenerate --test http document:: writes it; then read the diff"
     );
 }
 

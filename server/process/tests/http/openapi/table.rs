@@ -45,7 +45,7 @@ fn endpoint_tables_match_the_routes() {
     assert!(
         committed == page,
         "a table of docs/reference/http-api.md is another, first line (committed, made): {differs:#?}\n\
-         REWRITE=1 cargo test -p coracle-server --test http document:: writes it; then read the diff"
+         tests/regenerate --test http document:: writes it; then read the diff"
     );
 }
 
