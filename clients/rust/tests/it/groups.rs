@@ -186,8 +186,27 @@ async fn a_rejected_value_does_not_block_rejoining() {
         (behavior.expired, behavior.refusals) = (Some(id(1)), u64::MAX);
     }
     until("the session is lost", || member.joined().is_none()).await;
-    member.say("x".repeat(5000));
+    let oversized = "x".repeat(5000);
+    member.say(oversized.clone());
+    // An attempt that is already in flight has the previous value, so it must fail too.
+    let refusals = behavior.lock().unwrap().refusals;
+    until("another attempt fails", || behavior.lock().unwrap().refusals < refusals).await;
     behavior.lock().unwrap().refusals = 0;
     until("the member rejoins", || member.joined().is_some()).await;
-    assert_eq!(puts(&server).last().unwrap().1, "10.0.0.7");
+    assert_eq!(puts(&server)[1..3], [(at(2, ""), oversized), (at(3, ""), "10.0.0.7".to_owned())]);
+}
+
+#[tokio::test]
+async fn a_rejected_value_that_is_set_while_rejoining_is_discarded() {
+    let (server, behavior) = start().await;
+    let member = joined(&server).await;
+    behavior.lock().unwrap().expired = Some(id(1));
+    // This returns while the attempt to rejoin is in flight with the previous value.
+    tokio::time::timeout(PATIENCE, member.changes().wait_for(Option::is_none)).await.unwrap().unwrap();
+    let oversized = "x".repeat(5000);
+    member.say(oversized.clone());
+    until("the member rejoins and sends two updates", || puts(&server).len() >= 4).await;
+    let expected = ["10.0.0.7", &oversized, "10.0.0.7"].map(|body| (at(2, ""), body.to_owned()));
+    assert_eq!(puts(&server)[1..], expected);
+    assert!(member.joined().is_some());
 }
