@@ -1,5 +1,6 @@
 //! Tests which connection failures end a call immediately, and which are retried.
 
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -7,31 +8,31 @@ use std::time::Duration;
 use coracle_client::api::Effect;
 use coracle_client::{Builder, Coracle, Error};
 use futures::StreamExt;
-use tokio::net::TcpSocket;
+use tokio::net::TcpListener;
 
 use crate::fake::{Fake, Reply, Request, serve, start_clock, until};
 
 /// Returns a reserved port that is not listening, and a client builder for it without a deadline.
-fn closed() -> (TcpSocket, Builder) {
+fn closed() -> (SocketAddr, Builder) {
     start_clock();
-    let socket = TcpSocket::new_v4().unwrap();
-    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
-    let url = socket.local_addr().unwrap().to_string();
-    (socket, Coracle::builder().endpoints([url]).deadline(Duration::MAX))
+    let address = SocketAddr::from(([127, 0, 0, 1], crate::ports::reserve()));
+    (address, Coracle::builder().endpoints([address.to_string()]).deadline(Duration::MAX))
 }
 
 fn version(_: &Request) -> Reply {
     Reply::json(200, r#"{"version":"9","api":"v1"}"#).header("connection", "close")
 }
 
-async fn answer_once(socket: TcpSocket) {
-    let (stream, _) = socket.listen(1).unwrap().accept().await.unwrap();
+/// Serves one connection, and refuses all later ones.
+async fn answer_once(listener: TcpListener) {
+    let (stream, _) = listener.accept().await.unwrap();
+    drop(listener);
     serve(stream, Arc::new(Mutex::new(version)), Arc::default()).await;
 }
 
 #[tokio::test]
 async fn nobody_there_ends_calls_and_watches() {
-    let (_socket, builder) = closed();
+    let (_, builder) = closed();
     let client = builder.fail_fast(true).on_waiting(|_| panic!("nobody waits")).build().unwrap();
     let mut watch = client.kv().watch("a").from_snapshot();
     let (called, watched) = tokio::join!(client.version(), watch.next());
@@ -46,11 +47,11 @@ async fn nobody_there_ends_calls_and_watches() {
 #[tokio::test]
 async fn a_node_that_starts_late_is_waited_for_aloud() {
     static TOLD: AtomicUsize = AtomicUsize::new(0);
-    let (socket, builder) = closed();
+    let (address, builder) = closed();
     let client = builder.on_waiting(|_| _ = TOLD.fetch_add(1, Ordering::Relaxed)).build().unwrap();
-    tokio::spawn(async {
+    tokio::spawn(async move {
         until("it is told", || TOLD.load(Ordering::Relaxed) > 0).await;
-        answer_once(socket).await;
+        answer_once(TcpListener::bind(address).await.unwrap()).await;
     });
     client.version().await.unwrap();
     assert_eq!(TOLD.load(Ordering::Relaxed), 1);
@@ -58,9 +59,9 @@ async fn a_node_that_starts_late_is_waited_for_aloud() {
 
 #[tokio::test]
 async fn a_node_that_was_there_is_waited_for() {
-    let (socket, builder) = closed();
+    let (address, builder) = closed();
     let client = builder.fail_fast(true).build().unwrap();
-    tokio::spawn(answer_once(socket));
+    tokio::spawn(answer_once(TcpListener::bind(address).await.unwrap()));
     client.version().await.unwrap();
     let again = tokio::time::timeout(Duration::from_secs(1), client.version()).await;
     assert!(!matches!(again, Ok(Err(Error::Unreachable { .. }))), "{again:?}");

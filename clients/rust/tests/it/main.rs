@@ -15,6 +15,8 @@ mod fixture;
 mod groups;
 mod lists;
 mod locks;
+#[path = "../../../../tests/src/ports.rs"]
+mod ports;
 mod renewals;
 mod retry;
 mod services;
