@@ -274,7 +274,7 @@ pub fn ids(
 /// because the log records a missed renewal late, and the next renewal later still.
 #[must_use]
 pub fn is_suspect(session: &Session, valid_for: Option<Duration>) -> bool {
-    valid_for.map_or(session.suspect.is_some(), |left| left < Duration::from_millis(session.ttl.0) / 3)
+    valid_for.map_or(session.suspect.is_some(), |left| left <= Duration::from_millis(session.ttl.0) / 3)
 }
 
 impl SessionSnapshot {
@@ -303,5 +303,37 @@ impl SessionSnapshot {
     pub fn brief_by_id(view: View<'_>, id: &str) -> Option<(Self, AttachmentCounts)> {
         let session = view.session(id.parse().ok()?)?;
         Some((Self::without_attachments(view, &session), attached::counts(view, session.id)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use coracle_store::command::OnExpire;
+    use coracle_store::{Principal, Timestamp};
+
+    use super::*;
+
+    #[test]
+    fn a_session_is_suspect_from_exactly_two_thirds_of_its_ttl() {
+        let session = Session {
+            id: SessionId(1),
+            ttl: Millis(3_000),
+            name: "".into(),
+            meta: "".into(),
+            on_expire: OnExpire::Delete,
+            owner: Principal("anonymous".into()),
+            opened: Timestamp(0),
+            generation: 1,
+            progress: None,
+            note: None,
+            private: false,
+            lock_delay: None,
+            stall_after: None,
+            progressed_at: None,
+            stalled: None,
+            suspect: None,
+        };
+        let is_suspect_with = |left_ms| is_suspect(&session, Some(Duration::from_millis(left_ms)));
+        assert_eq!([1_001, 1_000, 999].map(is_suspect_with), [false, true, true]);
     }
 }
