@@ -17,12 +17,14 @@
 //! a block's index is sorted by key on its first read. The newest changes, which do not fill a block yet, are scanned.
 
 pub(crate) mod backward;
+mod changed_keys;
 
 use std::collections::{BTreeMap, VecDeque, btree_map, vec_deque};
 use std::iter::Peekable;
 use std::ops::{Bound, Range, RangeBounds};
 use std::sync::{Arc, OnceLock};
 
+pub(crate) use self::changed_keys::{ChangedKeys, RangeEnd};
 use crate::ids::{Key, Revision, SessionId, Timestamp};
 use crate::mvcc::KeyBounds;
 use crate::mvcc::record::{Change, Event, Record};
@@ -59,22 +61,6 @@ struct HistoryBlock {
 pub(crate) struct EventRef {
     revision: Revision,
     position: u32,
-}
-
-/// The keys of a range that changed after some revision, each with its first event after that revision. They can be
-/// taken in order from either end.
-pub(crate) struct ChangedKeys<'a> {
-    /// The matching part of each block's index.
-    blocks: Vec<&'a [(Key, EventRef)]>,
-    /// The keys found by scanning changes without an index.
-    unindexed: BTreeMap<&'a Key, EventRef>,
-}
-
-/// One end of a range.
-#[derive(Clone, Copy)]
-pub(crate) enum RangeEnd {
-    Front,
-    Back,
 }
 
 /// The size of the tail of the history.
@@ -198,8 +184,7 @@ impl History {
                 loose.entry(&event.key).or_insert(touch);
             }
         }
-        let blocks = whole.map(of_block).filter(|touches| !touches.is_empty()).collect();
-        ChangedKeys { blocks, unindexed: loose }
+        ChangedKeys::new(whole.map(of_block), loose)
     }
 
     /// Returns the first event of a key after `at`.
@@ -282,39 +267,6 @@ impl History {
     fn unindexed_after(&self, at: Revision) -> impl DoubleEndedIterator<Item = (EventRef, &Event)> + use<'_> {
         let last = self.blocks.back().map_or(self.start, |block| block.last);
         self.changes_after(last.max(at)).flat_map(event_refs)
-    }
-}
-
-impl<'a> ChangedKeys<'a> {
-    pub fn peek(&self, end: RangeEnd) -> Option<&'a Key> {
-        let of_blocks = self.blocks.iter().filter_map(|touches| at_end(touches, end));
-        let keys = of_blocks.map(|(key, _)| key);
-        match end {
-            RangeEnd::Front => keys.chain(self.unindexed.keys().next().copied()).min(),
-            RangeEnd::Back => keys.chain(self.unindexed.keys().next_back().copied()).max(),
-        }
-    }
-
-    pub fn pop(&mut self, end: RangeEnd) -> Option<(&'a Key, EventRef)> {
-        let key = self.peek(end)?;
-        let mut first = self.unindexed.remove(key);
-        for touches in &mut self.blocks {
-            while let Some((_, touch)) = at_end(touches, end).filter(|(other, _)| other == key) {
-                first = Some(first.map_or(*touch, |first| first.min(*touch)));
-                *touches = match end {
-                    RangeEnd::Front => &touches[1..],
-                    RangeEnd::Back => &touches[..touches.len() - 1],
-                };
-            }
-        }
-        Some((key, first?))
-    }
-}
-
-fn at_end(touches: &[(Key, EventRef)], end: RangeEnd) -> Option<&(Key, EventRef)> {
-    match end {
-        RangeEnd::Front => touches.first(),
-        RangeEnd::Back => touches.last(),
     }
 }
 
