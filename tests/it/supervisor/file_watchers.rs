@@ -84,6 +84,19 @@ async fn an_export_deletes_only_its_own_files() {
 const EXPORT: &str = "coracle kv export etc --prefix app/ --delete";
 
 #[tokio::test]
+async fn only_files_count_towards_the_minimum_of_an_export() {
+    let fixture = Scene::new().await;
+    fixture.run("coracle kv put app/site.yml live").await;
+    fixture.run(&format!("{EXPORT} --min 1")).await;
+    fixture.run("coracle kv del app/site.yml").await;
+    for key in ["app/", "app/conf.d/", "app/a//b"] {
+        fixture.run(&format!("coracle kv put {key} x")).await;
+    }
+    assert_eq!(fixture.start(&format!("{EXPORT} --min 1")).code().await, Some(4));
+    assert_eq!(fixture.read("etc/site.yml"), "live");
+}
+
+#[tokio::test]
 async fn an_export_keeps_what_was_there_before_it() {
     let fixture = Scene::new().await;
     fixture.run("mkdir -p etc/conf.d").await;

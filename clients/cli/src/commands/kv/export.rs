@@ -57,7 +57,7 @@ pub struct KvExportArgs {
     /// Delete the files of an earlier export with --delete whose keys no longer exist
     #[arg(long)]
     delete: bool,
-    /// Minimum number of keys; with fewer, nothing is written or deleted, and the exit code is 4
+    /// Minimum number of keys that become files; with fewer, nothing is written or deleted, and the exit code is 4
     #[arg(long, value_name = "N", default_value_t = 0)]
     min: usize,
     /// Number of concurrent requests
@@ -138,19 +138,21 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
     if summary.unmappable > 0 { Err(Failure::Exit(ERROR)) } else { Ok(()) }
 }
 
-/// Returns the keys to export and their revision. Fails if there are fewer than `--min`.
+/// Returns the keys to export and their revision. Fails if fewer than `--min` of them are files.
 async fn list_keys(kv: &Kv, args: &KvExportArgs) -> Result<(Vec<Vec<u8>>, u64), Failure> {
     let mut list = kv.list(bytes(&args.prefix)).keys_only().limit(1000);
     if let Some(revision) = args.revision {
         list = list.revision(revision);
     }
     let KvList { items, revision, .. } = list.all().await?;
-    if items.len() < args.min {
-        let message =
-            format!("too few keys; the directory is left unchanged keys={} min={}", items.len(), args.min);
+    let keys: Vec<Vec<u8>> = items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect();
+    let names = keys.iter().map(|key| &key[args.prefix.len()..]);
+    let files = names.filter(|name| matches!(export_target(name), Ok(ExportTarget::File(_)))).count();
+    if files < args.min {
+        let message = format!("too few keys; the directory is left unchanged files={files} min={}", args.min);
         return Err(Failure::Coded(CONDITION_FAILED, message));
     }
-    Ok((items.into_iter().map(|entry| entry.key.into_bytes().to_vec()).collect(), revision))
+    Ok((keys, revision))
 }
 
 /// Makes the directory match `keys`, as of the summary's revision.

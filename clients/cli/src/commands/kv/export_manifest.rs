@@ -4,10 +4,12 @@
 //! it, it still has that content, and it is reached without following a symbolic link. A directory is deleted only if
 //! an export created it and it is empty.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, percent_encode};
@@ -145,8 +147,20 @@ impl Manifest {
             paths.filter(|(_, path)| !needed.contains(path) && selects(path)).collect()
         };
         let (mut deleted, mut types) = (0, ContentTypes::default());
+        let inode = |path: &Path| unique_inode(&self.root.join(path));
+        let needed_inodes: LazyCell<BTreeMap<_, _>, _> =
+            LazyCell::new(|| needed.files.iter().filter_map(|path| Some((inode(path)?, path))).collect());
         for (name, path) in stale(&mut self.own.files.keys(), &needed.files) {
             if needed.blocked.contains(&path) {
+                continue;
+            }
+            // On a file system that ignores case, a renamed key can still have the same file.
+            if let Some(renamed) = inode(&path).and_then(|inode| needed_inodes.get(&inode)) {
+                let old = self.own.files.remove(&name);
+                let new = self.own.files.entry(encode(renamed)).or_insert(FileRecord::Found);
+                if let (FileRecord::Found, Some(old)) = (&new, old) {
+                    *new = old;
+                }
                 continue;
             }
             if !self.others.values().any(|other| other.files.contains_key(&name))
@@ -209,6 +223,12 @@ impl Manifest {
     }
 }
 
+/// Identifies a file that has no other hard link. Two paths with the same result are spellings of one name.
+fn unique_inode(path: &Path) -> Option<(u64, u64)> {
+    let metadata = path.symlink_metadata().ok().filter(|it| it.is_file() && it.nlink() == 1)?;
+    Some((metadata.dev(), metadata.ino()))
+}
+
 /// Writes a file atomically, unless it already has this content.
 fn write_json(path: &Path, value: &impl Serialize) -> Result<(), Failure> {
     let json = serde_json::to_string_pretty(value)? + "\n";
@@ -263,6 +283,26 @@ mod tests {
         assert_eq!(manifest.delete_stale(&NeededPaths::default(), |_| true).unwrap(), 1);
         assert!(!root.join(odd).exists());
         assert!(root.join("link/file").exists() && root.join("link/empty").exists());
+    }
+
+    #[test]
+    fn a_file_that_is_needed_under_another_spelling_is_kept() {
+        // The link stands in for a file system that ignores case.
+        let root = tempfile::tempdir().unwrap();
+        let (old, new) = (Path::new("conf/a"), Path::new("CONF/a"));
+        fs::create_dir(root.path().join("conf")).unwrap();
+        if !root.path().join("CONF").exists() {
+            std::os::unix::fs::symlink("conf", root.path().join("CONF")).unwrap();
+        }
+        fs::write(root.path().join(old), "x").unwrap();
+        let mut manifest = Manifest::open(root.path(), b"p/").unwrap();
+        manifest.record_file(old, b"x", true);
+
+        manifest.record_file(new, b"x", false);
+        let needed = NeededPaths { files: [new.into()].into(), ..NeededPaths::default() };
+        assert_eq!(manifest.delete_stale(&needed, |_| true).unwrap(), 0);
+        assert!(root.path().join(new).exists());
+        assert_eq!(manifest.own.files, [(encode(new), FileRecord::Written(hash(b"x")))].into());
     }
 
     #[test]
