@@ -130,7 +130,7 @@ impl<'a> Versions<'a> {
     ///
     /// # Errors
     /// [`VersionError::Gone`] if the version at one of the revisions is no longer kept.
-    pub fn difference(
+    pub(crate) fn difference(
         self,
         key: &Key,
         from: Revision,
@@ -146,10 +146,11 @@ impl<'a> Versions<'a> {
         Ok((!is_same).then(|| Difference { key: key.clone(), before, after }))
     }
 
-    /// Like [`Self::difference`], but a prefix leaves out a key whose version is gone if a rollback ignores that key.
+    /// Compares two revisions of a key in a scope. A prefix leaves out a key whose version is gone if a rollback ignores
+    /// that key.
     ///
     /// # Errors
-    /// As for [`Self::difference`].
+    /// [`VersionError::Gone`] if the version at one of the revisions is no longer kept.
     pub fn difference_within(
         self,
         scope: &Scope,

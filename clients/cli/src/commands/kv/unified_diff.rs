@@ -44,6 +44,9 @@ fn text_of(bytes: &[u8]) -> Option<&str> {
 fn write_hunks(out: &mut String, old: &str, new: &str) {
     // Most values are one line without a newline, so the usual marker is printed only if it is part of the change.
     let marks_end = !old.is_empty() && !new.is_empty() && old.ends_with('\n') != new.ends_with('\n');
+    // Beside escapes, backslashes are doubled, or a carriage return and the text `\r` would print alike.
+    let is_plain = |text: &str| text.split(['\n', '\t']).all(|part| readable(part.as_bytes()) == part);
+    let backslash = if is_plain(old) && is_plain(new) { r"\" } else { r"\\" };
     // A carriage return does not end a line here, so that it shows as an escape.
     let [old, new] = [old, new].map(|text| text.split_inclusive('\n').collect::<Vec<_>>());
     let diff = TextDiff::configure().timeout(SEARCH_TIME).diff_slices(&old, &new);
@@ -51,7 +54,8 @@ fn write_hunks(out: &mut String, old: &str, new: &str) {
         let _ = writeln!(out, "{}", hunk.header());
         for change in hunk.iter_changes() {
             let line = change.value().strip_suffix('\n');
-            let parts = line.unwrap_or(change.value()).split('\t').map(|part| readable(part.as_bytes()));
+            let text = line.unwrap_or(change.value()).replace('\\', backslash);
+            let parts = text.split('\t').map(|part| readable(part.as_bytes()));
             let _ = writeln!(out, "{}{}", change.tag(), parts.collect::<Vec<_>>().join("\t"));
             if line.is_none() && marks_end {
                 out.push_str("\\ No newline at end of value\n");
@@ -87,6 +91,12 @@ mod tests {
     fn changed_lines_have_context() {
         assert_eq!(hunks("a", "b"), "@@ -1 +1 @@\n-a\n+b\n");
         assert_eq!(hunks("1\n2\n3\n4\n5\n", "1\n2\n3\n4\n\tx\n"), "@@ -2,4 +2,4 @@\n 2\n 3\n 4\n-5\n+\tx\n");
+    }
+
+    #[test]
+    fn backslashes_are_doubled_only_beside_escapes() {
+        assert_eq!(hunks("a\\r", "a\r"), "@@ -1 +1 @@\n-a\\\\r\n+a\\r\n");
+        assert_eq!(hunks("a\\r", "b\\r"), "@@ -1 +1 @@\n-a\\r\n+b\\r\n");
     }
 
     #[test]
