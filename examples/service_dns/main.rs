@@ -10,8 +10,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use coracle_examples::{
-    Cluster, Process, Signal, check_arguments, coracle_binary, flag, free_ports, get, installed, option,
-    serve,
+    Cluster, Process, Signal, coracle_binary, free_ports, get, installed, run_with_backends,
 };
 
 const TIME_LIMIT: Duration = Duration::from_secs(30);
@@ -19,32 +18,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    let role = std::env::args().nth(1);
-    let result = if role.as_deref() == Some("backend") { backend().await } else { drive().await };
-    match result {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            eprintln!("FAIL: {error:#}");
-            ExitCode::FAILURE
-        }
-    }
-}
-
-/// Runs a backend. It is unaware of Coracle: `coracle service register` runs it.
-async fn backend() -> Result<()> {
-    let (id, port) = (std::env::var("CORACLE_SERVICE_ID")?, option("--port")?.parse()?);
-    serve(port, move || id.clone()).await
-}
-
-async fn drive() -> Result<()> {
-    check_arguments(&[])?;
-    let folder = tempfile::Builder::new().prefix("service_dns-").tempdir()?.keep();
-    let result = play(&folder, if flag("--short") { 100 } else { 1000 }).await;
-    match &result {
-        Ok(()) => std::fs::remove_dir_all(&folder)?,
-        Err(_) => eprintln!("kept for inspection: {}", folder.display()),
-    }
-    result
+    run_with_backends("service_dns", play).await
 }
 
 async fn play(folder: &Path, sample: usize) -> Result<()> {
