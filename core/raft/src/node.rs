@@ -1,7 +1,6 @@
 //! The public interface of one cluster node. The server reaches replication only through [`Node`].
 
 mod health;
-mod heartbeat;
 mod history;
 mod housekeeping;
 mod lifecycle;

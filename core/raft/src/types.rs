@@ -82,7 +82,9 @@ impl RaftTypeConfig for RaftTypes {
     type Term = u64;
     type LeaderId = openraft::impls::leader_id_std::LeaderId<u64, NodeId>;
     type Vote = openraft::impls::Vote<Self::LeaderId>;
-    type Payload = openraft::EntryPayload<Payload, NodeId, Member>;
+    type Membership = Membership;
+    type MembershipEdit = openraft::ChangeMembers<NodeId, Member>;
+    type Payload = EntryPayload;
     type Entry =
         openraft::impls::Entry<<Self::LeaderId as openraft::vote::RaftLeaderId>::Committed, Self::Payload>;
     type AsyncRuntime = runtime::RaftRuntime;
@@ -116,7 +118,7 @@ impl<T: Send + 'static> openraft::raft::responder::Responder<RaftTypes, T> for W
 
 pub type LogId = openraft::type_config::alias::LogIdOf<RaftTypes>;
 pub type Entry = openraft::type_config::alias::EntryOf<RaftTypes>;
-pub type EntryPayload = openraft::EntryPayload<Payload, NodeId, Member>;
+pub type EntryPayload = openraft::EntryPayload<Payload, Membership>;
 pub type Vote = openraft::type_config::alias::VoteOf<RaftTypes>;
 pub type LeaderId = openraft::type_config::alias::LeaderIdOf<RaftTypes>;
 pub type CommittedLeaderId = openraft::type_config::alias::CommittedLeaderIdOf<RaftTypes>;

@@ -13,8 +13,9 @@ use super::{Version, let_lead, start_release, stop};
 
 /// Makes openraft log the vote requests that a node receives.
 const LOG_VOTES: &str = "--log-level=info,openraft=error,openraft::engine::engine_impl=info";
-const TRANSFER_VOTE: &str = "leadership_transfer:true";
-const ORDINARY_VOTE: &str = "leadership_transfer:false";
+/// How a release and this build log each kind of request.
+const TRANSFER_VOTE: [&str; 2] = ["leadership_transfer:true", "leadership_transfer_from:<"];
+const ORDINARY_VOTE: [&str; 2] = ["leadership_transfer:false", "leadership_transfer_from:None"];
 /// On a busy machine an election timeout can come before the transfer. A broken transfer fails every attempt.
 const ATTEMPTS: usize = 8;
 
@@ -26,8 +27,9 @@ enum Trigger {
     Sigterm,
 }
 
-fn votes(node: &Node, kind: &str) -> usize {
-    node.log().matches(kind).count()
+fn votes(node: &Node, kind: [&str; 2]) -> usize {
+    let log = node.log();
+    kind.iter().map(|text| log.matches(text).count()).sum()
 }
 
 async fn term(node: &Node) -> u64 {

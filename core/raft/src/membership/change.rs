@@ -370,7 +370,11 @@ fn to_member_error(error: RaftWriteError) -> MemberError {
                 ChangeMembershipError::InProgress(_)
                 | ChangeMembershipError::UnsupportedMembershipTransition(_)
                 | ChangeMembershipError::UncommittedLeaderLog(_)
-                | ChangeMembershipError::NodeMetadataChanged(_) => MemberError::Busy,
+                | ChangeMembershipError::NodeMetadataChanged(_)
+                // These three need a custom membership type.
+                | ChangeMembershipError::UnprovenReadWriteIntersection(_)
+                | ChangeMembershipError::WriteVoterWithoutReceiveLogs(_)
+                | ChangeMembershipError::UserDefined(_) => MemberError::Busy,
             };
         }
         _ => Unavailable::Lost,

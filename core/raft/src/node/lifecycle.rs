@@ -210,7 +210,6 @@ fn config(timing: Timing) -> Config {
         enable_leader_restore: Some(false),
         max_payload_entries: 1024,
         max_append_entries: Some(4096),
-        api_batch_capacity: 4096,
         api_channel_size: Some(8192),
         snapshot_policy: SnapshotPolicy::Never,
         install_snapshot_timeout: 600_000,

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_store::{Millis, SessionId};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use tokio::time::{Instant, timeout_at};
 
@@ -18,11 +18,13 @@ use crate::runtime::{self, wall_clock};
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
-use crate::transport::{BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
+use crate::transport::{AppendResponse, BoxFuture, PeerService, RaftService, RaftUnavailable, ReplySender};
 use crate::types::{NodeId, RaftTypes, SnapshotMeta, Vote};
 
 /// How long this node may take to handle a forwarded query.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
+/// A follower whose log has not finished one write and fsync in this time stops acknowledging heartbeats.
+const DISK_HUNG_AFTER: Duration = Duration::from_secs(30);
 
 /// Handles requests from peers. The reference to the node is weak, because the node owns the listener.
 pub struct PeerHandler {
@@ -47,12 +49,12 @@ impl RaftService for RaftRpcHandler {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         let (raft, seen) = (self.raft.clone(), self.seen.clone());
         Box::pin(async move {
             seen.check_member(&request.vote)?;
-            let response = raft.append_entries(request).await.map_err(raft_unavailable)?;
-            if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            let response = raft.append_entries(request).await.map_err(raft_unavailable)?.into();
+            if !matches!(response, AppendResponse::HigherVote(_)) {
                 seen.heard();
             }
             Ok(response)
@@ -62,19 +64,33 @@ impl RaftService for RaftRpcHandler {
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
-        let (raft, seen, vote) = (self.raft.clone(), self.seen.clone(), request.vote);
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         let (wal, response) = (self.wal.clone(), self.append_entries(request));
-        Box::pin(async move { crate::node::heartbeat::respond(&raft, &seen, &wal, vote, response).await })
+        Box::pin(async move {
+            let response = response.await?;
+            // Otherwise a leader that needs this node for a majority would keep its lease without committing, and its
+            // other followers would not vote for a successor.
+            if response == AppendResponse::Success && wal.busy_for() >= DISK_HUNG_AFTER {
+                return Err(raft_unavailable("the disk does not respond"));
+            }
+            Ok(response)
+        })
     }
 
     fn vote(
         &self,
-        request: VoteRequest<RaftTypes>,
+        mut request: VoteRequest<RaftTypes>,
+        is_transfer: bool,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         let (raft, seen) = (self.raft.clone(), self.seen.clone());
         Box::pin(async move {
             seen.check_member(&request.vote)?;
+            if is_transfer {
+                // A term has one leader. If this node follows the leader of the term before, that one has asked.
+                let own = raft.with_raft_state(|state| *state.vote_ref()).await.map_err(raft_unavailable)?;
+                let is_previous = request.vote.leader_id.term.checked_sub(1) == Some(own.leader_id.term);
+                request.leadership_transfer_from = is_previous.then_some(own);
+            }
             raft.vote(request).await.map_err(raft_unavailable)
         })
     }

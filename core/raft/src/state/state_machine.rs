@@ -17,12 +17,10 @@ use crate::state::shared::{AppliedState, NodeShared};
 use crate::storage::checkpoint::CheckpointPosition;
 use crate::storage::identity;
 use crate::storage::state_storage::{RaftSnapshotData, StateStorage};
-use crate::types::{
-    CommittedLeaderId, Entry, LogId, Member, NodeId, RaftTypes, SnapshotMeta, StoredMembership,
-};
+use crate::types::{CommittedLeaderId, Entry, LogId, Membership, RaftTypes, SnapshotMeta, StoredMembership};
 
 /// The snapshot type that openraft passes around.
-pub type Snapshot = openraft::Snapshot<CommittedLeaderId, NodeId, Member, RaftSnapshotData>;
+pub type Snapshot = openraft::Snapshot<CommittedLeaderId, Membership, RaftSnapshotData>;
 
 /// The state machine of one node. Applying an entry touches only memory, and the checkpoint is written later.
 pub struct StateMachine {

@@ -36,6 +36,7 @@ pub use handshake::hello::{ConnectionClass, Hello, LocalInfo, PROTOCOL, version}
 pub use handshake::reject::RejectReason;
 pub use handshake::restored::{ClusterRelation, LineageRoot, RestoredCluster};
 pub use log_throttle::KeyedLogThrottle;
+pub use raft::messages::AppendResponse;
 pub use raft::snapshot::{SnapshotSink, SnapshotSource};
 pub use raft::{RaftClient, RaftClientFactory};
 pub use server::{PeerServer, PeerServerLimits};

@@ -1,6 +1,5 @@
 //! Implements openraft's network traits on top of the peer client.
 
-mod heartbeats;
 pub(crate) mod messages;
 mod pipeline;
 pub(crate) mod snapshot;
@@ -15,21 +14,20 @@ use openraft::base::{BoxFuture, BoxStream};
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable};
 use openraft::network::{Backoff, RPCOption, RPCTypes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError, StreamAppendResult,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{OptionalSend, RaftNetworkFactory, RaftNetworkV2, Snapshot};
 use tokio::time::Instant;
 
 use super::client::{CallError, PeerClient};
 use super::handshake::hello::ConnectionClass;
-use super::raft::heartbeats::Heartbeats;
-use super::raft::messages as m;
+use super::raft::messages::{self as m, AppendResponse};
 use super::raft::pipeline::pipelined;
 use super::raft::snapshot::{SnapshotSource, SnapshotTransfer};
 use super::wire::FrameKind;
 use crate::codec::Malformed;
-use crate::types::{CommittedLeaderId, LogId, Member, NodeId, RaftTypes, Vote};
+use crate::types::{CommittedLeaderId, LogId, Member, Membership, NodeId, RaftTypes, Vote};
 
 /// For the follower to fsync a batch, and the one before it. Sending it again cannot speed up a slow disk, and a dead
 /// connection is noticed much sooner, by its silence. The limit exists because the log is not purged past an open
@@ -57,8 +55,7 @@ impl<S: SnapshotSource> RaftClientFactory<S> {
 
     fn connection(&self, target: NodeId, member: &Member, class: ConnectionClass) -> RaftClient<S> {
         self.peers.set_member(target, member);
-        let (peers, heartbeats) = (self.peers.clone(), Heartbeats::default());
-        RaftClient { peers, target, class, heartbeats, rate: self.rate, snapshot: PhantomData }
+        RaftClient { peers: self.peers.clone(), target, class, rate: self.rate, snapshot: PhantomData }
     }
 }
 
@@ -83,8 +80,6 @@ pub struct RaftClient<S> {
     peers: PeerClient,
     target: NodeId,
     class: ConnectionClass,
-    /// Used by the heartbeat client only.
-    heartbeats: Heartbeats,
     rate: Option<u64>,
     snapshot: PhantomData<fn() -> S>,
 }
@@ -132,22 +127,18 @@ impl<S: SnapshotSource> RaftClient<S> {
         }
     }
 
+    /// Sends an append, which is a heartbeat on the control connection. openraft sends one heartbeat at a time, and uses
+    /// a late response to extend its lease.
     fn append(
         &self,
         request: &AppendEntriesRequest<RaftTypes>,
-    ) -> impl Future<Output = Rpc<AppendEntriesResponse<RaftTypes>>> + Send + use<S> {
-        let call = (ConnectionClass::Append, FrameKind::Append, RPCTypes::AppendEntries);
-        self.call(call, APPEND_DEADLINE, &|out| m::put_append(out, request), m::append_response)
-    }
-
-    async fn heartbeat(
-        &mut self,
-        request: &AppendEntriesRequest<RaftTypes>,
-        option: &RPCOption,
-    ) -> Rpc<AppendEntriesResponse<RaftTypes>> {
-        let (to, wait) = ((&self.peers, self.target), option.soft_ttl());
-        let response = self.heartbeats.send(to, request, wait).await;
-        response.map_err(|error| rpc_error(&error, to, RPCTypes::AppendEntries, wait))
+    ) -> impl Future<Output = Rpc<AppendResponse>> + Send + use<S> {
+        let (class, max_wait) = match self.class {
+            ConnectionClass::Control => (self.class, self.peers.dial().local.timing().election_timeout_max()),
+            _ => (ConnectionClass::Append, APPEND_DEADLINE),
+        };
+        let call = (class, FrameKind::Append, RPCTypes::AppendEntries);
+        self.call(call, max_wait, &|out| m::put_append(out, request), m::append_response)
     }
 
     /// Sends the commit index without expecting a response. openraft counts this as acknowledged, so its quorum
@@ -178,7 +169,7 @@ impl PeerClient {
         let response =
             self.request(peer, ConnectionClass::Control, FrameKind::Append, deadline, put).await.ok()?;
         let newest = match m::append_response(&response).ok()? {
-            AppendEntriesResponse::HigherVote(higher) => higher,
+            AppendResponse::HigherVote(higher) => higher,
             _ => vote,
         };
         Some(newest.leader_id.term)
@@ -188,16 +179,16 @@ impl PeerClient {
 /// Converts the response to one append of a stream, and returns whether the stream continues after it.
 fn to_stream_result(
     (prev, last): AppendRange,
-    response: Rpc<AppendEntriesResponse<RaftTypes>>,
-) -> (Rpc<StreamAppendResult<RaftTypes>>, bool) {
+    response: Rpc<AppendResponse>,
+) -> (Rpc<AppendResult<RaftTypes>>, bool) {
     match response {
-        Ok(AppendEntriesResponse::Success) => (Ok(Ok(last)), true),
-        Ok(AppendEntriesResponse::PartialSuccess(matched)) => (Ok(Ok(matched)), matched == last),
-        Ok(AppendEntriesResponse::HigherVote(vote)) => (Ok(Err(StreamAppendError::HigherVote(vote))), false),
-        Ok(AppendEntriesResponse::Conflict) => {
+        Ok(AppendResponse::Success) => (Ok(Ok(last)), true),
+        Ok(AppendResponse::PartialSuccess(matched)) => (Ok(Ok(matched)), matched == last),
+        Ok(AppendResponse::HigherVote(vote)) => (Ok(Err(AppendError::HigherVote(vote))), false),
+        Ok(AppendResponse::Conflict) => {
             let nonsense = || NetworkError::from_string("the peer reports a conflict with an empty log");
             let conflict = prev.ok_or_else(|| RPCError::Network(nonsense()));
-            (conflict.map(|prev| Err(StreamAppendError::Conflict(prev))), false)
+            (conflict.map(|prev| Err(AppendError::Conflict { log_id: prev, hint: None })), false)
         }
         Err(e) => (Err(e), false),
     }
@@ -209,31 +200,19 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
     async fn append_entries(
         &mut self,
         request: AppendEntriesRequest<RaftTypes>,
-        option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<RaftTypes>> {
-        match self.class {
-            ConnectionClass::Control => self.heartbeat(&request, &option).await,
-            _ => self.append(&request).await,
-        }
+        _option: RPCOption,
+    ) -> Rpc<AppendResult<RaftTypes>> {
+        to_stream_result(append_range(&request), self.append(&request).await).0
     }
 
     fn stream_append<'s, I>(
         &'s mut self,
         input: I,
-        option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<RaftTypes>>>>>
+        _option: RPCOption,
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<RaftTypes>>>>>
     where
         I: Stream<Item = AppendEntriesRequest<RaftTypes>> + OptionalSend + Unpin + 'static,
     {
-        if self.class == ConnectionClass::Control {
-            let responses = stream::unfold((self, input, option), async |(this, mut input, option)| {
-                let request = input.next().await?;
-                let (response, _) =
-                    to_stream_result(append_range(&request), this.heartbeat(&request, &option).await);
-                Some((response, (this, input, option)))
-            });
-            return Box::pin(ready(Ok(Box::pin(responses) as BoxStream<'s, _>)));
-        }
         let this = &*self;
         let mut first = true;
         let answers = pipelined(input, move |request| {
@@ -242,7 +221,7 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
             // come first. A lost commit index is sent again with the next append or heartbeat.
             let opens = std::mem::take(&mut first);
             if request.entries.is_empty() && !opens && this.send_commit(&request) {
-                return Either::Left(ready(to_stream_result(span, Ok(AppendEntriesResponse::Success))));
+                return Either::Left(ready(to_stream_result(span, Ok(AppendResponse::Success))));
             }
             let response = this.append(&request);
             Either::Right(async move { to_stream_result(span, response.await) })
@@ -276,7 +255,7 @@ impl<S: SnapshotSource> RaftNetworkV2<RaftTypes> for RaftClient<S> {
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<CommittedLeaderId, NodeId, Member, S>,
+        snapshot: Snapshot<CommittedLeaderId, Membership, S>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<RaftTypes>, StreamingError<RaftTypes>> {

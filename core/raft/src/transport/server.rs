@@ -270,9 +270,12 @@ impl<S: PeerService> PeerServerShared<S> {
                 let response = raft.append_entries(m::append(&body)?);
                 Box::pin(response.map(|_| Ok(())))
             }
-            FrameKind::Vote => reply(out, id, raft.vote(m::vote_request(&body)?), m::put_vote_response),
+            FrameKind::Vote => {
+                let (request, is_transfer) = m::vote_request(&body)?;
+                reply(out, id, raft.vote(request, is_transfer), m::put_vote_response)
+            }
             FrameKind::PreVote => {
-                reply(out, id, raft.pre_vote(m::vote_request(&body)?), m::put_vote_response)
+                reply(out, id, raft.pre_vote(m::vote_request(&body)?.0), m::put_vote_response)
             }
             FrameKind::Transfer => {
                 reply(out, id, raft.transfer_leader(m::transfer(&body)?), m::put_transfer_response)

@@ -6,13 +6,14 @@ use std::pin::Pin;
 
 use bytes::Bytes;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 
 use super::handshake::hello::{Hello, LocalInfo};
 use super::handshake::reject::RejectReason;
 use super::handshake::restored::RestoredCluster;
+use super::raft::messages::AppendResponse;
 use super::raft::snapshot::SnapshotSink;
 use super::write_buffer::ReplySender;
 use crate::timing::Timing;
@@ -75,17 +76,19 @@ pub trait RaftService: Send + Sync + 'static {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>>;
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>>;
     /// An append on the control connection. Its sender takes no replication progress from the response.
     fn heartbeat(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         self.append_entries(request)
     }
+    /// `is_transfer` is set if the leader of the term before the candidate's has asked for this election.
     fn vote(
         &self,
         request: VoteRequest<RaftTypes>,
+        is_transfer: bool,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>>;
     fn pre_vote(
         &self,

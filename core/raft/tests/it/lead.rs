@@ -9,15 +9,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_raft::transport::tls::Keyring;
 use coracle_raft::transport::{
-    BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService, RaftUnavailable,
-    ReplySender,
+    AppendResponse, BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService,
+    RaftUnavailable, ReplySender,
 };
 use coracle_raft::types::{EntryPayload, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 use coracle_raft::{Node, Options, StartMode, Unavailable};
 use coracle_store::SessionId;
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use tempfile::TempDir;
 use tokio::sync::watch;
@@ -54,7 +54,7 @@ impl RaftService for Follower {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         let (mood, ignored) = (self.mood.clone(), self.ignored.clone());
         Box::pin(async move {
             let written = request.entries.iter().any(|e| matches!(e.payload, EntryPayload::Normal(_)));
@@ -66,13 +66,14 @@ impl RaftService for Follower {
                 ignored.fetch_add(1, Ordering::SeqCst);
                 std::future::pending::<()>().await;
             }
-            Ok(AppendEntriesResponse::Success)
+            Ok(AppendResponse::Success)
         })
     }
 
     fn vote(
         &self,
         request: VoteRequest<RaftTypes>,
+        _: bool,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         Box::pin(async move { Ok(VoteResponse::new(request.vote, request.last_log_id, true)) })
     }
@@ -81,7 +82,7 @@ impl RaftService for Follower {
         &self,
         request: VoteRequest<RaftTypes>,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
-        self.vote(request)
+        self.vote(request, false)
     }
 
     fn transfer_leader(

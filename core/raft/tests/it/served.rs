@@ -7,14 +7,14 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use coracle_raft::transport::tls::Keyring;
 use coracle_raft::transport::{
-    BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService, RaftUnavailable,
-    ReplySender,
+    AppendResponse, BoxFuture, PeerClient, PeerServer, PeerServerLimits, PeerService, RaftService,
+    RaftUnavailable, ReplySender,
 };
 use coracle_raft::types::{Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 use coracle_raft::{Node, StartMode};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use tempfile::TempDir;
 use tokio::sync::{mpsc, watch};
@@ -45,7 +45,7 @@ impl RaftService for Learner {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         let follows = request.prev_log_id.map_or(0, |id| id.index) <= self.has.load(Ordering::SeqCst);
         if let Some(last) = request.entries.last()
             && follows
@@ -53,11 +53,15 @@ impl RaftService for Learner {
             self.has.fetch_max(last.log_id.index, Ordering::SeqCst);
             let _ = self.came.send(Came::Entries);
         }
-        let answer = if follows { AppendEntriesResponse::Success } else { AppendEntriesResponse::Conflict };
-        Box::pin(async { Ok(answer) })
+        let answer = if follows { AppendResponse::Success } else { AppendResponse::Conflict };
+        Box::pin(async move { Ok(answer) })
     }
 
-    fn vote(&self, _: VoteRequest<RaftTypes>) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
+    fn vote(
+        &self,
+        _: VoteRequest<RaftTypes>,
+        _: bool,
+    ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         Box::pin(async { Err(RaftUnavailable("it does not vote".into())) })
     }
 
@@ -65,7 +69,7 @@ impl RaftService for Learner {
         &self,
         request: VoteRequest<RaftTypes>,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
-        self.vote(request)
+        self.vote(request, false)
     }
 
     fn transfer_leader(

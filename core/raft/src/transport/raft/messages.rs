@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderError,
+    AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
     TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
@@ -59,28 +59,50 @@ pub fn append(body: &Bytes) -> Result<AppendEntriesRequest<RaftTypes>, Malformed
     Ok(AppendEntriesRequest { vote, prev_log_id, entries, leader_commit })
 }
 
-pub fn put_append_response(out: &mut Vec<u8>, response: &AppendEntriesResponse<RaftTypes>) {
+/// A follower's response to an append or a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AppendResponse {
+    /// The follower has the whole request on disk.
+    Success,
+    /// The follower has the log up to this entry. Only release 0.1.2 sends it, for a heartbeat during a slow fsync.
+    PartialSuccess(Option<LogId>),
+    /// The follower does not have the entry that precedes the request.
+    Conflict,
+    HigherVote(Vote),
+}
+
+impl From<AppendResult<RaftTypes>> for AppendResponse {
+    fn from(result: AppendResult<RaftTypes>) -> Self {
+        match result {
+            Ok(_) => Self::Success,
+            Err(AppendError::Conflict { .. }) => Self::Conflict,
+            Err(AppendError::HigherVote(vote)) => Self::HigherVote(vote),
+        }
+    }
+}
+
+pub fn put_append_response(out: &mut Vec<u8>, response: &AppendResponse) {
     match response {
-        AppendEntriesResponse::Success => out.put_u8(0),
-        AppendEntriesResponse::PartialSuccess(matched) => {
+        AppendResponse::Success => out.put_u8(0),
+        AppendResponse::PartialSuccess(matched) => {
             out.put_u8(1);
             put_optional(out, matched.as_ref());
         }
-        AppendEntriesResponse::Conflict => out.put_u8(2),
-        AppendEntriesResponse::HigherVote(vote) => {
+        AppendResponse::Conflict => out.put_u8(2),
+        AppendResponse::HigherVote(vote) => {
             out.put_u8(3);
             put_vote(out, vote);
         }
     }
 }
 
-pub fn append_response(body: &[u8]) -> Result<AppendEntriesResponse<RaftTypes>, Malformed> {
+pub fn append_response(body: &[u8]) -> Result<AppendResponse, Malformed> {
     let mut input = Input(body);
     let response = match input.u8()? {
-        0 => AppendEntriesResponse::Success,
-        1 => AppendEntriesResponse::PartialSuccess(log_id(&mut input)?),
-        2 => AppendEntriesResponse::Conflict,
-        3 => AppendEntriesResponse::HigherVote(codec::vote(&mut input)?),
+        0 => AppendResponse::Success,
+        1 => AppendResponse::PartialSuccess(log_id(&mut input)?),
+        2 => AppendResponse::Conflict,
+        3 => AppendResponse::HigherVote(codec::vote(&mut input)?),
         _ => return Err(Malformed("append response")),
     };
     input.end()?;
@@ -90,15 +112,16 @@ pub fn append_response(body: &[u8]) -> Result<AppendEntriesResponse<RaftTypes>, 
 pub fn put_vote_request(out: &mut Vec<u8>, request: &VoteRequest<RaftTypes>) {
     put_vote(out, &request.vote);
     put_optional(out, request.last_log_id.as_ref());
-    out.put_u8(u8::from(request.leadership_transfer));
+    out.put_u8(u8::from(request.leadership_transfer_from.is_some()));
 }
 
-pub fn vote_request(body: &[u8]) -> Result<VoteRequest<RaftTypes>, Malformed> {
+/// Also returns whether the election is part of a leadership transfer. The wire does not say which leader began it.
+pub fn vote_request(body: &[u8]) -> Result<(VoteRequest<RaftTypes>, bool), Malformed> {
     let mut input = Input(body);
-    let mut request = VoteRequest::new(codec::vote(&mut input)?, log_id(&mut input)?);
-    request.leadership_transfer = flag(&mut input)?;
+    let request = VoteRequest::new(codec::vote(&mut input)?, log_id(&mut input)?);
+    let is_transfer = flag(&mut input)?;
     input.end()?;
-    Ok(request)
+    Ok((request, is_transfer))
 }
 
 pub fn put_vote_response(out: &mut Vec<u8>, response: &VoteResponse<RaftTypes>) {
@@ -285,10 +308,10 @@ mod tests {
         #[test]
         fn responses_round_trip(vote in a_vote(), other in a_vote(), id in some_id(), last in some_id(), yes: bool) {
             for response in [
-                AppendEntriesResponse::Success,
-                AppendEntriesResponse::PartialSuccess(id),
-                AppendEntriesResponse::Conflict,
-                AppendEntriesResponse::HigherVote(vote),
+                AppendResponse::Success,
+                AppendResponse::PartialSuccess(id),
+                AppendResponse::Conflict,
+                AppendResponse::HigherVote(vote),
             ] {
                 prop_assert_eq!(append_response(&bytes(|out| put_append_response(out, &response))).unwrap(), response);
             }
@@ -307,9 +330,8 @@ mod tests {
 
         #[test]
         fn requests_round_trip(vote in a_vote(), to: u64, id in some_id(), yes: bool, membership in a_membership()) {
-            let mut request = VoteRequest::new(vote, id);
-            request.leadership_transfer = yes;
-            prop_assert_eq!(vote_request(&bytes(|out| put_vote_request(out, &request))).unwrap(), request);
+            let request = VoteRequest { leadership_transfer_from: yes.then_some(vote), ..VoteRequest::new(vote, id) };
+            prop_assert_eq!(vote_request(&bytes(|out| put_vote_request(out, &request))).unwrap(), (VoteRequest::new(vote, id), yes));
             let request = TransferLeaderRequest::new(vote, to, id);
             prop_assert_eq!(transfer(&bytes(|out| put_transfer(out, &request))).unwrap(), request);
             let meta = SnapshotMeta { last_log_id: id, last_membership: StoredMembership::new(id, membership) };

@@ -9,13 +9,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use coracle_raft::transport::tls::{Keyring, PeerTls, TlsCredentials};
 use coracle_raft::transport::{
-    BoxFuture, Hello, LocalInfo, LocalNode, PeerClient, PeerServer, PeerServerLimits, PeerService,
-    RaftService, RaftUnavailable, RejectReason, ReplySender, SnapshotSink, SnapshotSource,
+    AppendResponse, BoxFuture, Hello, LocalInfo, LocalNode, PeerClient, PeerServer, PeerServerLimits,
+    PeerService, RaftService, RaftUnavailable, RejectReason, ReplySender, SnapshotSink, SnapshotSource,
 };
 use coracle_raft::types::{LogId, Member, NodeId, RaftTypes, SnapshotMeta, Vote};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
-    TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, TransferLeaderResponse, VoteRequest,
+    VoteResponse,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -108,7 +108,7 @@ impl LocalNode for Myself {
     }
 }
 
-type Answer = Box<dyn Fn(u64) -> AppendEntriesResponse<RaftTypes> + Send + Sync>;
+type Answer = Box<dyn Fn(u64) -> AppendResponse + Send + Sync>;
 
 /// A fake Raft whose responses the test controls. The index of `prev_log_id` identifies a request.
 pub struct FakeRaft {
@@ -116,7 +116,7 @@ pub struct FakeRaft {
     /// Appends up to this one are answered.
     pub released: tokio::sync::watch::Sender<u64>,
     pub answer: Mutex<Arc<Answer>>,
-    pub votes: Mutex<Vec<VoteRequest<RaftTypes>>>,
+    pub votes: Mutex<Vec<(VoteRequest<RaftTypes>, bool)>>,
     pub transfers: Mutex<Vec<TransferLeaderRequest<RaftTypes>>>,
     pub installed: Mutex<Vec<(Vote, SnapshotMeta, Vec<u8>)>>,
     pub vote_there: Mutex<Vote>,
@@ -132,7 +132,7 @@ impl RaftService for FakeRaft {
     fn append_entries(
         &self,
         request: AppendEntriesRequest<RaftTypes>,
-    ) -> BoxFuture<Result<AppendEntriesResponse<RaftTypes>, RaftUnavailable>> {
+    ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
         let (appended, mut released) = (self.appended.clone(), self.released.subscribe());
         let answer = self.answer.lock().unwrap().clone();
         Box::pin(async move {
@@ -146,9 +146,10 @@ impl RaftService for FakeRaft {
     fn vote(
         &self,
         request: VoteRequest<RaftTypes>,
+        is_transfer: bool,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         let response = VoteResponse::new(request.vote, request.last_log_id, true);
-        self.votes.lock().unwrap().push(request);
+        self.votes.lock().unwrap().push((request, is_transfer));
         Box::pin(async { Ok(response) })
     }
 
@@ -157,7 +158,7 @@ impl RaftService for FakeRaft {
         request: VoteRequest<RaftTypes>,
     ) -> BoxFuture<Result<VoteResponse<RaftTypes>, RaftUnavailable>> {
         let response = VoteResponse::new(request.vote, request.last_log_id, false);
-        self.votes.lock().unwrap().push(request);
+        self.votes.lock().unwrap().push((request, false));
         Box::pin(async { Ok(response) })
     }
 
@@ -193,7 +194,7 @@ pub struct FakeNode {
 
 impl FakeNode {
     pub fn new() -> Arc<Self> {
-        let always: Answer = Box::new(|_| AppendEntriesResponse::Success);
+        let always: Answer = Box::new(|_| AppendResponse::Success);
         Arc::new(Self {
             raft: FakeRaft {
                 appended: Arc::default(),

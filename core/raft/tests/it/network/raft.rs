@@ -5,15 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use coracle_raft::transport::{RaftClient, RaftClientFactory, RejectReason};
+use coracle_raft::transport::{AppendResponse, RaftClient, RaftClientFactory, RejectReason};
 use coracle_raft::types::{Entry, EntryPayload, Payload, RaftTypes, Vote};
 use coracle_store::Timestamp;
 use futures::StreamExt;
 use openraft::errors::RPCError;
 use openraft::network::{NetBackoff, RPCOption};
-use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, StreamAppendError, TransferLeaderRequest, VoteRequest,
-};
+use openraft::raft::{AppendEntriesRequest, AppendError, TransferLeaderRequest, VoteRequest};
 use openraft::{RaftNetworkFactory, RaftNetworkV2};
 use tokio::time::Instant;
 
@@ -52,7 +50,7 @@ async fn an_append_arrives_as_it_was_sent() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
     let response = client.append_entries(request(7), option()).await.unwrap();
-    assert_eq!(response, AppendEntriesResponse::Success);
+    assert_eq!(response, Ok(Some(log_id(8))));
     let received = pair.node.raft.appended.lock().unwrap()[0].clone();
     let sent = request(7);
     assert_eq!((received.vote, received.prev_log_id), (sent.vote, sent.prev_log_id));
@@ -108,35 +106,33 @@ async fn what_is_committed_is_told_and_not_asked() {
 async fn a_claim_is_asked_before_it_is_told() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
-    *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(|_| AppendEntriesResponse::Conflict));
+    *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(|_| AppendResponse::Conflict));
     for input in [vec![commit(3)], vec![request(3), commit(4)]] {
         let input = futures::stream::iter(input);
         let answers: Vec<_> = client.stream_append(input, option()).await.unwrap().collect().await;
-        assert_eq!(answers, [Ok(Err(StreamAppendError::Conflict(log_id(3))))]);
+        assert_eq!(answers, [Ok(Err(AppendError::Conflict { log_id: log_id(3), hint: None }))]);
     }
 }
 
 #[tokio::test]
 async fn a_stream_stops_at_the_first_bad_answer() {
-    type Answers = Box<dyn Fn(u64) -> AppendEntriesResponse<RaftTypes> + Send + Sync>;
+    type Answers = Box<dyn Fn(u64) -> AppendResponse + Send + Sync>;
     let bad: [(Answers, _); 3] = [
         (
-            Box::new(
-                |n| if n == 3 { AppendEntriesResponse::Conflict } else { AppendEntriesResponse::Success },
-            ),
-            Ok(Err(StreamAppendError::Conflict(log_id(3)))),
+            Box::new(|n| if n == 3 { AppendResponse::Conflict } else { AppendResponse::Success }),
+            Ok(Err(AppendError::Conflict { log_id: log_id(3), hint: None })),
         ),
         (
             Box::new(|n| match n {
-                3 => AppendEntriesResponse::HigherVote(Vote::new(9, 9)),
-                _ => AppendEntriesResponse::Success,
+                3 => AppendResponse::HigherVote(Vote::new(9, 9)),
+                _ => AppendResponse::Success,
             }),
-            Ok(Err(StreamAppendError::HigherVote(Vote::new(9, 9)))),
+            Ok(Err(AppendError::HigherVote(Vote::new(9, 9)))),
         ),
         (
             Box::new(|n| match n {
-                3 => AppendEntriesResponse::PartialSuccess(Some(log_id(3))),
-                _ => AppendEntriesResponse::Success,
+                3 => AppendResponse::PartialSuccess(Some(log_id(3))),
+                _ => AppendResponse::Success,
             }),
             Ok(Ok(Some(log_id(3)))),
         ),
@@ -180,38 +176,7 @@ async fn a_heartbeat_has_a_short_deadline_and_a_connection_of_its_own() {
         pair.node.raft.released.send_replace(u64::MAX);
     };
     let (stuck, ()) = tokio::join!(stuck, beats);
-    assert_eq!(stuck.unwrap(), AppendEntriesResponse::Success);
-}
-
-#[tokio::test]
-async fn a_late_heartbeat_response_counts_once_and_not_for_another_log_position() {
-    let higher = Vote::new(9, 9);
-    for (late, expected) in [
-        (AppendEntriesResponse::Success, AppendEntriesResponse::PartialSuccess(None)),
-        (AppendEntriesResponse::Conflict, AppendEntriesResponse::PartialSuccess(None)),
-        (AppendEntriesResponse::HigherVote(higher), AppendEntriesResponse::HigherVote(higher)),
-    ] {
-        let pair = pair().await;
-        pair.node.raft.released.send_replace(0);
-        *pair.node.raft.answer.lock().unwrap() = Arc::new(Box::new(move |_| late.clone()));
-        let mut client = heartbeat_client(&pair).await;
-        let short = || RPCOption::new(Duration::from_millis(40));
-        // The caller abandons it, as openraft does after one heartbeat interval.
-        let first = client.append_entries(commit(1), RPCOption::new(Duration::from_secs(30)));
-        tokio::select! {
-            response = first => panic!("nothing was released: {response:?}"),
-            () = pair.node.until(|_| prevs(&pair) == [1]) => pair.node.raft.released.send_replace(1),
-        };
-        let deadline = Instant::now() + Duration::from_secs(20);
-        let response = loop {
-            match client.append_entries(commit(2), short()).await {
-                Err(RPCError::Timeout(_)) if Instant::now() < deadline => {}
-                response => break response,
-            }
-        };
-        assert_eq!(response, Ok(expected));
-        assert!(matches!(client.append_entries(commit(2), short()).await, Err(RPCError::Timeout(_))));
-    }
+    assert_eq!(stuck.unwrap(), Ok(Some(log_id(9))));
 }
 
 #[tokio::test]
@@ -219,13 +184,14 @@ async fn votes_and_pre_votes_are_told_apart() {
     let pair = pair().await;
     let mut client = append_client(&pair).await;
     let mut request = VoteRequest::new(Vote::new(5, 1), Some(log_id(4)));
-    request.leadership_transfer = true;
+    request.leadership_transfer_from = Some(Vote::new_committed(4, 2));
     let response = client.vote(request.clone(), option()).await.unwrap();
     assert!(response.vote_granted);
     assert_eq!((response.vote, response.last_log_id), (request.vote, request.last_log_id));
     let response = client.pre_vote(request.clone(), option()).await.unwrap();
     assert!(!response.vote_granted, "the fake grants no pre-vote; a default implementation would");
-    assert_eq!(*pair.node.raft.votes.lock().unwrap(), [request.clone(), request]);
+    let sent = VoteRequest::new(request.vote, request.last_log_id);
+    assert_eq!(*pair.node.raft.votes.lock().unwrap(), [(sent.clone(), true), (sent, false)]);
 }
 
 #[tokio::test]

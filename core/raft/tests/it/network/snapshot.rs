@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use coracle_raft::transport::{RaftClient, RaftClientFactory};
-use coracle_raft::types::{Membership, SnapshotMeta, StoredMembership, Vote};
+use coracle_raft::types::{CommittedLeaderId, Membership, SnapshotMeta, StoredMembership, Vote};
 use openraft::errors::{ReplicationClosed, StreamingError};
 use openraft::network::RPCOption;
 use openraft::{RaftNetworkFactory, RaftNetworkV2, Snapshot};
@@ -23,14 +23,7 @@ fn meta() -> SnapshotMeta {
 }
 
 /// Creates a snapshot of `bytes` bytes in which adjacent bytes differ.
-fn snapshot(
-    bytes: usize,
-) -> openraft::Snapshot<
-    coracle_raft::types::CommittedLeaderId,
-    coracle_raft::types::NodeId,
-    coracle_raft::types::Member,
-    FakeSnapshot,
-> {
+fn snapshot(bytes: usize) -> Snapshot<CommittedLeaderId, Membership, FakeSnapshot> {
     let content = (0..bytes).map(|n| u8::try_from(n * 31 % 251).unwrap()).collect();
     Snapshot { meta: meta(), snapshot: FakeSnapshot(content) }
 }
