@@ -79,7 +79,8 @@ pub enum PeerQuery {
     /// Gets the newest changes of this range, from this offset in their encoding.
     #[n(16)]
     Changes(#[n(0)] RevisionRange, #[n(1)] u64),
-    /// Like [`Self::ReadIndex`], with the highest term in which the sender has voted.
+    /// Like [`Self::ReadIndex`], with the highest term in which the sender has voted. It is sent only after committing an
+    /// entry of that term.
     #[n(17)]
     ReadIndexWithTerm(#[n(0)] u64),
 }
@@ -108,8 +109,10 @@ pub enum PeerResponse {
     Failed(#[n(0)] PeerFailure),
     #[n(9)]
     FeatureLevel(#[n(0)] FeatureLevel),
+    /// The term, and the term and index of the last committed entry if that is of an earlier term. Releases up to 0.1.2
+    /// neither send nor read the entry.
     #[n(10)]
-    VotedTerm(#[n(0)] u64),
+    VotedTerm(#[n(0)] u64, #[n(1)] Option<(u64, u64)>),
     #[n(11)]
     WallClock(#[n(0)] Timestamp),
     /// The settings that the peer's flags set. In response to a change, the conflicting values that all voters' flags
@@ -301,6 +304,19 @@ impl From<MemberRejection> for MemberError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn voted_term_is_compatible_with_the_releases() {
+        #[derive(Debug, PartialEq, Encode, Decode)]
+        enum Released {
+            #[n(10)]
+            VotedTerm(#[n(0)] u64),
+        }
+        let new = minicbor::to_vec(PeerResponse::VotedTerm(7, Some((6, 30)))).unwrap();
+        assert_eq!(minicbor::decode::<Released>(&new).unwrap(), Released::VotedTerm(7));
+        let old = minicbor::to_vec(Released::VotedTerm(7)).unwrap();
+        assert_eq!(PeerResponse::decode(&old), Some((PeerResponse::VotedTerm(7, None), None)));
+    }
 
     #[test]
     fn requests_and_responses_round_trip() {

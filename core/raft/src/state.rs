@@ -2,6 +2,7 @@
 //! `node` does.
 
 pub(crate) mod addresses;
+pub(crate) mod committed_log;
 pub(crate) mod connectivity;
 pub(crate) mod foreign_cluster;
 pub(crate) mod history_budget;

@@ -28,6 +28,7 @@ pub struct Ledger {
     pub membership: Membership,
     /// See [`Self::allow_early_compaction`].
     may_compact_early: bool,
+    is_abandoned: bool,
 }
 
 /// An entry of the log, and what it did.
@@ -75,6 +76,9 @@ impl Ledger {
         reply: &Reply,
         store: &Store,
     ) -> Verdict {
+        if self.is_abandoned {
+            return Ok(());
+        }
         let index = usize::try_from(entry.log_id.index).expect("runs are short");
         let term = entry.log_id.leader_id.term;
         if let Some(first) = self.entries.get(index) {
@@ -141,6 +145,11 @@ impl Ledger {
             payload: entry.payload.clone(),
         });
         self.check_compaction(store)
+    }
+
+    /// Stops recording and comparing entries, because the log is about to fork.
+    pub fn abandon(&mut self) {
+        self.is_abandoned = true;
     }
 
     pub fn revision(&self) -> Revision {

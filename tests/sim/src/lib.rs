@@ -7,6 +7,7 @@
 mod client;
 mod cluster;
 mod fault;
+mod fork;
 mod history_query;
 mod ledger;
 mod load;

@@ -50,6 +50,8 @@ pub struct Plan {
     pub(crate) has_few_callers: bool,
     /// Sorted by start time.
     pub(crate) faults: Vec<PlannedFault>,
+    /// If set, the run ends with a forked log, to which the new leader appends this many entries.
+    pub(crate) fork: Option<u64>,
     pub(crate) flaw: Option<InjectedBug>,
 }
 
@@ -139,6 +141,7 @@ impl Plan {
             loads: some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads),
             has_few_callers: false,
             faults,
+            fork: rng.chance(0.2).then(|| rng.draw(1..=10)),
             flaw: overrides.flaw,
         }
     }

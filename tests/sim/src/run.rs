@@ -12,6 +12,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 
 use crate::cluster::Cluster;
 use crate::fault::FaultContext;
+use crate::fork;
 use crate::load_context::LoadContext;
 use crate::plan::Plan;
 use crate::rng::SeededRng;
@@ -126,7 +127,11 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     }
     cluster.recovers().await?;
     cluster.check_retained_history().await?;
-    cluster.check_identical_state().await
+    cluster.check_identical_state().await?;
+    match cluster.plan.fork {
+        Some(new_entries) => fork::run(&cluster, new_entries).await,
+        None => Ok(()),
+    }
 }
 
 impl RunResult {

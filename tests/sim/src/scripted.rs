@@ -52,6 +52,15 @@ fn peer_acknowledgements_survive_power_loss() {
     });
 }
 
+/// Regression: in an idle cluster, the returning node followed the new leader and served its own state.
+#[test]
+fn forked_log_serves_no_reads() {
+    // The new log ends before and after the old one.
+    for new_entries in [1, 60] {
+        script(3, async move |cluster| crate::fork::run(&cluster, new_entries).await);
+    }
+}
+
 /// Regression: the node was rejected once. After a restart it did not wait to be contacted again, and bootstrapped a
 /// second cluster.
 #[test]

@@ -125,7 +125,7 @@ impl NodeInner {
             let responds = !is_known_unreachable(&member)
                 && matches!(
                     self.call_peer(member.id, &query, deadline).await,
-                    Ok(PeerResponse::VotedTerm(_))
+                    Ok(PeerResponse::VotedTerm(..))
                 );
             (!responds).then_some(member.id)
         };

@@ -133,7 +133,7 @@ impl NodeInner {
         let raft = RaftRpcHandler {
             raft: self.raft.clone(),
             seen: self.peer_tracker.clone(),
-            wal: self.wal.stats(),
+            log: self.committed_log(),
         };
         let handler = PeerHandler { raft, node: Arc::downgrade(self) };
         let mut limits = PeerServerLimits::default();

@@ -15,6 +15,7 @@ use crate::errors::Unavailable;
 use crate::leader::{self, settings};
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime::{self, wall_clock};
+use crate::state::committed_log::CommittedLog;
 use crate::state::inner::{NodeInner, Raft};
 use crate::state::peer_tracker::PeerTracker;
 use crate::storage::state_storage::{RaftSnapshotData, SnapshotReceiver};
@@ -36,7 +37,7 @@ pub struct PeerHandler {
 pub struct RaftRpcHandler {
     pub raft: Raft,
     pub seen: Arc<PeerTracker>,
-    pub wal: Arc<crate::storage::wal::WalStats>,
+    pub log: CommittedLog,
 }
 
 fn raft_unavailable(error: impl std::fmt::Display) -> RaftUnavailable {
@@ -50,9 +51,11 @@ impl RaftService for RaftRpcHandler {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (raft, seen) = (self.raft.clone(), self.seen.clone());
+        let (raft, seen, log) = (self.raft.clone(), self.seen.clone(), self.log.clone());
         Box::pin(async move {
             seen.check_member(&request.vote)?;
+            let sent = request.entries.iter().map(|entry| entry.log_id);
+            log.check_leader(&request.vote, sent.chain(request.prev_log_id).chain(request.leader_commit))?;
             let response = raft.append_entries(request).await.map_err(raft_unavailable)?.into();
             if !matches!(response, AppendResponse::HigherVote(_)) {
                 seen.heard();
@@ -65,7 +68,7 @@ impl RaftService for RaftRpcHandler {
         &self,
         request: AppendEntriesRequest<RaftTypes>,
     ) -> BoxFuture<Result<AppendResponse, RaftUnavailable>> {
-        let (wal, response) = (self.wal.clone(), self.append_entries(request));
+        let (wal, response) = (self.log.wal.stats(), self.append_entries(request));
         Box::pin(async move {
             let response = response.await?;
             // Otherwise a leader that needs this node for a majority would keep its lease without committing, and its
@@ -120,12 +123,13 @@ impl RaftService for RaftRpcHandler {
         _announced: SnapshotMeta,
         snapshot: RaftSnapshotData,
     ) -> BoxFuture<Result<SnapshotResponse<RaftTypes>, RaftUnavailable>> {
-        let (raft, seen) = (self.raft.clone(), self.seen.clone());
+        let (raft, seen, log) = (self.raft.clone(), self.seen.clone(), self.log.clone());
         Box::pin(async move {
             seen.check_member(&vote)?;
             // Use the position in the received file. It may be later than the announced one, because the leader writes
             // the file only when it sends it. Committed entries match whatever the leader appends next.
             let meta = snapshot.meta().map_err(raft_unavailable)?;
+            log.check_leader(&vote, meta.last_log_id)?;
             let snapshot = openraft::Snapshot { meta, snapshot };
             raft.install_full_snapshot(vote, snapshot).await.map_err(raft_unavailable)
         })
@@ -175,7 +179,7 @@ impl PeerService for PeerHandler {
             }
             // Every read-index round sends this query, so it is handled without spawning a task.
             Some(PeerRequest::Query(PeerQuery::VotedTerm)) => {
-                let response = PeerResponse::VotedTerm(node.voted_term());
+                let response = node.report_voted_term();
                 reply.send_with(|out| response.encode(out));
             }
             Some(PeerRequest::Query(query)) => {
@@ -209,7 +213,7 @@ impl NodeInner {
             PeerQuery::FeatureLevel => {
                 return PeerResponse::FeatureLevel(leader::feature_level::offered(self));
             }
-            PeerQuery::VotedTerm => return PeerResponse::VotedTerm(self.voted_term()),
+            PeerQuery::VotedTerm => return self.report_voted_term(),
             PeerQuery::WallClock => return PeerResponse::WallClock(wall_clock()),
             PeerQuery::Gossip(news) => return PeerResponse::Gossip(self.exchange_gossip(news)),
             PeerQuery::Health => return PeerResponse::Health(Box::new(self.health_report().await)),

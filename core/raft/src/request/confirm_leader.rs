@@ -14,6 +14,9 @@
 //! A follower sends its own term with its request for the read index. It reads that term after its reads began, so the
 //! term counts as its response in a round. If the two nodes are a quorum, as with three voters, no round is needed.
 //!
+//! A voter whose committed entries contradict the leader's log does not count, and serves no reads (see
+//! `state::committed_log`).
+//!
 //! openraft's own round proves nothing here. It counts every successful response in an append stream, including
 //! responses to much older requests and those that `transport::raft` synthesizes for one-way commit notifications.
 //! openraft's quorum timestamp has the same weakness, so it is only an estimate.
@@ -30,8 +33,9 @@ use tokio::time::{Instant, timeout};
 
 use crate::errors::Unavailable;
 use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::state::committed_log::contradicts;
 use crate::state::inner::NodeInner;
-use crate::types::{LogId, NodeId, RaftTypes, StoredMembership, Vote};
+use crate::types::{CommittedLeaderId, LogId, NodeId, RaftTypes, StoredMembership, Vote};
 
 /// This node's leadership state at the start of a round.
 struct Leadership {
@@ -73,11 +77,20 @@ impl NodeInner {
         let timeout = self.timing.read_round_timeout();
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
-        let sends_term = self.shared.read().store.level().confirms_reads_by_request();
-        let query =
-            if sends_term { PeerQuery::ReadIndexWithTerm(self.voted_term()) } else { PeerQuery::ReadIndex };
+        let term = self.voted_term();
+        let earlier = self.committed_log().last_unless_of(term);
+        let sends_term = earlier.is_none() && self.shared.read().store.level().confirms_reads_by_request();
+        let query = if sends_term { PeerQuery::ReadIndexWithTerm(term) } else { PeerQuery::ReadIndex };
         match self.call_peer(leader, &PeerRequest::Query(query), deadline).await {
-            Ok(PeerResponse::ReadIndex(index)) => Ok(index),
+            Ok(PeerResponse::ReadIndex(index)) => {
+                // The entry at a read index is of the leader's own term.
+                let entry = LogId::new(CommittedLeaderId::new(term), index);
+                if earlier.is_some_and(|own| contradicts(own, entry)) {
+                    Err(Unavailable::NoLeader)
+                } else {
+                    Ok(index)
+                }
+            }
             Ok(PeerResponse::Failed(failure)) => Err(match failure.into() {
                 Unavailable::Overloaded => Unavailable::Overloaded,
                 _ => Unavailable::NoLeader,
@@ -96,7 +109,7 @@ impl NodeInner {
             .ok_or(Unavailable::NoLeader)
     }
 
-    /// Returns the read index for a follower that has voted in no term above `term`, if that proves that this node leads.
+    /// Returns the read index for a follower whose latest vote is in `term`, if that proves that this node leads.
     pub async fn read_index_confirmed_by(&self, follower: NodeId, term: u64) -> Option<u64> {
         if !self.is_leader() {
             return None;
@@ -104,7 +117,7 @@ impl NodeInner {
         let Leadership { vote, index, membership } =
             self.raft.with_raft_state(Leadership::from_state).await.ok()??;
         let agree = BTreeSet::from([self.id, follower]);
-        (term <= vote.leader_id.term && is_quorum(membership.get_joint_config(), &agree)).then_some(index)
+        (term == vote.leader_id.term && is_quorum(membership.get_joint_config(), &agree)).then_some(index)
     }
 
     async fn run_quorum_round(&self) -> Option<u64> {
@@ -139,18 +152,24 @@ impl NodeInner {
         while !is_quorum(membership.get_joint_config(), &reached) {
             let Some((voter, response)) = responses.next().await else { return false };
             // An older version responds that it does not know the query, which shows that it is up.
-            if matches!(response, Ok(PeerResponse::VotedTerm(_) | PeerResponse::Failed(PeerFailure::Unknown)))
-            {
+            if matches!(
+                response,
+                Ok(PeerResponse::VotedTerm(..) | PeerResponse::Failed(PeerFailure::Unknown))
+            ) {
                 reached.insert(voter);
             }
         }
         true
     }
 
-    /// Returns the highest term in which another voter has voted, read after this call began.
+    /// Returns the highest term in which another voter has voted, read after this call began. Returns `None` if
+    /// the voter does not respond or does not count.
     async fn newest_term(&self, voter: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         match self.call_peer(voter, &PeerRequest::Query(PeerQuery::VotedTerm), deadline).await {
-            Ok(PeerResponse::VotedTerm(term)) => Some(term),
+            Ok(PeerResponse::VotedTerm(term, Some((of, index)))) if term <= vote.leader_id.term => {
+                self.agrees_with(LogId::new(CommittedLeaderId::new(of), index)).await.then_some(term)
+            }
+            Ok(PeerResponse::VotedTerm(term, _)) => Some(term),
             // An older version does not know the query, so send it an empty append instead.
             Ok(PeerResponse::Failed(PeerFailure::Unknown)) => {
                 self.peers.newest_term(voter, vote, deadline).await
@@ -159,8 +178,26 @@ impl NodeInner {
         }
     }
 
+    /// Returns whether this leader's log can contain an entry that a voter has committed.
+    async fn agrees_with(&self, theirs: LogId) -> bool {
+        let nearest = self.raft.with_raft_state(move |state| {
+            let ids = &state.log_ids;
+            [ids.get(theirs.index), ids.purged().copied(), ids.last().copied()]
+        });
+        nearest.await.is_ok_and(|ids| !ids.into_iter().flatten().any(|own| contradicts(own, theirs)))
+    }
+
+    /// Builds this node's response in a quorum round.
+    pub fn report_voted_term(&self) -> PeerResponse {
+        let term = self.voted_term();
+        PeerResponse::VotedTerm(
+            term,
+            self.committed_log().last_unless_of(term).map(|id| (id.leader_id.term, id.index)),
+        )
+    }
+
     /// Returns the highest term in which this node has voted.
-    pub fn voted_term(&self) -> u64 {
+    fn voted_term(&self) -> u64 {
         self.wal.stamp().vote.map_or(0, |vote| vote.leader_id.term)
     }
 }

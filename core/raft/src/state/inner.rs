@@ -13,6 +13,7 @@ use crate::options::PartialSettings;
 use crate::runtime;
 use crate::runtime::batch::BatchQueue;
 use crate::state::addresses::{AddressNotices, RejoinState};
+use crate::state::committed_log::CommittedLog;
 use crate::state::connectivity::Connectivity;
 use crate::state::history_budget::SharedHistoryBudget;
 use crate::state::history_source::HistorySource;
@@ -99,6 +100,10 @@ impl NodeInner {
 
     pub fn clocks(&self) -> MutexGuard<'_, BTreeMap<NodeId, i64>> {
         self.clocks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn committed_log(&self) -> CommittedLog {
+        CommittedLog { wal: self.wal.clone(), shared: self.shared.clone() }
     }
 
     /// Returns the leader to send requests to. A leader that has lost its majority does not count, although Raft may

@@ -33,6 +33,8 @@ flaws! {
     ChangeLeftHalfWay,
     /// A member that has lost entries it acknowledged is admitted and votes.
     EmptiedMemberVotes,
+    /// A node follows a leader whose log contradicts its own committed entries.
+    ForkedLogIgnored,
     /// The newest rules are applied regardless of the feature level.
     RuleOfAnotherLevel,
     /// The feature level is raised although a member is unreachable.

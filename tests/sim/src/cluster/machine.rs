@@ -52,6 +52,8 @@ pub struct Machine {
     held_down: Cell<u32>,
     /// Whether the client port is open.
     listens: Cell<bool>,
+    /// Why the node last exited on its own.
+    last_exit: RefCell<String>,
     process: RefCell<Option<Rc<Process>>>,
     /// Owned by the process.
     serving: RefCell<Weak<(Node, App)>>,
@@ -77,6 +79,7 @@ impl Machine {
             is_excused,
             held_down,
             listens,
+            last_exit: RefCell::default(),
             process,
             serving,
         }
@@ -97,6 +100,10 @@ impl Machine {
     /// Inspects the node from outside its process. Returns `None` if it is not running.
     pub fn inspect<T>(&self, read_fn: impl FnOnce(&Node) -> T) -> Option<T> {
         self.serving.borrow().upgrade().map(|serving| read_fn(&serving.0))
+    }
+
+    pub fn last_exit(&self) -> String {
+        self.last_exit.borrow().clone()
     }
 
     pub fn status(&self) -> Option<NodeStatus> {
@@ -187,6 +194,7 @@ impl Machine {
                 Ok(reason) if !has_crashed => {
                     trace::record(name, "", format_args!("exits: {reason}"));
                     trace::count("nodes: exited on their own", 1);
+                    self.last_exit.replace(reason.clone());
                     if !self.is_excused.get() && process.disk.failed() == errors {
                         trace::report_violation(Violation::new(
                             "C14",

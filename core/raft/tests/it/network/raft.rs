@@ -95,7 +95,7 @@ async fn what_is_committed_is_told_and_not_asked() {
     let mut client = append_client(&pair).await;
     // The peer answers the first, and would never answer the second.
     pair.node.raft.released.send_replace(1);
-    client.append_entries(request(1), option()).await.expect("a connection that is open");
+    client.append_entries(request(1), option()).await.expect("a connection that is open").unwrap();
     let input = futures::stream::iter([request(1), commit(2)]);
     let answers: Vec<_> = client.stream_append(input, option()).await.unwrap().collect().await;
     assert_eq!(answers, [Ok(Ok(Some(log_id(2)))), Ok(Ok(Some(log_id(2))))]);
