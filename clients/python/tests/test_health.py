@@ -1,5 +1,8 @@
 """The rules of health checks that the conformance suite does not observe."""
 
+import asyncio
+import threading
+
 import pytest
 from conftest import until
 
@@ -42,3 +45,16 @@ def test_a_check_that_the_sync_client_cannot_run_never_passes(coracle):
     first, second = web.instances()
     assert "coroutine" in first.note
     assert second.note == "the health check returned False"
+
+
+def test_a_success_after_the_timeout_is_discarded():
+    release, results = threading.Event(), [True, False]
+
+    async def probe_twice():
+        check = HealthCheck(lambda: release.wait() and results.pop(0), 1, "10ms", None)
+        assert "timed out" in (await check._probe_once(())).note
+        check._timeout = 60
+        asyncio.get_running_loop().call_soon(release.set)
+        assert await check._probe_once(()) == Health("critical", "the health check returned False")
+
+    asyncio.run(probe_twice())

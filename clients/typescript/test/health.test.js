@@ -38,6 +38,22 @@ test('an invalid check is rejected', async (t) => {
   }
 });
 
+test('a success after the timeout is discarded', async (t) => {
+  const c = connect(t);
+  const service = c.service('late-check');
+  let calls = 0;
+  const check = (signal) => {
+    calls += 1;
+    // It settles while the next probe waits for it.
+    return new Promise((resolve) => signal.addEventListener('abort', () => setTimeout(resolve, 20)));
+  };
+  const statuses = new Set();
+  await service.register({ address: 'h', check, checkInterval: 1, checkTimeout: 200 });
+  await until(async () => statuses.add((await service.instances())[0].status) && calls > 3);
+  assert.ok(!statuses.has('passing'));
+  await c.close();
+});
+
 test('a check that hangs is not called again until it returns', async (t) => {
   const c = connect(t);
   const service = c.service('hung-check');

@@ -57,7 +57,7 @@ export class HealthCheck {
   readonly #timeout: number;
   #failures = 0;
   #successes = 0;
-  /** The call that has not settled yet. One that outlasts its timeout is awaited again, so that calls never pile up. */
+  /** The call that has not settled yet. */
   #call: Promise<unknown> | undefined;
 
   constructor(probe: (signal: AbortSignal) => unknown, options: HealthCheckOptions) {
@@ -94,7 +94,9 @@ export class HealthCheck {
       throw new Error(`the health check timed out after ${formatDuration(this.#timeout, 'checkTimeout')}`);
     });
     try {
-      this.#call ??= Promise.resolve(ender.signal)
+      // Calls never pile up: one that has outlasted its timeout must settle first, and its result is discarded.
+      if (this.#call) await Promise.race([timedOut, this.#call.catch(() => undefined)]);
+      this.#call = Promise.resolve(ender.signal)
         .then(this.#probe)
         .finally(() => (this.#call = undefined));
       const result = await Promise.race([timedOut, this.#call]);

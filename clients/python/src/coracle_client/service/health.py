@@ -136,14 +136,19 @@ class HealthCheck:
             await wait_async(aborts, pause * random.uniform(0.9, 1.1))
 
     async def _probe_once(self, aborts: Sequence[Signal]) -> Health:
-        # A call that has outlasted its timeout is awaited again, so that calls never pile up.
-        if self._call is None or self._call.done.is_set:
-            self._call = _ProbeCall(self._probe, self._loop)
-        await wait_async((self._call.done, *aborts), self._timeout)
-        if self._call.done.is_set:
-            return self._call.result
-        self._call.cancel()
-        return Health("critical", f"the health check timed out after {milliseconds(self._timeout)}")
+        timed_out = Health("critical", f"the health check timed out after {milliseconds(self._timeout)}")
+        # Calls never pile up: one that has outlasted its timeout must end first, and its result is discarded.
+        if self._call and not await self._ends(self._call, aborts):
+            return timed_out
+        self._call = _ProbeCall(self._probe, self._loop)
+        return self._call.result if await self._ends(self._call, aborts) else timed_out
+
+    async def _ends(self, call: _ProbeCall, aborts: Sequence[Signal]) -> bool:
+        """Waits for a call, and cancels it at the timeout."""
+        await wait_async((call.done, *aborts), self._timeout)
+        has_ended = call.done.is_set
+        call.cancel()
+        return has_ended
 
     def record(self, result: Health, *, is_early: bool) -> bool:
         """Applies a probe's result. Returns whether the status changed."""

@@ -61,7 +61,7 @@ final class HealthChecker {
         probes.runBy(scheduler.now());
     }
 
-    private CompletableFuture<Health> probe() {
+    CompletableFuture<Health> probe() {
         var result = new CompletableFuture<Health>();
         var timedOut = Health.critical("the health check timed out after " + Durations.format(check.timeout));
         // A probe that ignores its interrupt is not called again until it has returned.
@@ -83,7 +83,7 @@ final class HealthChecker {
     private Health callProbe() {
         try {
             return Objects.requireNonNull(check.probe.call(), "the health check returned null");
-        } catch (Exception error) {
+        } catch (Exception | Error error) {
             return Health.critical(Objects.requireNonNullElse(error.getMessage(), error.toString()));
         } finally {
             isProbing.set(false);

@@ -35,6 +35,15 @@ class HealthCheckerTest {
     }
 
     @Test
+    void anErrorFromTheProbeBecomesTheNote() {
+        var check = HealthCheck.of(() -> {
+            throw new AssertionError("no driver");
+        });
+        var checker = new HealthChecker(check, new Scheduler(InstantSource.system()), new Cancellation());
+        assertEquals("no driver", checker.probe().join().note);
+    }
+
+    @Test
     void aNoteIsCutBetweenCodePoints() {
         String face = Character.toString(0x1F600);
         assertEquals(face.repeat(64), Health.critical(face.repeat(64)).note);
