@@ -107,13 +107,7 @@ impl<'a> Versions<'a> {
     /// The scope is not versioned, or the revision is too old, in the future, or was lost by a restore.
     pub fn check_revision(self, scope: &Scope, revision: Revision) -> Result<(), Rejection> {
         let (_, policy) = self.policy_of(scope)?;
-        if revision > self.0.revision {
-            return Err(Rejection::FutureRevision(self.0.revision));
-        }
-        let mut restores = self.0.restores.iter();
-        if let Some((_, epoch)) = restores.find(|(kept, it)| *kept < revision && it.starts_after(revision)) {
-            return Err(Rejection::EpochChanged(*epoch));
-        }
+        self.check_exists(revision)?;
         let known_since = match scope {
             // `record_at` checks a key that has versions.
             Scope::Key(key) if self.newest(key).is_some() => Revision(0),
@@ -124,6 +118,17 @@ impl<'a> Versions<'a> {
             return Err(VersionError::Gone(scope.first().clone(), known_since).into());
         }
         Ok(())
+    }
+
+    /// Rejects a revision that is in the future, or that a restore has lost.
+    pub(super) fn check_exists(self, revision: Revision) -> Result<(), Rejection> {
+        if revision > self.0.revision {
+            return Err(Rejection::FutureRevision(self.0.revision));
+        }
+        match self.0.restores.iter().find(|(kept, it)| *kept < revision && it.starts_after(revision)) {
+            Some((_, epoch)) => Err(Rejection::EpochChanged(*epoch)),
+            None => Ok(()),
+        }
     }
 
     /// Compares two revisions of a key that [`Self::next_key`] returned.

@@ -34,8 +34,8 @@ impl Txn<'_> {
         Ok(done)
     }
 
-    /// Compares the scope at `revision` with its current state. Transient keys cannot fail the rollback, and those
-    /// that may differ are only counted.
+    /// Compares the scope at `revision` with its current state. Transient keys count towards the limit on keys, which
+    /// bounds the time of the scan. Otherwise they cannot fail the rollback, and those that may differ are only counted.
     fn differences(
         &self,
         scope: &Scope,
@@ -44,9 +44,7 @@ impl Txn<'_> {
     ) -> Result<(Vec<Difference>, u64), Rejection> {
         let versions = self.state.versions();
         versions.check_revision(scope, revision)?;
-        if if_unchanged_since.is_some_and(|since| since > self.state.revision) {
-            return Err(Rejection::FutureRevision(self.state.revision));
-        }
+        if_unchanged_since.map_or(Ok(()), |since| versions.check_exists(since))?;
         let (mut differences, mut skipped, mut keys, mut bytes) = (Vec::new(), 0, 0, 0);
         // Of the keys whose version is gone, the one that reaches back the least.
         let mut gone = None;

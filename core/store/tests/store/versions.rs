@@ -185,6 +185,9 @@ fn a_restore_keeps_versions_and_rejects_the_revisions_that_it_lost() {
     store.begin_epoch(Epoch(1));
     let key = || Scope::Key(kv("c/0"));
     assert_eq!(apply(&mut store, rollback(key(), kept.next())), Err(Rejection::EpochChanged(Epoch(1))));
+    let guarded =
+        VersionCommand::Rollback { scope: key(), revision: kept, if_unchanged_since: Some(kept.next()) };
+    assert_eq!(apply(&mut store, versions(guarded)), Err(Rejection::EpochChanged(Epoch(1))));
     apply(&mut store, rollback(key(), Revision(kept.0 - 1))).unwrap();
     assert_eq!(*store.get(&kv("c/0")).unwrap().value, [0]);
 }

@@ -164,9 +164,15 @@ pub fn session_expired(session: SessionId) -> ApiError {
 #[must_use]
 pub fn too_large(limit: &str, max: u64, actual: Option<u64>) -> ApiError {
     let formatted = actual.map(|a| format!(" actual={a}")).unwrap_or_default();
+    let remedy = match limit {
+        "rollback_keys" => {
+            "; deleted keys and keys with a session count too, so roll back subfolders one at a time"
+        }
+        _ => "",
+    };
     let error = ApiError::new(
         Code::TooLarge,
-        format!("the request exceeds a limit limit={limit} max={max}{formatted}"),
+        format!("the request exceeds a limit{remedy} limit={limit} max={max}{formatted}"),
     )
     .with("limit", limit)
     .with("max", max);
