@@ -39,6 +39,23 @@ withAuth('a password signs in over plain HTTP, without a Basic challenge', async
   }
 });
 
+withAuth('a password signs in without a leader, and is not stored', async ({ api, cluster, open }) => {
+  await api.put('/v1/auth/users/operator', { roles: ['admin'], password: 'Fähre: 7' });
+  await api.put('/v1/kv/leaderless', 'cobalt');
+  await api.get('/v1/kv?prefix=leaderless');
+  await Promise.all(cluster.nodes.slice(1).map((node) => node.kill()));
+  const page = await open('#/keys/leaderless', { token: null });
+
+  await signIn(page, { 'User name': 'operator', Password: 'wrong' });
+  await sees(page.getByRole('alert'), 'wrong user name or password');
+  await signIn(page, { Password: 'Fähre: 7' });
+  await sees(page, 'user:operator', 'cobalt', 'local copy');
+  await cluster.start();
+  await sees(page, 'Live');
+  await page.reload();
+  await sees(page, 'Sign in to Coracle');
+});
+
 withAuth('a token signs in, and revoking it clears the page', async ({ api, open }) => {
   await api.put('/v1/auth/roles/revoked', { allow: ['read kv/revoked/*'] });
   const { token } = await api.put('/v1/auth/tokens/revoked', { roles: ['revoked'], ttl: '1h' });

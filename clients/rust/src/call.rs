@@ -147,6 +147,14 @@ impl ApiCall {
         Ok(if is_own || has_consistency { self.clone() } else { self.clone().query("consistency", "stale") })
     }
 
+    /// Returns whether a node answers this call without a leader.
+    pub(crate) fn is_local_read(&self) -> bool {
+        let family = self.path_without_query().strip_prefix("/v1/").and_then(|path| path.split('/').next());
+        let is_diagnosis =
+            matches!(family, Some("cluster" | "members" | "summary" | "limits" | "maintenance"));
+        self.is_read() && (is_diagnosis || self.path.contains("consistency=stale"))
+    }
+
     /// Returns the path without the query.
     pub(crate) fn path_without_query(&self) -> &str {
         self.path.split('?').next().unwrap_or_default()

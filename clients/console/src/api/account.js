@@ -3,16 +3,18 @@
 // The token stays in the tab's `sessionStorage`. There is no cookie, so other sites cannot send requests as the user.
 // The permissions here only decide what to offer; the server checks every request.
 
-import { ROOT, readJson, send } from './http.js';
+import { ApiError, ROOT, isPassword, readJson, send } from './http.js';
 
 /** @typedef {import('./http.js').Schemas} Schemas */
 
 const TIMEOUT_MS = 15_000;
+/** A login that takes longer is probably waiting for a leader. */
+const LOGIN_TIMEOUT_MS = 5000;
 /** Clusters behind one proxy share an origin, and must not receive each other's tokens. */
 const STORAGE_KEY = `coracle-token:${ROOT.pathname}`;
 
 export const account = {
-  /** @type {string | null} */
+  /** A token or, after a sign-in without a leader, `Basic` and the encoded password. @type {string | null} */
   token: storage()?.getItem(STORAGE_KEY) ?? null,
   /** `null` until the server has accepted the credentials. @type {Schemas['Me'] | null} */
   me: null,
@@ -37,14 +39,23 @@ export async function identify(token) {
   const me = await readJson(await send(request, token, AbortSignal.timeout(TIMEOUT_MS)));
   account.me = /** @type {Schemas['Me']} */ (me);
   account.token = token;
-  if (token !== null) storage()?.setItem(STORAGE_KEY, token);
+  if (token !== null && !isPassword(token)) storage()?.setItem(STORAGE_KEY, token);
 }
 
 /** @type {(user: string, password: string) => Promise<void>} */
 export async function logIn(user, password) {
   const request = { method: 'POST', path: 'v1/auth/login', body: JSON.stringify({ user, password }) };
-  const response = await send(request, null, AbortSignal.timeout(TIMEOUT_MS));
-  await identify(/** @type {Schemas['LoggedIn']} */ (await readJson(response)).token);
+  let token;
+  try {
+    const response = await send(request, null, AbortSignal.timeout(LOGIN_TIMEOUT_MS));
+    ({ token } = /** @type {Schemas['LoggedIn']} */ (await readJson(response)));
+  } catch (error) {
+    const isUnavailable = error instanceof ApiError && (error.status === 0 || error.status >= 500);
+    if (!isUnavailable || user.includes(':')) throw error;
+    // A login is a write. Without a leader, each request carries the password, which stays in memory only.
+    token = `Basic ${btoa(String.fromCharCode(...new TextEncoder().encode(`${user}:${password}`)))}`;
+  }
+  await identify(token);
 }
 
 /** @type {() => void} */
@@ -57,7 +68,7 @@ export function forget() {
 export async function logOut() {
   const { token, me } = account;
   forget();
-  if (me?.principal.startsWith('user:') && !me.token_name) {
+  if (me?.principal.startsWith('user:') && !me.token_name && !isPassword(token)) {
     await send({ method: 'POST', path: 'v1/auth/logout' }, token, AbortSignal.timeout(TIMEOUT_MS));
   }
 }

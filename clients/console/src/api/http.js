@@ -82,6 +82,11 @@ export function urlOf(request) {
   return ROOT.href + request.path + query(request.params);
 }
 
+/** @type {(token: string | null) => boolean} */
+export function isPassword(token) {
+  return token?.startsWith('Basic ') ?? false;
+}
+
 /**
  * Sends a request, and returns its successful response.
  * @param {Request} request
@@ -95,7 +100,7 @@ export async function send(request, token, signal) {
     // With this header, a 401 does not make the browser open its password dialog.
     'Coracle-Console': '1',
     'Coracle-Values': 'base64',
-    ...(token !== null && { Authorization: `Bearer ${token}` }),
+    ...(token !== null && { Authorization: isPassword(token) ? token : `Bearer ${token}` }),
     ...request.headers,
   };
   const { method = 'GET', body = null } = request;

@@ -52,7 +52,8 @@ impl Builder {
         self
     }
 
-    /// Authenticates with a password. The client logs in before the first call, and again whenever the login ends.
+    /// Authenticates with a password. The client logs in when a call needs it, and again whenever the login ends.
+    /// Without a login, it sends the password with stale reads and status requests, so that these work without a leader.
     #[must_use]
     pub fn password(mut self, user: impl Into<String>, password: impl Into<String>) -> Self {
         self.source =

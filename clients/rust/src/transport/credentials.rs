@@ -1,6 +1,6 @@
 //! Authenticates requests with a bearer token, and obtains a new token when the current one is rejected.
 //!
-//! A token is sent only to the client's own endpoints: redirects are not followed, and no proxy is used.
+//! A token or password is sent only to the client's own endpoints: redirects are not followed, and no proxy is used.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use coracle_api::{Code, Effect};
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 
 use super::failure::timed_out;
-use super::{AttemptError, Route, Transport, read_response};
+use super::{AttemptError, Route, Transport, read_error_response, read_response};
 use crate::Error;
 use crate::call::ApiCall;
 use crate::clock::BootInstant;
@@ -39,12 +39,20 @@ pub(crate) struct Credentials {
     login_lock: tokio::sync::Mutex<LastLogin>,
 }
 
-/// The last use of a password file.
+/// The last use of a password.
 #[derive(Debug, Default)]
 struct LastLogin {
     password: Secret,
     /// The response if that password was rejected, and when to try it again.
     rejection: Option<(AttemptError, BootInstant)>,
+}
+
+impl LastLogin {
+    fn note_failure(&mut self, failure: &AttemptError) {
+        if failure.code() == Some(Code::Unauthenticated) {
+            self.rejection = Some((failure.clone(), BootInstant::now() + REJECTED_PASSWORD_DELAY));
+        }
+    }
 }
 
 impl Credentials {
@@ -58,7 +66,10 @@ impl Credentials {
             }
             CredentialSource::Token(token) => Some(token.clone()),
             CredentialSource::File(path) => Some(read_token(path).map_err(Error::Invalid)?),
-            CredentialSource::Password(_) => None,
+            CredentialSource::Password(login) => {
+                last.password = login.password.clone();
+                None
+            }
             CredentialSource::PasswordFile { file, .. } => {
                 last.password = read_password(file).map_err(Error::Invalid)?;
                 None
@@ -81,7 +92,29 @@ impl Credentials {
     }
 
     pub(super) fn is_password(&self) -> bool {
-        matches!(self.source, CredentialSource::Password(_) | CredentialSource::PasswordFile { .. })
+        self.user().is_some()
+    }
+
+    fn user(&self) -> Option<&str> {
+        match &self.source {
+            CredentialSource::Password(Login { user, .. }) | CredentialSource::PasswordFile { user, .. } => {
+                Some(user)
+            }
+            CredentialSource::Token(_) | CredentialSource::File(_) => None,
+        }
+    }
+
+    /// Returns the user name and the current password. Fails if the password is from a file and was just rejected.
+    fn login(&self, last: &mut LastLogin) -> Result<Login, AttemptError> {
+        if let CredentialSource::PasswordFile { file, .. } = &self.source {
+            if let Some(password) = read_password(file).ok().filter(|it| *it != last.password) {
+                *last = LastLogin { password, rejection: None };
+            }
+            if let Some((failure, _)) = last.rejection.as_ref().filter(|(_, retry)| !retry.has_passed()) {
+                return Err(failure.clone());
+            }
+        }
+        Ok(Login { user: self.user().unwrap_or_default().to_owned(), password: last.password.clone() })
     }
 
     /// Reloads a token file. Returns whether it holds another token; one that is being replaced may hold none.
@@ -126,6 +159,12 @@ impl Transport {
         let token = match credentials.current() {
             Some(token) => token,
             None if call.is_public() => return self.send_to_chosen_cluster(route, request).await,
+            // A login is a write, which needs a leader. Basic authentication has no room for a colon in the name.
+            None if (self.stale || call.is_local_read())
+                && credentials.user().is_some_and(|user| !user.contains(':')) =>
+            {
+                return Box::pin(self.send_with_password(credentials, route, request)).await;
+            }
             None => Box::pin(self.refresh_token(credentials, route, None)).await?,
         };
         let spare = (credentials.is_renewable() && !call.is_public()).then(|| request.try_clone()).flatten();
@@ -146,6 +185,27 @@ impl Transport {
         }
     }
 
+    /// Sends a request with the password itself, instead of a token.
+    async fn send_with_password(
+        &self,
+        credentials: &Credentials,
+        route: Route,
+        request: RequestBuilder,
+    ) -> Result<Response, AttemptError> {
+        let Login { user, password } = credentials.login(&mut *credentials.login_lock.lock().await)?;
+        let response =
+            self.send_to_chosen_cluster(route, request.basic_auth(user, Some(&password.0))).await?;
+        if response.status() != StatusCode::UNAUTHORIZED {
+            return Ok(response);
+        }
+        let failure = read_error_response(response).await;
+        let mut last = credentials.login_lock.lock().await;
+        if last.password == password {
+            last.note_failure(&failure);
+        }
+        Err(failure)
+    }
+
     /// Obtains a token to replace the `rejected` one, or the first token. The result may be the same token.
     async fn refresh_token(
         &self,
@@ -163,21 +223,9 @@ impl Transport {
             CredentialSource::File(path) => {
                 (read_token(path).ok().or_else(|| rejected.cloned()).unwrap_or_default(), None)
             }
-            CredentialSource::Password(login) => self.login_token(route, login).await?,
-            CredentialSource::PasswordFile { user, file } => {
-                if let Some(password) = read_password(file).ok().filter(|it| *it != last.password) {
-                    *last = LastLogin { password, rejection: None };
-                }
-                if let Some((failure, _)) = last.rejection.as_ref().filter(|(_, retry)| !retry.has_passed()) {
-                    return Err(failure.clone());
-                }
-                let login = Login { user: user.clone(), password: last.password.clone() };
-                self.login_token(route, &login).await.inspect_err(|failure| {
-                    if failure.code() == Some(Code::Unauthenticated) {
-                        last.rejection =
-                            Some((failure.clone(), BootInstant::now() + REJECTED_PASSWORD_DELAY));
-                    }
-                })?
+            CredentialSource::Password(_) | CredentialSource::PasswordFile { .. } => {
+                let login = credentials.login(&mut last)?;
+                self.login_token(route, &login).await.inspect_err(|failure| last.note_failure(failure))?
             }
         };
         *credentials.lock_token() = Some((token.clone(), until));

@@ -141,6 +141,17 @@ pub(super) fn wrong_password() -> ApiError {
     unauthenticated_error("wrong user name or password")
 }
 
+/// Explains that a request waited for the leader only because its password did not match.
+fn unconfirmed_password(error: ApiError) -> ApiError {
+    if error.code != Code::NoLeader {
+        return error;
+    }
+    ApiError::new(
+        Code::NoLeader,
+        "wrong user name or password, unless it has just changed: this node has no leader to ask",
+    )
+}
+
 impl App {
     fn password_of(&self, who: &Principal) -> Option<PasswordHash> {
         self.node.read(|store| store.policy().password(who))
@@ -171,7 +182,10 @@ impl App {
         let before = self.password_of(&Principal::user(user));
         let verdict = self.verify_password(client, user, given).await;
         if verdict.as_ref().is_err_and(|error| error.code == Code::Unauthenticated) {
-            self.node.unless_cut_off(self.read_barrier(self.deadline())).await?;
+            self.node
+                .unless_cut_off(self.read_barrier(self.deadline()))
+                .await
+                .map_err(unconfirmed_password)?;
             if self.password_of(&Principal::user(user)) != before {
                 return self.verify_password(client, user, given).await;
             }
