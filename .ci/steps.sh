@@ -13,7 +13,7 @@ gate=(
 )
 extended=(
 	'release:30m old_binaries:30m simulation_build:30m'
-	'readme:40m slow_tests:90m debug_crashes:40m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
+	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
 	generators:10m injected_bugs:90m client_mutations:45m advisories:15m
 	other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
@@ -112,6 +112,12 @@ step_debug_crashes() {
 	step_build
 	CORACLE_BIN=$PWD/target/debug/coracle some_test_passes \
 		cargo test --workspace --locked --test slow -- faults::crash:: cluster::timeouts:: process::demo::
+}
+
+# On two cores a node has one worker thread, which hides races between threads.
+step_threaded_faults() {
+	install_packages curl iproute2
+	CORACLE_THREADS=4 tests/slow faults:: network:: recipes:: claims::
 }
 
 step_simulation() { cargo sim run --from 1 --runs 200 && cargo sim run --from 201 --runs 50 --twice; }

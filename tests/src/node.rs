@@ -158,7 +158,9 @@ impl Node {
         let mut command = Command::new(&program);
         command.args(self.command_line()).stdin(Stdio::null());
         command.stdout(output.try_clone().expect("a second handle")).stderr(output);
-        for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("CORACLE_")) {
+        // CI repeats the fault tests with `CORACLE_THREADS=4`.
+        let is_setting = |name: &str| name.starts_with("CORACLE_") && name != "CORACLE_THREADS";
+        for (name, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
             command.env_remove(name);
         }
         command.envs(self.variables.iter().cloned());
