@@ -31,6 +31,36 @@ pub struct Txn {
     pub otherwise: Vec<Operation>,
 }
 
+impl Txn {
+    /// Returns a warning if `json`, from which this transaction was parsed, has `"delta":null`. That adds 1, but tools
+    /// such as `jq` write `null` for a value that is missing by mistake.
+    #[must_use]
+    pub fn warning(&self, json: &[u8]) -> Option<&'static str> {
+        #[derive(Deserialize)]
+        struct Branches {
+            #[serde(default)]
+            then: Vec<Amount>,
+            #[serde(default, rename = "else")]
+            otherwise: Vec<Amount>,
+        }
+        #[derive(Deserialize)]
+        struct Amount {
+            op: String,
+            #[serde(default = "omitted")]
+            delta: Option<i64>,
+        }
+        #[allow(clippy::unnecessary_wraps, reason = "it distinguishes an omitted field from null")]
+        fn omitted() -> Option<i64> {
+            Some(1)
+        }
+
+        self.then.iter().chain(&self.otherwise).find(|it| matches!(it, Operation::Add { delta: 1, .. }))?;
+        let Branches { then, otherwise } = serde_json::from_slice(json).ok()?;
+        let has_null = then.iter().chain(&otherwise).any(|it| it.op == "add" && it.delta.is_none());
+        has_null.then_some("delta is null, which adds 1: give a number, or omit the field")
+    }
+}
+
 /// Response to a transaction. A false comparison is not an error: `succeeded` is false, and `results` are those of the
 /// `else` branch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -14,6 +14,12 @@ const CHECKSUM_BYTES: u64 = SHA256_OUTPUT_LEN as u64;
 /// A database's size is a multiple of this, so the remainder shows whether a checksum follows it.
 const SECTOR_BYTES: u64 = 512;
 
+/// Returns whether a valid file of this length is a snapshot, which ends with a checksum, and not a member's database.
+#[must_use]
+pub fn is_snapshot(length: u64) -> bool {
+    length % SECTOR_BYTES == CHECKSUM_BYTES
+}
+
 /// Reads all leases, and the keys that start with `prefix` in key order.
 ///
 /// # Errors

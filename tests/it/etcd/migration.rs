@@ -147,6 +147,23 @@ async fn etcd_snapshot_is_imported_without_overwriting_by_default() {
 }
 
 #[tokio::test]
+async fn an_import_that_may_be_incomplete_warns() {
+    let cluster = Cluster::start(1).await;
+    let url = &cluster.nodes[0].url();
+    let snapshot = saved(cluster.folder(), many());
+    assert!(!imports(url, &snapshot, &["--dry-run"], json!({})).await.contains("warning"));
+
+    let output = imports(url, &snapshot, &["--prefix", "/k/"], json!({"keys": 0})).await;
+    assert!(output.contains("warning: no key starts with the prefix"), "{output}");
+
+    // A member's database is a snapshot without the checksum.
+    let bytes = std::fs::read(&snapshot).unwrap();
+    std::fs::write(&snapshot, &bytes[..bytes.len() - 32]).unwrap();
+    let output = imports(url, &snapshot, &["--dry-run"], json!({"keys": 703})).await;
+    assert!(output.contains("may be only in its write-ahead log"), "{output}");
+}
+
+#[tokio::test]
 async fn a_running_source_is_read_at_one_revision() {
     let (from, to) = tokio::join!(Cluster::start(1), Cluster::start(1));
     let (from_node, to_node) = (&from.nodes[0], &to.nodes[0]);

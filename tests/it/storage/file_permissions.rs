@@ -1,7 +1,7 @@
 //! Tests that files and directories with data are accessible only to their owner.
 
 use std::fs::{self, Permissions};
-use std::os::unix::fs::{PermissionsExt, chown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 use std::path::{Path, PathBuf};
 
 use coracle_tests::cluster::Cluster;
@@ -95,4 +95,25 @@ async fn foreign_directory_keeps_its_permissions() {
     assert!(node.log_since_start().contains(why), "{}", node.log_since_start());
     assert_eq!(mode(&data), shared);
     assert_private(&data.join("log"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_files_belong_to_the_owner_of_their_directory() {
+    let mut cluster = Cluster::start(1).await;
+    let folder = cluster.folder().to_owned();
+    run(&folder, &format!("-u {} snapshot save a.snap", cluster.nodes[0].url()));
+    cluster.nodes[0].terminate().await;
+    for (command, name) in [("snapshot restore a.snap", "restored"), ("recover --from n1", "recovered")] {
+        let data = folder.join(name);
+        fs::create_dir(&data).unwrap();
+        if chown(&data, Some(4242), Some(4343)).is_err() {
+            return coracle_tests::skip::missing("root, to change the owner of a directory");
+        }
+        run(&folder, &format!("{command} --data {name}"));
+        assert!(data.join("IDENTITY").exists());
+        for path in all(&data) {
+            let found = path.metadata().unwrap();
+            assert_eq!((found.uid(), found.gid()), (4242, 4343), "{}", path.display());
+        }
+    }
 }

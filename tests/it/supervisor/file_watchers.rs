@@ -84,6 +84,16 @@ async fn an_export_deletes_only_its_own_files() {
 const EXPORT: &str = "coracle kv export etc --prefix app/ --delete";
 
 #[tokio::test]
+async fn copying_nothing_warns() {
+    let fixture = Scene::new().await;
+    fixture.run(EXPORT).await;
+    fixture.has("said", "warning: no key starts with the prefix").await;
+    fixture.run("mkdir empty").await;
+    fixture.run("coracle kv import empty --prefix app/").await;
+    fixture.has("said", "warning: the directory has no files").await;
+}
+
+#[tokio::test]
 async fn only_files_count_towards_the_minimum_of_an_export() {
     let fixture = Scene::new().await;
     fixture.run("coracle kv put app/site.yml live").await;

@@ -17,7 +17,7 @@ use serde::Serialize;
 use self::gateway::GatewayClient;
 use self::plan::ImportPlan;
 use self::source::ImportSource;
-use crate::support::bytes_arg::{bytes, readable};
+use crate::support::bytes_arg::{bytes, readable, warn_no_keys};
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, ERROR, Failure};
 use crate::support::progress::human_bytes;
@@ -88,6 +88,9 @@ pub async fn run(connection: &Connection, args: ImportEtcdArgs) -> Result<(), Fa
     let here = GatewayClient::for_coracle(connection.client()?);
     let before = here.revision(prefix).await?;
     let contents = source.read(prefix).await?;
+    if contents.keys.is_empty() {
+        warn_no_keys(prefix);
+    }
     if contents.has_users {
         report!("coracle: warning: the source's users and roles are not imported: recreate them in Coracle");
     }

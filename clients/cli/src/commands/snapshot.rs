@@ -1,5 +1,6 @@
 //! The `snapshot` command, which saves, verifies and restores backups of the whole state.
 
+mod owner;
 pub(crate) mod restore;
 mod save;
 

@@ -31,6 +31,18 @@ pub fn readable(bytes: &[u8]) -> String {
     escaped
 }
 
+/// Warns that a command that copies keys has found none, which usually means a mistyped prefix.
+pub fn warn_no_keys(prefix: &[u8]) {
+    if prefix.is_empty() {
+        report!("coracle: warning: the source has no keys");
+    } else {
+        report!(
+            "coracle: warning: no key starts with the prefix; a leading / is part of a key prefix={}",
+            readable(prefix)
+        );
+    }
+}
+
 /// Whether this is a Unicode control character that changes the direction of text.
 fn is_bidi(character: char) -> bool {
     matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{200e}' | '\u{200f}')

@@ -137,6 +137,10 @@ impl MetaPage {
             return Err(Error::NotEtcd(match bytes[..] {
                 [] => "it is empty",
                 [0x1f, 0x8b, ..] => "it is compressed with gzip; decompress it first",
+                [0x28, 0xb5, 0x2f, 0xfd, ..] => "it is compressed with zstd; decompress it first",
+                [0xfd, b'7', b'z', b'X', b'Z', ..] => "it is compressed with xz; decompress it first",
+                [b'B', b'Z', b'h', ..] => "it is compressed with bzip2; decompress it first",
+                [b'P', b'K', 3, 4, ..] => "it is a zip archive, as k3s and RKE2 can save; unzip it first",
                 _ if bytes.starts_with(b"CORASNAP") => {
                     "it is a Coracle backup; `coracle snapshot restore FILE` creates a cluster from it"
                 }

@@ -12,12 +12,14 @@ use coracle_app::resources::txn as app;
 use coracle_store::auth::{NameSet, Verb};
 use coracle_store::command::Transaction;
 use coracle_store::{FeatureLevel, limits};
+use http::HeaderValue;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use crate::request::call::HttpCall;
 use crate::request::json;
 use crate::response::problem::{HandlerResult, HttpError};
+use crate::response::respond::WARNING;
 use crate::response::values;
 
 /// `POST /v1/txn`
@@ -32,6 +34,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         txn => txn?,
     };
     check_lengths(txn.compares.len(), txn.then.len() + txn.otherwise.len())?;
+    let warning = txn.warning(&bytes);
     let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();
     let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
     check_unique_keys(&txn.then)?;
@@ -59,7 +62,11 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
     let done = app::run(&call.state, caller, transaction).await?;
     let is_large = body::value_bytes(&done.outcome) > limits::VALUE_BYTES;
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
-    Ok(if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() })
+    let mut response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
+    if let Some(warning) = warning {
+        response.headers_mut().insert(WARNING, HeaderValue::from_static(warning));
+    }
+    Ok(response)
 }
 
 /// The lists of a transaction that is too large to parse. Their items take no memory.

@@ -25,6 +25,7 @@ pub const REPLAYED: HeaderName = HeaderName::from_static("idempotency-replayed")
 pub const CLAIM: HeaderName = HeaderName::from_static("coracle-claim");
 /// The `valid_for` of a delivery whose body is the raw message.
 pub const VALID_FOR: HeaderName = HeaderName::from_static("coracle-valid-for");
+pub const WARNING: HeaderName = HeaderName::from_static("coracle-warning");
 const WAITED: HeaderName = HeaderName::from_static("coracle-waited");
 const CREATE_REVISION: HeaderName = HeaderName::from_static("coracle-create-revision");
 const VERSION: HeaderName = HeaderName::from_static("coracle-version");

@@ -414,6 +414,9 @@ fn success_response(status: u16, row: &Endpoint) -> Value {
     if takes("wait") && (takes("hold") && takes("claim") || takes("visibility")) {
         header("Coracle-Waited");
     }
+    if row.path == "/v1/txn" {
+        header("Coracle-Warning");
+    }
     if status == 201 {
         header("Location");
     }

@@ -18,9 +18,10 @@ use crate::openapi;
 use crate::support::client::{Client, Frames, PATIENCE, RawResponse};
 use crate::support::server::{TestServer, start};
 
-const HEADERS: [&str; 13] = [
+const HEADERS: [&str; 14] = [
     "etag",
     "coracle-revision",
+    "coracle-warning",
     "coracle-create-revision",
     "coracle-version",
     "coracle-session",

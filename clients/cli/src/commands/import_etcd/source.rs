@@ -151,7 +151,13 @@ fn read_from_file(path: &Path, prefix: &[u8]) -> Result<SnapshotContents, String
         return Err("a running etcd is using this file: specify its URL instead, or stop it".into());
     }
     report!("reading {}", human_bytes(found.len()));
-    coracle_etcd_file::read(&mut file, prefix).map_err(|error| error.to_string())
+    let contents = coracle_etcd_file::read(&mut file, prefix).map_err(|error| error.to_string())?;
+    if !coracle_etcd_file::read::is_snapshot(found.len()) {
+        report!(
+            "coracle: warning: this is a member's database, not a snapshot. Unless etcd was stopped cleanly, its last writes may be only in its write-ahead log, which is not read: start etcd, and import from its URL or from `etcdctl snapshot save`"
+        );
+    }
+    Ok(contents)
 }
 
 async fn read_from_server(gateway: &GatewayClient, prefix: &[u8]) -> Result<SnapshotContents, Failure> {

@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::commands::kv::content_types::ContentTypes;
 use crate::commands::kv::export_manifest::{self, Manifest, NeededPaths};
 use crate::commands::kv::file_tree::{ExportTarget, Unmappable, export_target};
-use crate::support::bytes_arg::{bytes, readable};
+use crate::support::bytes_arg::{bytes, readable, warn_no_keys};
 use crate::support::connection::Connection;
 use crate::support::exit::{CONDITION_FAILED, ERROR, Failure};
 use crate::support::progress::{ItemProgress, human_bytes};
@@ -118,6 +118,9 @@ pub async fn run(connection: &Connection, args: KvExportArgs) -> Result<(), Fail
         return Err(Failure::Coded(CONDITION_FAILED, message));
     }
 
+    if keys.is_empty() {
+        warn_no_keys(prefix);
+    }
     let mut summary = KvExportSummary { revision, ..KvExportSummary::default() };
     writer.manifest = manifest;
     let exported = export(&kv, &args, &keys, &mut writer, &mut summary).await;

@@ -99,6 +99,9 @@ pub async fn run(connection: &Connection, args: KvImportArgs) -> Result<(), Fail
     for (path, why) in &skipped {
         report!("coracle: skipped: {why} path={}", readable(bytes(path.as_os_str())));
     }
+    if found.is_empty() {
+        report!("coracle: warning: the directory has no files to import");
+    }
     if let Some(file) = found.first().filter(|_| prefix.last().is_some_and(u8::is_ascii_alphanumeric)) {
         report!("coracle: the prefix does not end with /, so keys will look like {}", readable(&file.key));
     }

@@ -54,6 +54,7 @@ pub fn definitions() -> Value {
         "Coracle-Valid-For": header("With `format=raw`, the time until the delivery's visibility timeout ends, if it has one.", text),
         "Coracle-Version": header("The number of writes to the key since it was created.", number),
         "Coracle-Waited": header("How long the request waited. `valid_for` and visibility timeouts count from the time the request was sent plus this duration.", text),
+        "Coracle-Warning": header("Explains a part of the request that was accepted, but is probably a mistake.", text),
         "ETag": header("The revision of the last change, in quotes.", text),
         "Idempotency-Replayed": header("Present if this is the stored response of an earlier request with the same idempotency key.", &json!({ "type": "string", "const": "true" })),
         "Location": header("The path of the created resource.", text),
