@@ -23,6 +23,17 @@ use crate::types::{Member, NodeId};
 const WRITE: u8 = 0;
 const QUERY: u8 = 1;
 
+/// What a leader needs to see whether a voter's log agrees with its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Encode, Decode)]
+pub struct VoterLog {
+    /// The term and index of the last committed entry.
+    #[n(0)]
+    pub committed: (u64, u64),
+    /// The leader of the term in which the voter last voted, if it has heard from one.
+    #[n(1)]
+    pub leader: Option<NodeId>,
+}
+
 /// A request to the leader or, for some queries, to any peer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum PeerRequest {
@@ -109,10 +120,9 @@ pub enum PeerResponse {
     Failed(#[n(0)] PeerFailure),
     #[n(9)]
     FeatureLevel(#[n(0)] FeatureLevel),
-    /// The term, and the term and index of the last committed entry if that is of an earlier term. Releases up to 0.1.2
-    /// neither send nor read the entry.
+    /// Releases up to 0.1.2 neither send nor read the second field.
     #[n(10)]
-    VotedTerm(#[n(0)] u64, #[n(1)] Option<(u64, u64)>),
+    VotedTerm(#[n(0)] u64, #[n(1)] Option<VoterLog>),
     #[n(11)]
     WallClock(#[n(0)] Timestamp),
     /// The settings that the peer's flags set. In response to a change, the conflicting values that all voters' flags
@@ -312,7 +322,11 @@ mod tests {
             #[n(10)]
             VotedTerm(#[n(0)] u64),
         }
-        let new = minicbor::to_vec(PeerResponse::VotedTerm(7, Some((6, 30)))).unwrap();
+        let new = minicbor::to_vec(PeerResponse::VotedTerm(
+            7,
+            Some(VoterLog { committed: (6, 30), leader: Some(2) }),
+        ))
+        .unwrap();
         assert_eq!(minicbor::decode::<Released>(&new).unwrap(), Released::VotedTerm(7));
         let old = minicbor::to_vec(Released::VotedTerm(7)).unwrap();
         assert_eq!(PeerResponse::decode(&old), Some((PeerResponse::VotedTerm(7, None), None)));

@@ -6,6 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use coracle_app::App;
 use coracle_raft::Node;
 use coracle_store::{Action, Command, Principal};
 use tokio::time::{Instant, sleep, timeout};
@@ -18,8 +19,17 @@ use crate::verdict::{Verdict, ensure};
 const LOST: u64 = 25;
 const TIME_LIMIT: Duration = Duration::from_secs(15);
 
-/// Forks the log of a healthy cluster of three. The new leader appends `new_entries` before the old one returns.
-pub async fn run(cluster: &Cluster, new_entries: u64) -> Verdict {
+/// The shape of a fork.
+#[derive(Debug, Clone, Copy)]
+pub struct Fork {
+    /// The number of entries that the new leader appends before the old one returns.
+    pub new_entries: u64,
+    /// The old leader wins another election before it writes, so the new leader can get the same term.
+    pub has_election: bool,
+}
+
+/// Forks the log of a healthy cluster of three.
+pub async fn run(cluster: &Cluster, Fork { new_entries, has_election }: Fork) -> Verdict {
     let Some(old_leader) = cluster.leader() else { return Ok(()) };
     let mut others = cluster.machines();
     others.retain(|machine| !Rc::ptr_eq(machine, &old_leader));
@@ -28,6 +38,14 @@ pub async fn run(cluster: &Cluster, new_entries: u64) -> Verdict {
     trace::record("FAULT", "", format_args!("{} stops, and {} is copied", behind.name, reverted.name));
     behind.hold_down();
     let copy = reverted.disk().copy();
+    if has_election {
+        // With an entry that the other node lacks, the old leader wins.
+        reverted.hold_down();
+        let _ = old_leader.operate(write).await;
+        old_leader.hold_down();
+        old_leader.allow_start();
+        reverted.allow_start();
+    }
     append(cluster, LOST).await?;
     // The leader saves its commit index.
     sleep(Duration::from_secs(2)).await;
@@ -37,8 +55,9 @@ pub async fn run(cluster: &Cluster, new_entries: u64) -> Verdict {
     reverted.hold_down();
     reverted.host.disk.replace(copy);
     cluster.world.ledger.borrow_mut().abandon();
-    others.iter().for_each(|machine| machine.allow_start());
-    append(cluster, new_entries.max(1)).await?;
+    reverted.allow_start();
+    behind.allow_start();
+    append(cluster, new_entries).await?;
     let leader = cluster.leader().ok_or_else(|| cluster.stuck("C14", "the fork has no leader"))?;
     if Rc::ptr_eq(&leader, reverted) {
         // The old leader would reject this node in the handshake, so the other one must lead.
@@ -58,7 +77,7 @@ pub async fn run(cluster: &Cluster, new_entries: u64) -> Verdict {
     let mut verdict = Ok(());
     let watch = async {
         let stops = async {
-            let stopped = async { until(|| old_leader.last_exit().contains("acknowledged writes")).await };
+            let stopped = until(|| old_leader.last_exit().contains("acknowledged writes"));
             timeout(TIME_LIMIT, stopped).await.map_err(|_| cluster.stuck("C1", "no node noticed the fork"))
         };
         verdict = tokio::select! {
@@ -72,13 +91,14 @@ pub async fn run(cluster: &Cluster, new_entries: u64) -> Verdict {
     verdict
 }
 
+async fn write(node: Node, _: App) -> bool {
+    let (principal, action) = (Principal("probe".into()), Action::Noop);
+    let command = Command { principal, idempotency: None, guards: Vec::new(), action };
+    node.propose(&command, Instant::now() + Duration::from_millis(300)).await.is_ok()
+}
+
 /// Commits entries through whichever node leads.
 async fn append(cluster: &Cluster, count: u64) -> Verdict {
-    let write = async |node: Node, _| {
-        let (principal, action) = (Principal("probe".into()), Action::Noop);
-        let command = Command { principal, idempotency: None, guards: Vec::new(), action };
-        node.propose(&command, Instant::now() + Duration::from_secs(1)).await.is_ok()
-    };
     let all = async {
         let mut written = 0;
         while written < count {

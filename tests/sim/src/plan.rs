@@ -10,6 +10,7 @@ use coracle_raft::Options;
 use coracle_store::{FeatureLevel, InjectedBug, Millis};
 
 use crate::fault::{self, FaultKind};
+use crate::fork::Fork;
 use crate::load::{self, Load};
 use crate::rng::SeededRng;
 use crate::trace::Time;
@@ -50,8 +51,8 @@ pub struct Plan {
     pub(crate) has_few_callers: bool,
     /// Sorted by start time.
     pub(crate) faults: Vec<PlannedFault>,
-    /// If set, the run ends with a forked log, to which the new leader appends this many entries.
-    pub(crate) fork: Option<u64>,
+    /// If set, the run ends with a forked log.
+    pub(crate) fork: Option<Fork>,
     pub(crate) flaw: Option<InjectedBug>,
 }
 
@@ -141,7 +142,9 @@ impl Plan {
             loads: some(&rng, load::ALL.iter(), rng.draw(1..=3), &overrides.loads),
             has_few_callers: false,
             faults,
-            fork: rng.chance(0.2).then(|| rng.draw(1..=10)),
+            fork: rng
+                .chance(0.2)
+                .then(|| Fork { new_entries: rng.draw(1..=10), has_election: rng.chance(0.5) }),
             flaw: overrides.flaw,
         }
     }

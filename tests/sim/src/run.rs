@@ -74,7 +74,7 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
         ended
     };
     let watched = cluster.clone();
-    let _leaders = beside(async move { watched.check_one_leader_per_term().await }.boxed_local());
+    let leaders = beside(async move { watched.check_one_leader_per_term().await }.boxed_local());
     let watched = cluster.clone();
     let _archives = beside(async move { watched.check_archives().await }.boxed_local());
     let loads = cluster
@@ -128,8 +128,10 @@ async fn run_phases(cluster: Rc<Cluster>) -> Verdict {
     cluster.recovers().await?;
     cluster.check_retained_history().await?;
     cluster.check_identical_state().await?;
+    // A fork can have two leaders in one term.
+    drop(leaders);
     match cluster.plan.fork {
-        Some(new_entries) => fork::run(&cluster, new_entries).await,
+        Some(shape) => fork::run(&cluster, shape).await,
         None => Ok(()),
     }
 }

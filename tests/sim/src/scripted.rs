@@ -19,6 +19,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::cluster::{Cluster, Machine, until};
 use crate::fault::directory::remembered;
+use crate::fork::{self, Fork};
 use crate::plan::{Plan, PlanOverrides};
 use crate::verdict::{Verdict, ensure};
 use crate::world::Impairment;
@@ -55,9 +56,9 @@ fn peer_acknowledgements_survive_power_loss() {
 /// Regression: in an idle cluster, the returning node followed the new leader and served its own state.
 #[test]
 fn forked_log_serves_no_reads() {
-    // The new log ends before and after the old one.
-    for new_entries in [1, 60] {
-        script(3, async move |cluster| crate::fork::run(&cluster, new_entries).await);
+    // The new log ends before or after the old one.
+    for (new_entries, has_election) in [(1, false), (60, false), (1, true), (60, true)] {
+        script(3, async move |cluster| fork::run(&cluster, Fork { new_entries, has_election }).await);
     }
 }
 

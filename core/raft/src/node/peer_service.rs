@@ -73,7 +73,7 @@ impl RaftService for RaftRpcHandler {
             let response = response.await?;
             // Otherwise a leader that needs this node for a majority would keep its lease without committing, and its
             // other followers would not vote for a successor.
-            if response == AppendResponse::Success && wal.busy_for() >= DISK_HUNG_AFTER {
+            if !matches!(response, AppendResponse::HigherVote(_)) && wal.busy_for() >= DISK_HUNG_AFTER {
                 return Err(raft_unavailable("the disk does not respond"));
             }
             Ok(response)

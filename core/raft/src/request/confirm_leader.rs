@@ -28,11 +28,12 @@ use coracle_store::InjectedBug;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::async_runtime::WatchReceiver;
+use openraft::vote::RaftLeaderId;
 use openraft::{RaftState, ServerState};
 use tokio::time::{Instant, timeout};
 
 use crate::errors::Unavailable;
-use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
+use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse, VoterLog};
 use crate::state::committed_log::contradicts;
 use crate::state::inner::NodeInner;
 use crate::types::{CommittedLeaderId, LogId, NodeId, RaftTypes, StoredMembership, Vote};
@@ -78,7 +79,7 @@ impl NodeInner {
         let rounds = 2 * self.peers.round_trip(leader).unwrap_or_default();
         let deadline = Instant::now() + timeout + rounds.min(timeout);
         let term = self.voted_term();
-        let earlier = self.committed_log().last_unless_of(term);
+        let earlier = self.committed_log().last().filter(|id| id.leader_id.term != term);
         let sends_term = earlier.is_none() && self.shared.read().store.level().confirms_reads_by_request();
         let query = if sends_term { PeerQuery::ReadIndexWithTerm(term) } else { PeerQuery::ReadIndex };
         match self.call_peer(leader, &PeerRequest::Query(query), deadline).await {
@@ -166,8 +167,8 @@ impl NodeInner {
     /// the voter does not respond or does not count.
     async fn newest_term(&self, voter: NodeId, vote: Vote, deadline: Instant) -> Option<u64> {
         match self.call_peer(voter, &PeerRequest::Query(PeerQuery::VotedTerm), deadline).await {
-            Ok(PeerResponse::VotedTerm(term, Some((of, index)))) if term <= vote.leader_id.term => {
-                self.agrees_with(LogId::new(CommittedLeaderId::new(of), index)).await.then_some(term)
+            Ok(PeerResponse::VotedTerm(term, Some(log))) if term <= vote.leader_id.term => {
+                self.agrees_with(log, vote).await.then_some(term)
             }
             Ok(PeerResponse::VotedTerm(term, _)) => Some(term),
             // An older version does not know the query, so send it an empty append instead.
@@ -178,8 +179,12 @@ impl NodeInner {
         }
     }
 
-    /// Returns whether this leader's log can contain an entry that a voter has committed.
-    async fn agrees_with(&self, theirs: LogId) -> bool {
+    /// Returns whether the log of this leader can contain the entries that a voter has committed.
+    async fn agrees_with(&self, VoterLog { committed: (term, index), leader }: VoterLog, vote: Vote) -> bool {
+        if term == vote.leader_id.term {
+            return leader.is_none_or(|leader| leader == self.id) || InjectedBug::ForkedLogIgnored.is_on();
+        }
+        let theirs = LogId::new(CommittedLeaderId::new(term), index);
         let nearest = self.raft.with_raft_state(move |state| {
             let ids = &state.log_ids;
             [ids.get(theirs.index), ids.purged().copied(), ids.last().copied()]
@@ -189,11 +194,10 @@ impl NodeInner {
 
     /// Builds this node's response in a quorum round.
     pub fn report_voted_term(&self) -> PeerResponse {
-        let term = self.voted_term();
-        PeerResponse::VotedTerm(
-            term,
-            self.committed_log().last_unless_of(term).map(|id| (id.leader_id.term, id.index)),
-        )
+        let (committed, vote) = (self.committed_log().last(), self.wal.stamp().vote);
+        let leader = vote.filter(|vote| vote.committed).map(|vote| *vote.leader_id.node_id());
+        let log = committed.map(|id| VoterLog { committed: (id.leader_id.term, id.index), leader });
+        PeerResponse::VotedTerm(vote.map_or(0, |vote| vote.leader_id.term), log)
     }
 
     /// Returns the highest term in which this node has voted.

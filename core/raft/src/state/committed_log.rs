@@ -27,16 +27,12 @@ pub struct CommittedLog {
 }
 
 impl CommittedLog {
-    /// Returns the last committed entry, unless it is of `term`. In that case it came from the leader of `term`, so the
-    /// two logs agree.
-    pub fn last_unless_of(&self, term: u64) -> Option<LogId> {
-        let is_other = |id: &LogId| id.leader_id.term != term;
-        let saved = self.wal.stamp().committed;
-        if saved.is_some_and(|id| !is_other(&id)) {
-            return None;
-        }
-        // The state is ahead of the log's record after a snapshot or a power failure.
-        saved.max(self.shared.read().position).filter(is_other)
+    /// Returns the last entry that is known to be committed.
+    pub fn last(&self) -> Option<LogId> {
+        let stamp = self.wal.stamp();
+        let is_current = |id: &LogId| stamp.vote.is_some_and(|vote| vote.leader_id.term == id.leader_id.term);
+        // The state can be ahead after a snapshot or a power failure. Its lock is avoided in the usual case.
+        stamp.committed.filter(is_current).or_else(|| stamp.committed.max(self.shared.read().position))
     }
 
     /// Stops the node if a leader has entries that contradict the committed ones.
@@ -45,16 +41,23 @@ impl CommittedLog {
         leader: &Vote,
         entries: impl IntoIterator<Item = LogId>,
     ) -> Result<(), RaftUnavailable> {
+        let (Some(committed), Some(own)) = (self.last(), self.wal.stamp().vote) else { return Ok(()) };
         let term = leader.leader_id.term;
-        let Some(committed) = self.last_unless_of(term) else { return Ok(()) };
         // A deposed leader can have entries that were overwritten. openraft rejects it.
-        if self.wal.stamp().vote.is_some_and(|own| own.leader_id.term > term) {
+        if term < own.leader_id.term || InjectedBug::ForkedLogIgnored.is_on() {
             return Ok(());
         }
-        let Some(theirs) = entries.into_iter().find(|id| contradicts(committed, *id)) else { return Ok(()) };
+        let evidence = if term == committed.leader_id.term {
+            let is_second_leader = own.committed && own.leader_id != leader.leader_id;
+            is_second_leader.then(|| format!("it is the second leader of term {term}"))
+        } else {
+            let theirs = entries.into_iter().find(|id| contradicts(committed, *id));
+            theirs.map(|id| format!("its entry {} is of term {}", id.index, id.leader_id.term))
+        };
+        let Some(evidence) = evidence else { return Ok(()) };
         let reason = format!(
-            "the leader is missing acknowledged writes: its entry {} is of term {}, but this node has committed entry {} of term {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md",
-            theirs.index, theirs.leader_id.term, committed.index, committed.leader_id.term
+            "the leader is missing acknowledged writes: {evidence}, but this node has committed entry {} of term {}. A member must have voted after losing its data. Keep this data directory, and see \"Acknowledged writes are missing\" in docs/operations/disaster-recovery.md",
+            committed.index, committed.leader_id.term
         );
         self.shared.fail(&reason);
         Err(RaftUnavailable(reason))
