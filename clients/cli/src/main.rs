@@ -137,6 +137,7 @@ fn execute(connection: &Connection, command: Command) -> Result<(), Failure> {
             if let Err(Failure::Client(error)) = &result
                 && error.code() == Some(Code::NoLeader)
                 && !connection.stale
+                && !error.problem().is_some_and(|problem| problem.extra.contains_key("reason"))
             {
                 report!("coracle: {error}");
                 if changes_members {

@@ -262,12 +262,24 @@ impl Transport {
         {
             failure.cap_proxy_delay();
         }
+        // A local read accepts the node's state, so it also accepts a denial by that state. Repeating a wrong password
+        // would make the node throttle the right one.
+        if let Err(AttemptError::Problem { problem, .. }) = &mut result
+            && self.is_local_read(call)
+            && problem.extra.get("reason").is_some_and(|reason| reason == "denied_locally")
+        {
+            problem.retry = coracle_api::Retry::Never;
+        }
         self.contact.record_attempt(result.as_ref().err());
         self.note_outcome(call, started, result.as_ref().err());
         if result.as_ref().is_err_and(|failure| failure.retry().1) {
             self.routes.fail_over(route);
         }
         result
+    }
+
+    fn is_local_read(&self, call: &ApiCall) -> bool {
+        self.stale || call.is_local_read()
     }
 
     fn request(&self, call: &ApiCall) -> Result<(Route, reqwest::RequestBuilder), Error> {

@@ -133,6 +133,15 @@ impl App {
     }
 }
 
+/// Adds a denial to the error of a node that has no leader to ask whether the denial is still valid.
+fn unconfirmed(denial: &ApiError, error: ApiError) -> ApiError {
+    if error.code != Code::NoLeader {
+        return error;
+    }
+    let detail = format!("this node has no leader, and its own state denies the request: {}", denial.detail);
+    ApiError::new(Code::NoLeader, detail).with("reason", "denied_locally")
+}
+
 /// Converts a denial by the state machine or by an [`AuthContext`] into an API error.
 #[must_use]
 pub fn denial_error(denial: &Denial) -> ApiError {

@@ -41,8 +41,9 @@ async fn a_password_works_for_diagnosis_without_a_leader() {
         ("op", "right", "summary", 0, "locks"),
         ("op", "right", "kv get color --stale", 0, "ultramarine"),
         ("op", "right", "snapshot save last.snap --stale", 0, "last.snap"),
-        ("guest", "right", "kv get color --stale", 6, "permission_denied"),
-        ("guest", "wrong", "kv get color --stale --timeout 8s", 5, "wrong user name or password"),
+        ("guest", "right", "kv get color --stale", 5, "read kv/color"),
+        ("op", "wrong", "summary", 5, "wrong user name or password"),
+        ("op", "right", "summary", 0, "locks"),
     ] {
         let (code, output) = run(&format!("--user {user} --password-file {password} {line}"));
         assert!(code == expected_code && output.contains(expected_text), "{user}, {line}: {code}: {output}");

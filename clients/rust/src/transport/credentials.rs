@@ -160,7 +160,7 @@ impl Transport {
             Some(token) => token,
             None if call.is_public() => return self.send_to_chosen_cluster(route, request).await,
             // A login is a write, which needs a leader. Basic authentication has no room for a colon in the name.
-            None if (self.stale || call.is_local_read())
+            None if self.is_local_read(call)
                 && credentials.user().is_some_and(|user| !user.contains(':')) =>
             {
                 return Box::pin(self.send_with_password(credentials, route, request)).await;

@@ -271,8 +271,16 @@ impl AuthContext {
     ) -> Result<(), ApiError> {
         // A request that is about to be denied frees nothing, and it costs a round trip to the leader.
         self.count_request(app, || matches!(permission, AuthRequirement::Session(..)))?;
-        self.recheck_linearizable(app).await?;
+        let rechecked = self.recheck_linearizable(app).await;
         let rights = known.grants().cached.rights.clone();
+        rechecked.map_err(|error| {
+            // The denial of a session could reveal that it exists.
+            let is_right = matches!(permission, AuthRequirement::Right(_));
+            match app.node.read(|store| self.check_permission(store, &rights, permission)) {
+                Err(denial) if is_right => super::unconfirmed(&denial, error),
+                _ => error,
+            }
+        })?;
         // For a read, even the fact that the session once existed is private to its owner.
         let private = match permission {
             AuthRequirement::Session(id, SessionAccess::Read) if !rights.is_admin() => Some(*id),

@@ -22,7 +22,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
 use super::authenticate::digest;
-use super::{ClientIdentity, unauthenticated_error};
+use super::{ClientIdentity, unauthenticated_error, unconfirmed};
 use crate::{ApiError, App};
 
 pub const PASSWORD_BYTES: usize = 1_024;
@@ -141,17 +141,6 @@ pub(super) fn wrong_password() -> ApiError {
     unauthenticated_error("wrong user name or password")
 }
 
-/// Explains that a request waited for the leader only because its password did not match.
-fn unconfirmed_password(error: ApiError) -> ApiError {
-    if error.code != Code::NoLeader {
-        return error;
-    }
-    ApiError::new(
-        Code::NoLeader,
-        "wrong user name or password, unless it has just changed: this node has no leader to ask",
-    )
-}
-
 impl App {
     fn password_of(&self, who: &Principal) -> Option<PasswordHash> {
         self.node.read(|store| store.policy().password(who))
@@ -185,7 +174,7 @@ impl App {
             self.node
                 .unless_cut_off(self.read_barrier(self.deadline()))
                 .await
-                .map_err(unconfirmed_password)?;
+                .map_err(|error| unconfirmed(&wrong_password(), error))?;
             if self.password_of(&Principal::user(user)) != before {
                 return self.verify_password(client, user, given).await;
             }

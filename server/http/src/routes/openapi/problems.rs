@@ -65,7 +65,7 @@ pub fn additional_fields(schemas: &mut Schemas) -> Map<String, Value> {
         ("parties", &number, "`barrier_waiting`: the number of parties that the barrier needs."),
         ("position", &number, "The claim's position in the wait queue when its wait timed out."),
         ("quota", &number, "`quota_exceeded`: the storage quota in bytes."),
-        ("reason", &text, "`barrier_broken`: why the generation broke."),
+        ("reason", &text, "`barrier_broken`: why the generation broke. `no_leader`: `denied_locally` if the node's own state denies the request."),
         ("retry_after", &number, "`rate_limited`: the seconds to wait, as in the header `Retry-After`."),
         ("role", &text, "`rate_limited`: the role whose write rate was exceeded."),
         ("used", &number, "`quota_exceeded`: the bytes in use."),
