@@ -7,6 +7,9 @@ mod compare;
 mod operation;
 mod result;
 
+use std::collections::BTreeMap;
+
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 
 pub use compare::{Compare, Comparison, Condition};
@@ -32,32 +35,25 @@ pub struct Txn {
 }
 
 impl Txn {
-    /// Returns a warning if `json`, from which this transaction was parsed, has `"delta":null`. That adds 1, but tools
-    /// such as `jq` write `null` for a value that is missing by mistake.
+    /// Returns a warning if an operation in a transaction's JSON has an optional field that is `null`. It counts as
+    /// omitted, but tools such as `jq` write `null` for a value that is missing by mistake.
     #[must_use]
-    pub fn warning(&self, json: &[u8]) -> Option<&'static str> {
-        #[derive(Deserialize)]
+    pub fn warning(json: &[u8]) -> Option<String> {
+        type Fields = BTreeMap<String, Option<IgnoredAny>>;
+        #[derive(Default, Deserialize)]
+        #[serde(default)]
         struct Branches {
-            #[serde(default)]
-            then: Vec<Amount>,
-            #[serde(default, rename = "else")]
-            otherwise: Vec<Amount>,
-        }
-        #[derive(Deserialize)]
-        struct Amount {
-            op: String,
-            #[serde(default = "omitted")]
-            delta: Option<i64>,
-        }
-        #[allow(clippy::unnecessary_wraps, reason = "it distinguishes an omitted field from null")]
-        fn omitted() -> Option<i64> {
-            Some(1)
+            then: Vec<Fields>,
+            #[serde(rename = "else")]
+            otherwise: Vec<Fields>,
         }
 
-        self.then.iter().chain(&self.otherwise).find(|it| matches!(it, Operation::Add { delta: 1, .. }))?;
-        let Branches { then, otherwise } = serde_json::from_slice(json).ok()?;
-        let has_null = then.iter().chain(&otherwise).any(|it| it.op == "add" && it.delta.is_none());
-        has_null.then_some("delta is null, which adds 1: give a number, or omit the field")
+        let json = str::from_utf8(json).ok().filter(|json| json.contains("null"))?;
+        let Branches { then, otherwise } = serde_json::from_str(json).ok()?;
+        let mut fields = then.into_iter().chain(otherwise).flatten();
+        let (name, _) = fields.find(|(name, value)| value.is_none() && name != "value")?;
+        let effect = if name == "delta" { "adds 1" } else { "counts as omitted" };
+        Some(format!("{name} is null, which {effect}: give a value, or omit the field"))
     }
 }
 

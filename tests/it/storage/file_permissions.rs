@@ -117,3 +117,27 @@ async fn restored_files_belong_to_the_owner_of_their_directory() {
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn root_keeps_or_reports_the_owner_of_its_output() {
+    let cluster = Cluster::start(1).await;
+    let (folder, node) = (cluster.folder(), &cluster.nodes[0]);
+    node.http().put("/v1/kv/a", "new").expect(201).await;
+    fs::create_dir(folder.join("copy")).unwrap();
+    fs::write(folder.join("copy/a"), "old").unwrap();
+    if chown(folder.join("copy/a"), Some(4242), None).is_err() {
+        return coracle_tests::skip::missing("root, to change the owner of a file");
+    }
+    run(folder, &format!("-u {} kv export copy", node.url()));
+    assert_eq!(fs::read(folder.join("copy/a")).unwrap(), b"new");
+    assert_eq!(folder.join("copy/a").metadata().unwrap().uid(), 4242);
+
+    run(folder, &format!("-u {} snapshot save a.snap", node.url()));
+    let mut restore = std::process::Command::new(coracle_tests::program::path());
+    let output = restore
+        .args(["snapshot", "restore", "a.snap", "--data", "new"])
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    assert!(String::from_utf8_lossy(&output.stderr).contains("chown -R USER: new"), "{output:?}");
+}

@@ -32,7 +32,7 @@ pub async fn run(connection: &Connection, args: TxnArgs) -> Result<(), Failure> 
     if txn.compares.is_empty() && txn.then.is_empty() && txn.otherwise.is_empty() {
         report!("coracle: warning: the transaction is empty, and succeeds without doing anything");
     }
-    if let Some(warning) = txn.warning(&bytes) {
+    if let Some(warning) = api::Txn::warning(&bytes) {
         report!("coracle: warning: {warning}");
     }
     let result = connection.client()?.txn().whole(txn).comment(args.comment.text()).await?;

@@ -34,7 +34,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
         txn => txn?,
     };
     check_lengths(txn.compares.len(), txn.then.len() + txn.otherwise.len())?;
-    let warning = txn.warning(&bytes);
+    let warning = api::Txn::warning(&bytes).and_then(|text| HeaderValue::try_from(text).ok());
     let words = |branch: &[api::Operation]| branch.iter().map(api::Operation::word).collect::<Vec<_>>();
     let (words, other_words) = (words(&txn.then), words(&txn.otherwise));
     check_unique_keys(&txn.then)?;
@@ -64,7 +64,7 @@ pub async fn run(mut call: HttpCall) -> HandlerResult {
     let respond = move || body::done(&done, if done.outcome.succeeded { &words } else { &other_words });
     let mut response = if is_large { Box::pin(aside(values::bind(respond))).await } else { respond() };
     if let Some(warning) = warning {
-        response.headers_mut().insert(WARNING, HeaderValue::from_static(warning));
+        response.headers_mut().insert(WARNING, warning);
     }
     Ok(response)
 }

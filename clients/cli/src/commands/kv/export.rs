@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use coracle_client::Kv;
@@ -384,9 +384,11 @@ impl<'a> TreeWriter<'a> {
             .prefix(".coracle-")
             .tempfile_in(folder)
             .map_err(|error| failed(&error))?;
-        // A new file is readable only by its owner. A replaced file keeps its mode.
+        // A new file is readable only by its owner. A replaced file keeps its mode, and its owner if the user
+        // may set that.
         if let Some(there) = there.ok().filter(fs::Metadata::is_file) {
             let mode = fs::Permissions::from_mode(there.permissions().mode() & 0o777);
+            let _ = fchown(file.as_file(), Some(there.uid()), Some(there.gid()));
             // Some file systems have no modes.
             let _ = file.as_file().set_permissions(mode);
         }

@@ -6,47 +6,53 @@ use std::os::unix::fs::{MetadataExt, lchown};
 use std::path::{Path, PathBuf};
 
 use coracle_client::quote;
+use rustix::process::geteuid;
 
-/// A data directory that belongs to another user.
-pub struct ForeignDirectory {
+/// The owner of a data directory, as it was before the restore.
+pub struct DirectoryOwner {
     path: PathBuf,
-    uid: u32,
-    gid: u32,
+    /// The user and group, if the directory belongs to a user other than the current one and root.
+    other: Option<(u32, u32)>,
 }
 
-impl ForeignDirectory {
-    /// Returns `None` if the directory does not exist, or belongs to the current user.
-    pub fn at(path: &Path) -> Option<Self> {
-        let (path, found) = (path.canonicalize().ok()?, path.metadata().ok()?);
-        // Root can read any file, so a volume that root owns needs no change.
-        let is_foreign = found.uid() != rustix::process::geteuid().as_raw() && found.uid() != 0;
-        is_foreign.then(|| Self { path, uid: found.uid(), gid: found.gid() })
+impl DirectoryOwner {
+    pub fn of(path: &Path) -> Self {
+        let other = path.metadata().ok().map(|it| (it.uid(), it.gid()));
+        let other = other.filter(|(uid, _)| *uid != geteuid().as_raw() && *uid != 0);
+        Self { path: path.canonicalize().unwrap_or_else(|_| path.to_owned()), other }
     }
 
-    /// Gives the directory's contents to its owner, or prints the command that does.
+    /// Gives the directory's contents to its owner. Prints the command to run if the node may be unable to read them.
     pub fn hand_over(&self) {
-        let Self { path, uid, gid } = self;
-        if let Err(error) = self.chown_tree(path) {
-            report!(
-                "coracle: warning: the directory's owner cannot read the new files ({error}): run `sudo chown -R {uid}:{gid} {}`",
-                quote(&path.display().to_string())
-            );
+        let path = quote(&self.path.display().to_string());
+        match self.other {
+            Some((uid, gid)) => {
+                if let Err(error) = chown_tree(&self.path, uid, gid) {
+                    report!(
+                        "coracle: warning: the directory's owner cannot read the new files ({error}): run `sudo chown -R {uid}:{gid} {path}`"
+                    );
+                }
+            }
+            None if geteuid().is_root() => report!(
+                "coracle: only root can read the new files. If the node runs as another user, run `chown -R USER: {path}`"
+            ),
+            None => {}
         }
     }
+}
 
-    fn chown_tree(&self, path: &Path) -> io::Result<()> {
-        for entry in fs::read_dir(path)? {
-            let entry = entry?;
-            // A mount point has this directory, which belongs to root.
-            if entry.file_name() == "lost+found" {
-                continue;
-            }
-            if entry.file_type()?.is_dir() {
-                self.chown_tree(&entry.path())?;
-            } else {
-                lchown(entry.path(), Some(self.uid), Some(self.gid))?;
-            }
+fn chown_tree(path: &Path, uid: u32, gid: u32) -> io::Result<()> {
+    for entry in fs::read_dir(path)? {
+        let entry = entry?;
+        // A mount point has this directory, which belongs to root.
+        if entry.file_name() == "lost+found" {
+            continue;
         }
-        lchown(path, Some(self.uid), Some(self.gid))
+        if entry.file_type()?.is_dir() {
+            chown_tree(&entry.path(), uid, gid)?;
+        } else {
+            lchown(entry.path(), Some(uid), Some(gid))?;
+        }
     }
+    lchown(path, Some(uid), Some(gid))
 }

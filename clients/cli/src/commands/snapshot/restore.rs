@@ -10,7 +10,7 @@ use coracle_server::backup::family_word;
 use coracle_server::{Config, Replacement, RestoreParameters, RestoreReport, RestoreSummary, config};
 use serde_json::json;
 
-use super::owner::ForeignDirectory;
+use super::owner::DirectoryOwner;
 use crate::support::connection::Connection;
 use crate::support::exit::{ERROR, Failure};
 
@@ -137,10 +137,10 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
     }
     let beginning = begin.into_options(replace);
     let replacement = beginning.replacement;
-    let foreign = ForeignDirectory::at(&config.data);
+    let owner = DirectoryOwner::of(&config.data);
     let restored = coracle_server::restore(&file, &config, beginning).await;
     let restored = restored.map_err(|reason| abort("restored", &reason))?;
-    foreign.iter().for_each(ForeignDirectory::hand_over);
+    owner.hand_over();
     let others: Vec<_> =
         config.initial_cluster.0.iter().map(|it| &*it.name).filter(|it| *it != config.name).collect();
     print_summary(connection, &restored, &config.data, others.len() + 1)?;
@@ -164,10 +164,10 @@ pub async fn restore(connection: &Connection, restore: RestoreArgs) -> Result<()
 pub async fn recover(connection: &Connection, recover: RecoverArgs) -> Result<(), Failure> {
     let beginning = recover.begin.into_options(true);
     let replacement = beginning.replacement;
-    let foreign = ForeignDirectory::at(&recover.data);
+    let owner = DirectoryOwner::of(&recover.data);
     let restored = coracle_server::recover(&recover.from, &recover.data, beginning).await;
     let restored = restored.map_err(|reason| abort("recovered", &reason))?;
-    foreign.iter().for_each(ForeignDirectory::hand_over);
+    owner.hand_over();
     print_summary(connection, &restored, &recover.data, 1)?;
     let RestoreReport { name, old_members, revision, .. } = &restored.cluster;
     let others: Vec<_> = old_members.iter().filter(|other| *other != name).map(String::as_str).collect();
