@@ -1,8 +1,11 @@
 //! Runs membership changes on the leader, one at a time. A change runs to completion even if its requester disconnects.
 //!
 //! A node is promoted only if it responds and has caught up, and a voter is removed only if the rest keep a quorum.
-//! Both are checked at the time of the change. openraft changes voters in two steps (joint consensus, then the new
-//! set), and any leader completes an interrupted change: see `finish_joint_consensus`.
+//! Both are checked at the time of the change. Voters change in two steps (joint consensus, then the new set), and any
+//! leader completes an interrupted change: see `finish_joint_consensus`.
+//!
+//! openraft would add or remove one voter in a single step. A member would then leave the list before its removal is
+//! committed, and a retried removal could report a success that a new leader undoes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +16,7 @@ use coracle_store::{Action, Command, InjectedBug, Principal};
 use futures::future::join_all;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use openraft::raft::Precondition;
 use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -22,7 +26,7 @@ use crate::messages::{PeerFailure, PeerQuery, PeerRequest, PeerResponse};
 use crate::runtime;
 use crate::state::inner::NodeInner;
 use crate::status::MemberStatus;
-use crate::types::{MAX_INITIAL_MEMBERS, Member, NodeId, Payload, RaftTypes};
+use crate::types::{EntryPayload, MAX_INITIAL_MEMBERS, Member, Membership, NodeId, Payload, RaftTypes};
 
 /// A member that lags by at most this many entries counts as caught up.
 pub const MAX_LAG_ENTRIES: u64 = 1000;
@@ -99,15 +103,24 @@ impl NodeInner {
     /// openraft logs an error for each change that it rejects, so the two rejections that can last are checked here
     /// first.
     async fn try_write_members(&self, change: &MembershipEdit) -> Result<(), MemberError> {
-        let is_pending = self.raft.with_raft_state(|state| {
-            state.membership_state.effective().log_id() != state.membership_state.committed().log_id()
+        let state = self.raft.with_raft_state(|state| {
+            let (effective, committed) =
+                (state.membership_state.effective(), state.membership_state.committed());
+            (effective.clone(), effective.log_id() != committed.log_id())
         });
-        let is_pending = is_pending.await.map_err(|_| MemberError::Circumstance(Unavailable::Lost))?;
+        let (current, is_pending) = state.await.map_err(|_| MemberError::Circumstance(Unavailable::Lost))?;
         if !self.holds_lease() {
             return Err(MemberError::Circumstance(Unavailable::NoLeader));
         }
         if is_pending {
             return Err(MemberError::Busy);
+        }
+        if let Some(joint) = joint_step(current.membership(), change) {
+            let unchanged = Precondition::LastMembershipLogId { last_membership_log_id: *current.log_id() };
+            self.raft
+                .append_membership(joint, EntryPayload::Blank, [unchanged])
+                .await
+                .map_err(to_member_error)?;
         }
         // A voter that is removed leaves the cluster. It is never demoted to a learner.
         self.raft.change_membership(change.clone(), false).await.map(drop).map_err(to_member_error)
@@ -360,6 +373,19 @@ pub async fn finish_joint_consensus(node: Arc<NodeInner>) {
     }
 }
 
+/// Returns the joint membership that begins a change of the voters, unless the current one is already joint.
+fn joint_step(current: &Membership, change: &MembershipEdit) -> Option<Membership> {
+    let [old] = current.get_joint_config().as_slice() else { return None };
+    let new = match change {
+        ChangeMembers::AddVoterIds(ids) => old | ids,
+        ChangeMembers::RemoveVoters(ids) => old - ids,
+        _ => return None,
+    };
+    let nodes: BTreeMap<_, _> = current.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    // openraft rejects an invalid change with the right error.
+    (new != *old).then(|| Membership::new(vec![old.clone(), new], nodes).ok()).flatten()
+}
+
 fn to_member_error(error: RaftWriteError) -> MemberError {
     let cause = match error {
         RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Unavailable::NoLeader,
@@ -377,6 +403,7 @@ fn to_member_error(error: RaftWriteError) -> MemberError {
                 | ChangeMembershipError::UserDefined(_) => MemberError::Busy,
             };
         }
+        RaftError::APIError(ClientWriteError::PreconditionFailed(_)) => return MemberError::Busy,
         _ => Unavailable::Lost,
     };
     MemberError::Circumstance(cause)
