@@ -146,6 +146,12 @@ async fn a_damaged_block_is_fetched_again() {
     let revisions = write_versions(cluster.nodes[0].http(), 20).await;
     cluster.converged().await;
     let node = &mut cluster.nodes[2];
+    // A node that was slow to start has received a snapshot, and fetches the history afterwards.
+    wait::until("the node has all history", TIMEOUT, || async {
+        ensure!(history(node, "missing_changes").await == 0, "changes are missing");
+        Ok(())
+    })
+    .await;
     node.terminate().await;
     let files = fs::read_dir(node.data().join("history")).unwrap().map(|entry| entry.unwrap().path());
     for path in files.filter(|path| path.extension().is_some_and(|extension| extension == "seg")) {
