@@ -100,11 +100,18 @@ impl EntryIndex {
     /// Removes and returns the oldest segment and its used bytes, if it has no entry above `purged` and is not the
     /// last.
     pub fn pop_purged(&mut self, purged: u64) -> Option<(Arc<Segment>, u32)> {
-        let oldest = self.segments.front()?;
-        if self.segments.len() == 1 || !(oldest.offsets.is_empty() || oldest.end() <= purged + 1) {
+        if !self.can_pop(purged) {
             return None;
         }
         self.segments.pop_front().map(|s| (s.segment, s.used))
+    }
+
+    /// Returns whether [`Self::pop_purged`] would return a segment.
+    #[must_use]
+    pub fn can_pop(&self, purged: u64) -> bool {
+        let is_purged =
+            self.segments.front().is_some_and(|it| it.offsets.is_empty() || it.end() <= purged + 1);
+        is_purged && self.segments.len() > 1
     }
 
     /// Returns the locations of the entries in `start..end`, up to `limit` bytes but at least one entry. The result is

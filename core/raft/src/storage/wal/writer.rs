@@ -15,14 +15,16 @@ use tokio::time::Instant;
 
 use super::high_water::{HighWaterFile, HighWaterMark};
 use super::queue::{self, WalBatch, WalShared, WriterActivity as Doing};
-use super::record::{self, RecordEffect};
+use super::record::{self, RecordEffect, RecordKind};
 use super::segment::{HEADER, Segment, SegmentEnd, SegmentHeader, SpareSegment, spare_path};
 use super::slow_fsync::SlowFsyncThrottle;
 use super::{LogSummary, Options, recovery};
-use crate::runtime;
 use crate::runtime::files::{self, FileSystem};
+use crate::{codec, runtime};
 
 pub static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
+/// The space that stays free at the end of a segment for one purge record. See [`WalWriter::purge_ahead`].
+const PURGE_RESERVE: usize = record::size(16);
 
 /// The state that the writer thread owns.
 pub struct WalWriter {
@@ -180,20 +182,16 @@ impl WalWriter {
         while sealed < bytes.len() {
             let size = record::claimed_size(&bytes[sealed..]);
             let offset = self.end.offset + length(sealed - written);
-            let fits = u64::from(offset) + size as u64 <= u64::from(self.options.segment_bytes);
+            let fits =
+                u64::from(offset) + (size + PURGE_RESERVE) as u64 <= u64::from(self.options.segment_bytes);
             if !fits && offset > HEADER {
                 self.write(&bytes[written..sealed]).await?;
                 written = sealed;
                 self.sync().await?;
-                self.rotate().await?;
+                self.rotate(batch.truncated.is_some()).await?;
                 continue;
             }
-            let record = &mut bytes[sealed..sealed + size];
-            self.end.crc = record::seal(record, self.segment.seed, self.synced, self.end.crc);
-            let (kind, body) = record::contents(record);
-            let change = RecordEffect::decode(kind, body)?;
-            change.apply(&mut self.stamp);
-            self.unindexed.push((change, offset, offset + length(size)));
+            self.seal(&mut bytes[sealed..sealed + size], offset)?;
             sealed += size;
         }
         self.write(&bytes[written..sealed]).await?;
@@ -250,8 +248,9 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Switches to a new segment. Everything in the old one must be durable.
-    async fn rotate(&mut self) -> io::Result<()> {
+    /// Switches to a new segment. Everything in the old one must be durable. `truncates` is set if the current batch has
+    /// a truncation.
+    async fn rotate(&mut self, truncates: bool) -> io::Result<()> {
         self.update_index()?;
         let spare = loop {
             if let Some(spare) = self.spares.pop() {
@@ -259,6 +258,9 @@ impl WalWriter {
             }
             self.tried_spare = None;
             self.keep_spare()?;
+            if self.spares.is_empty() && !truncates {
+                self.purge_ahead().await?;
+            }
             if self.spares.is_empty() {
                 self.wait_for_space(&io::ErrorKind::StorageFull.into()).await?;
             }
@@ -285,6 +287,39 @@ impl WalWriter {
         self.shared.lock().index.push(segment.clone(), HEADER);
         self.segment = segment;
         self.shared.stats.began_segment();
+        Ok(())
+    }
+
+    /// Writes a queued purge ahead of the records that wait for space, and frees its segments. Otherwise the log would
+    /// wait forever for space that only it can free. The purge is written again in its turn, which changes nothing.
+    async fn purge_ahead(&mut self) -> io::Result<()> {
+        let upto = {
+            let state = self.shared.lock();
+            // A queued truncation may replace the entries that are on disk.
+            let queued = state.stamp.purged.filter(|_| state.pending.truncated.is_none());
+            let upto = queued
+                .zip(self.stamp.last)
+                .map(|(queued, last)| std::cmp::min_by_key(queued, last, |id| id.index));
+            upto.filter(|id| state.index.can_pop(id.index))
+        };
+        let fits = self.end.offset as usize + PURGE_RESERVE <= self.options.segment_bytes as usize;
+        let Some(upto) = upto.filter(|_| fits) else { return Ok(()) };
+        let mut bytes = Vec::new();
+        record::put(&mut bytes, RecordKind::Purge, |out| codec::put_log_id(out, &upto));
+        self.seal(&mut bytes, self.end.offset)?;
+        self.write(&bytes).await?;
+        self.sync().await?;
+        self.update_index()?;
+        self.recycle()
+    }
+
+    /// Links a record that will be written at `offset` into the chain, and notes its effect.
+    fn seal(&mut self, record: &mut [u8], offset: u32) -> io::Result<()> {
+        self.end.crc = record::seal(record, self.segment.seed, self.synced, self.end.crc);
+        let (kind, body) = record::contents(record);
+        let change = RecordEffect::decode(kind, body)?;
+        change.apply(&mut self.stamp);
+        self.unindexed.push((change, offset, offset + length(record.len())));
         Ok(())
     }
 
