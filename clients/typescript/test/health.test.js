@@ -2,6 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
+import { setTimeout } from 'node:timers';
 import { HealthWarning, InvalidError } from 'coracle-client';
 import { connect, until } from './setup.js';
 

@@ -136,8 +136,10 @@ class HealthCheck:
             await wait_async(aborts, pause * random.uniform(0.9, 1.1))
 
     async def _probe_once(self, aborts: Sequence[Signal]) -> Health:
-        timed_out = Health("critical", f"the health check timed out after {milliseconds(self._timeout)}")
-        # Calls never pile up: one that has outlasted its timeout must end first, and its result is discarded.
+        timed_out = Health(
+            "critical", f"the health check timed out after {milliseconds(self._timeout)}"
+        )
+        # Calls never pile up: an overdue one must end first, and its result is discarded.
         if self._call and not await self._ends(self._call, aborts):
             return timed_out
         self._call = _ProbeCall(self._probe, self._loop)
