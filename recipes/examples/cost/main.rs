@@ -106,10 +106,20 @@ mod tests {
     const TRIES: usize = 10;
 
     #[test]
-    fn what_an_operation_looks_at_does_not_grow_with_what_it_does_not_touch() {
+    fn cost_is_the_same_beside_a_thousand_other_objects() {
+        assert_cost_does_not_grow_up_to(1_000);
+    }
+
+    #[test]
+    #[ignore = "slow tier: creates 10,000 objects for each curve"]
+    fn cost_is_the_same_beside_ten_thousand_other_objects() {
+        assert_cost_does_not_grow_up_to(10_000);
+    }
+
+    fn assert_cost_does_not_grow_up_to(size: usize) {
         let mut wrong = Vec::new();
         for curve in CURVES {
-            let (few, many) = (measured(curve, 100, TRIES), measured(curve, 10_000, TRIES));
+            let (few, many) = (measured(curve, 100, TRIES), measured(curve, size, TRIES));
             assert!(!few.is_empty(), "{} measures nothing", curve.of);
             for (few, many) in few.iter().zip(&many) {
                 assert_eq!((few.what, few.times), (many.what, many.times), "{}", curve.of);
@@ -121,7 +131,7 @@ mod tests {
                 }
             }
         }
-        assert!(wrong.is_empty(), "beside 100 and beside 10 000:\n{}", wrong.join("\n"));
+        assert!(wrong.is_empty(), "beside 100 and beside {size}:\n{}", wrong.join("\n"));
     }
 
     #[test]

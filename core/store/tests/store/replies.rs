@@ -110,6 +110,7 @@ fn a_leap_of_the_clock_forgets_nothing() {
 
 /// Regression test: other clients' writes and long replies evicted a key within seconds.
 #[test]
+#[ignore = "slow tier: stores thousands of replies"]
 fn neither_many_others_nor_their_long_answers_push_a_key_out() {
     let mut store = Store::new(Box::new(NoProgram), FeatureLevel::NEWEST);
     noop(&mut store, BEGIN);

@@ -110,6 +110,7 @@ fn thousands_of_broken_holds_are_over_at_once() {
 }
 
 #[test]
+#[ignore = "slow tier: creates thousands of holders"]
 fn permits_of_thousands_come_back_at_once_when_they_are_broken() {
     let mut driver = Driver::new();
     let acquire = |driver: &mut Driver, id: u64, permits| {
@@ -215,6 +216,7 @@ fn thousands_pass_a_barrier_at_once_and_come_again() {
 }
 
 #[test]
+#[ignore = "slow tier: creates thousands of sessions"]
 fn thousands_begin_and_end_together() {
     for exact in [true, false] {
         let mut driver = Driver::new();

@@ -186,6 +186,7 @@ fn a_revocation_costs_only_the_positions_that_it_removes() {
 }
 
 #[test]
+#[ignore = "slow tier: creates a thousand roles"]
 fn a_role_with_a_byte_limit_costs_the_same_however_many_there_are() {
     let mut driver = cluster(FeatureLevel::NEWEST);
     let mut add = |number: u32| {

@@ -96,6 +96,7 @@ fn a_full_line_moves_without_touching_those_behind() {
 
 /// Searches with thousands of waiters ahead and thousands behind, all of them in the same two wait queues.
 #[test]
+#[ignore = "slow tier: fills two wait queues"]
 fn a_cycle_through_full_lines_is_found_and_none_where_there_is_none() {
     let mut store = Store::new(Box::new(Recipes), FeatureLevel::NEWEST);
     let most = MAX_WAITERS - 10;

@@ -82,6 +82,7 @@ fn on_a_small_stack(test: fn()) {
 /// At feature level 1, one entry must still end all of them. Each used to take a stack frame, which overflowed the
 /// stack.
 #[test]
+#[ignore = "slow tier: creates thousands of generations"]
 fn empty_generations_are_passed_over_on_a_small_stack() {
     on_a_small_stack(|| {
         let count = if crate::runs::runs(1).cases > 1 { 100_000 } else { 10_000 };

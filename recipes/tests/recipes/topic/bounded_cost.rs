@@ -198,6 +198,7 @@ fn the_dead_are_buried_in_slices() {
 
 /// The number of tombstones is bounded. Topics without one start after the evicted ones.
 #[test]
+#[ignore = "slow tier: deletes thousands of topics"]
 fn the_gone_take_a_bounded_room() {
     let mut driver = Driver::new();
     let seq = |driver: &mut Driver, topic: &str| {

@@ -47,6 +47,7 @@ fn filtered(filter: &str) -> Settings {
 
 /// Thousands of topics were deleted earlier, and it is no longer known which patterns they matched.
 #[test]
+#[ignore = "slow tier: deletes thousands of topics"]
 fn a_quiet_pattern_is_not_told_of_the_topics_of_others() {
     let mut driver = Driver::new();
     let quiet = subscribe(&mut driver, "orders.*", Settings::default());

@@ -65,6 +65,7 @@ fn is_kept_in_a_row(count: usize, value: &[u8], content_type: &ContentType) -> b
 
 /// A longer row would make it impossible to create a snapshot, whether for a member or for a backup.
 #[test]
+#[ignore = "slow tier: applies a change of the largest size"]
 fn the_largest_change_that_is_kept_fits_a_row_of_a_snapshot() {
     // With its key and the history's overhead per event, the value takes 1 MiB.
     let (value, most) = (vec![0xff; (1 << 20) - 7 - 128], CHANGE_BYTES >> 20);
