@@ -373,15 +373,17 @@ pub async fn finish_joint_consensus(node: Arc<NodeInner>) {
     }
 }
 
-/// Returns the joint membership that begins a change of the voters, unless the current one is already joint.
+/// Returns the joint membership that begins a change of the voters. It also completes an interrupted change.
 fn joint_step(current: &Membership, change: &MembershipEdit) -> Option<Membership> {
-    let [old] = current.get_joint_config().as_slice() else { return None };
+    let old = current.get_joint_config().last()?;
     let new = match change {
         ChangeMembers::AddVoterIds(ids) => old | ids,
         ChangeMembers::RemoveVoters(ids) => old - ids,
         _ => return None,
     };
-    let nodes: BTreeMap<_, _> = current.nodes().map(|(id, member)| (*id, member.clone())).collect();
+    let removed = &current.voter_ids().collect::<BTreeSet<_>>() - &(old | &new);
+    let staying = current.nodes().filter(|(id, _)| !removed.contains(id));
+    let nodes: BTreeMap<_, _> = staying.map(|(id, member)| (*id, member.clone())).collect();
     // openraft rejects an invalid change with the right error.
     (new != *old).then(|| Membership::new(vec![old.clone(), new], nodes).ok()).flatten()
 }
@@ -407,4 +409,35 @@ fn to_member_error(error: RaftWriteError) -> MemberError {
         _ => Unavailable::Lost,
     };
     MemberError::Circumstance(cause)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn membership(configs: &[&[NodeId]], nodes: &[NodeId]) -> Membership {
+        let configs = configs.iter().map(|ids| ids.iter().copied().collect()).collect();
+        let nodes: BTreeMap<_, _> = nodes.iter().map(|id| (*id, Member::default())).collect();
+        Membership::new(configs, nodes).expect("valid")
+    }
+
+    #[test]
+    fn a_removal_after_an_interrupted_change_also_begins_with_a_joint_step() {
+        let remove = ChangeMembers::RemoveVoters(BTreeSet::from([3]));
+        let adding = membership(&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 3, 4]);
+        assert_eq!(
+            joint_step(&adding, &remove),
+            Some(membership(&[&[1, 2, 3, 4], &[1, 2, 4]], &[1, 2, 3, 4]))
+        );
+
+        // Member 4 leaves, and the learner 5 stays.
+        let removing = membership(&[&[1, 2, 3, 4], &[1, 2, 3]], &[1, 2, 3, 4, 5]);
+        assert_eq!(joint_step(&removing, &remove), Some(membership(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3, 5])));
+    }
+
+    #[test]
+    fn a_retried_removal_needs_only_its_second_step() {
+        let removing = membership(&[&[1, 2, 3], &[1, 2]], &[1, 2, 3]);
+        assert_eq!(joint_step(&removing, &ChangeMembers::RemoveVoters(BTreeSet::from([3]))), None);
+    }
 }
