@@ -7,8 +7,8 @@
 //! the result is compared with a mark stored next to the log ([`high_water`]).
 //!
 //! Invariants: nothing is acknowledged before its sync; entries, votes, truncations and purges take effect on disk in
-//! the order of their requests; a write or sync error stops the log permanently; recovery drops only data that was
-//! never acknowledged, and refuses to start when it cannot be sure of that.
+//! the order of their requests, except that a purge can go first on a full disk; a write or sync error stops the log
+//! permanently; recovery drops only data that was never acknowledged, and refuses to start when it cannot be sure of that.
 //!
 //! By design, there is no compression, no encryption, and only one log per directory. The tests in `tests/it/wal` use
 //! openraft's own suite, a model, a crash at every operation, and corruption of every byte.

@@ -5,26 +5,26 @@
 //! ahead of the records with zeros if it has never been written, because a sync that has to convert preallocated
 //! blocks to written ones costs a journal commit.
 
+mod space;
+
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
 
 use coracle_store::InjectedBug;
 use tokio::time::Instant;
 
+use self::space::PURGE_RESERVE;
 use super::high_water::{HighWaterFile, HighWaterMark};
 use super::queue::{self, WalBatch, WalShared, WriterActivity as Doing};
-use super::record::{self, RecordEffect, RecordKind};
-use super::segment::{HEADER, Segment, SegmentEnd, SegmentHeader, SpareSegment, spare_path};
+use super::record::{self, RecordEffect};
+use super::segment::{HEADER, Segment, SegmentEnd, SegmentHeader, SpareSegment};
 use super::slow_fsync::SlowFsyncThrottle;
 use super::{LogSummary, Options, recovery};
+use crate::runtime;
 use crate::runtime::files::{self, FileSystem};
-use crate::{codec, runtime};
 
 pub static ZEROS: [u8; 64 * 1024] = [0; 64 * 1024];
-/// The space that stays free at the end of a segment for one purge record. See [`WalWriter::purge_ahead`].
-const PURGE_RESERVE: usize = record::size(16);
 
 /// The state that the writer thread owns.
 pub struct WalWriter {
@@ -188,7 +188,7 @@ impl WalWriter {
                 self.write(&bytes[written..sealed]).await?;
                 written = sealed;
                 self.sync().await?;
-                self.rotate(batch.truncated.is_some()).await?;
+                self.rotate(&bytes[sealed..]).await?;
                 continue;
             }
             self.seal(&mut bytes[sealed..sealed + size], offset)?;
@@ -248,23 +248,10 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Switches to a new segment. Everything in the old one must be durable. `truncates` is set if the current batch has
-    /// a truncation.
-    async fn rotate(&mut self, truncates: bool) -> io::Result<()> {
+    /// Switches to a new segment. Everything in the old one must be durable. `unwritten` holds the rest of the batch.
+    async fn rotate(&mut self, unwritten: &[u8]) -> io::Result<()> {
         self.update_index()?;
-        let spare = loop {
-            if let Some(spare) = self.spares.pop() {
-                break spare;
-            }
-            self.tried_spare = None;
-            self.keep_spare()?;
-            if self.spares.is_empty() && !truncates {
-                self.purge_ahead().await?;
-            }
-            if self.spares.is_empty() {
-                self.wait_for_space(&io::ErrorKind::StorageFull.into()).await?;
-            }
-        };
+        let spare = self.take_spare(unwritten).await?;
         let filled = spare.filled;
         let header = SegmentHeader {
             number: self.segment.number + 1,
@@ -288,29 +275,6 @@ impl WalWriter {
         self.segment = segment;
         self.shared.stats.began_segment();
         Ok(())
-    }
-
-    /// Writes a queued purge ahead of the records that wait for space, and frees its segments. Otherwise the log would
-    /// wait forever for space that only it can free. The purge is written again in its turn, which changes nothing.
-    async fn purge_ahead(&mut self) -> io::Result<()> {
-        let upto = {
-            let state = self.shared.lock();
-            // A queued truncation may replace the entries that are on disk.
-            let queued = state.stamp.purged.filter(|_| state.pending.truncated.is_none());
-            let upto = queued
-                .zip(self.stamp.last)
-                .map(|(queued, last)| std::cmp::min_by_key(queued, last, |id| id.index));
-            upto.filter(|id| state.index.can_pop(id.index))
-        };
-        let fits = self.end.offset as usize + PURGE_RESERVE <= self.options.segment_bytes as usize;
-        let Some(upto) = upto.filter(|_| fits) else { return Ok(()) };
-        let mut bytes = Vec::new();
-        record::put(&mut bytes, RecordKind::Purge, |out| codec::put_log_id(out, &upto));
-        self.seal(&mut bytes, self.end.offset)?;
-        self.write(&bytes).await?;
-        self.sync().await?;
-        self.update_index()?;
-        self.recycle()
     }
 
     /// Links a record that will be written at `offset` into the chain, and notes its effect.
@@ -340,35 +304,6 @@ impl WalWriter {
         Ok(())
     }
 
-    /// Turns purged segments into spares or deletes them, oldest first. Each step is durable before the next, so that
-    /// a crash never leaves a gap in the segment numbers. The purge record is already durable.
-    fn recycle(&mut self) -> io::Result<()> {
-        let Some(purged) = self.stamp.purged else { return Ok(()) };
-        loop {
-            let popped = self.shared.lock().index.pop_purged(purged.index);
-            let Some((segment, used)) = popped else { return Ok(()) };
-            let spare = spare_path(&self.dir, segment.number);
-            let path = segment.path.clone();
-            let room = self.spares.len() < self.spares_max() && self.spares.iter().all(|s| s.path != spare);
-            // Do not reuse a file that a reader still holds, that has another size (from an earlier setting), or that
-            // is copy-on-write.
-            let ours = Arc::try_unwrap(segment).ok().filter(|_| room);
-            let length = u64::from(self.options.segment_bytes);
-            let step = match ours {
-                Some(segment) if segment.file.len()? == length && segment.file.is_in_place() => {
-                    let renamed = self.files.rename(&path, &spare);
-                    self.spares.push(SpareSegment { path: spare, file: segment.file, filled: used });
-                    self.shared.stats.recycled();
-                    self.shared.set_full(false);
-                    renamed
-                }
-                _ => self.files.remove(&path),
-            };
-            step.and_then(|()| self.files.sync_dir(&self.dir))
-                .map_err(|e| self.failure("recycle a segment before", &e))?;
-        }
-    }
-
     fn current_mark(&self) -> HighWaterMark {
         HighWaterMark { vote: self.stamp.vote, last: self.stamp.last }
     }
@@ -389,63 +324,6 @@ impl WalWriter {
                 other.map_err(|e| io::Error::new(e.kind(), format!("cannot write the high-water file: {e}")))
             }
         }
-    }
-
-    /// How many spares to keep.
-    fn spares_max(&self) -> usize {
-        if self.shared.is_low_on_space() { self.options.spares.min(1) } else { self.options.spares }
-    }
-
-    /// Ensures that there is a spare segment, or reports that the disk is full. Deletes surplus spares.
-    fn keep_spare(&mut self) -> io::Result<()> {
-        while self.spares.len() > self.spares_max().max(1)
-            && let Some(spare) = self.spares.pop()
-        {
-            self.files.remove(&spare.path).map_err(|e| self.failure("remove a spare after", &e))?;
-        }
-        if !self.spares.is_empty() || self.tried_spare.is_some_and(|at| at.elapsed() < self.options.tick) {
-            return Ok(());
-        }
-        match SpareSegment::create(
-            &*self.files,
-            &self.dir,
-            self.segment.number + 1,
-            self.options.segment_bytes,
-        ) {
-            Ok(spare) => {
-                self.spares.push(spare);
-                self.tried_spare = None;
-                if self.shared.is_full() {
-                    tracing::info!(dir = %self.dir.display(), "there is enough disk space for the log again");
-                }
-                self.shared.set_full(false);
-                Ok(())
-            }
-            Err(e) if files::is_full(&e) => {
-                self.tried_spare = Some(Instant::now());
-                self.report_full(&e);
-                Ok(())
-            }
-            Err(e) => Err(self.failure("make a spare after", &e)),
-        }
-    }
-
-    /// Waits one tick for disk space, which also delays everything that is queued. Fails if the log is closing.
-    async fn wait_for_space(&self, e: &io::Error) -> io::Result<()> {
-        self.report_full(e);
-        if self.shared.lock().closing {
-            return Err(self.failure("write", e));
-        }
-        let tick = self.options.tick.max(Duration::from_millis(1));
-        self.shared.wake.wait(Some(tick)).await;
-        Ok(())
-    }
-
-    fn report_full(&self, e: &io::Error) {
-        if !self.shared.is_full() {
-            tracing::warn!(error = %e, dir = %self.dir.display(), "not enough disk space for another log segment");
-        }
-        self.shared.set_full(true);
     }
 
     fn failure(&self, what: &str, e: &io::Error) -> io::Error {

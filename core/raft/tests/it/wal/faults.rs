@@ -10,7 +10,7 @@ use openraft::storage::RaftLogStorage;
 
 use super::fixture::{append, entries, entry, id, open, open_with, options, queue, run, view, vote};
 
-fn eager() -> Options {
+pub fn eager() -> Options {
     Options { tick: Duration::from_millis(2), ..options() }
 }
 
@@ -20,7 +20,7 @@ fn unmarked() -> Options {
 }
 
 /// Await a condition that another thread brings about.
-fn until(what: &str, condition: impl Fn() -> bool) {
+pub fn until(what: &str, condition: impl Fn() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
     while !condition() {
         assert!(Instant::now() < deadline, "never happened: {what}");
@@ -143,34 +143,6 @@ fn beyond_the_spare_the_log_waits_and_goes_on() {
     disk.restart(DataLoss::All);
     let (_, recovered) = open(&disk).expect("opens");
     assert_eq!(recovered.entries, 40);
-}
-
-/// Regression test: the purge waited behind entries that waited for its space, so a cluster with full disks never recovered.
-#[test]
-fn a_purge_frees_space_for_the_entries_queued_before_it() {
-    // The purge ends before or after the entries that are on disk. Small entries fill a segment to its end.
-    for (bytes, count, upto) in [(1000, 30, 15), (1000, 40, 35), (8, 600, 300), (0, 700, 690)] {
-        let disk = SimDisk::new(1);
-        let (wal, _) = open_with(&disk, eager()).expect("opens");
-        run(async {
-            until("a spare is made", || disk.used() >= 2 * (16 << 10));
-            disk.set_capacity(Some(disk.used()));
-            let mut stuck = Box::pin(queue(&wal, entries(1, 0..count, bytes)).await.expect("queued"));
-            assert!(tokio::time::timeout(Duration::from_millis(30), &mut stuck).await.is_err(), "{bytes}");
-            wal.clone().purge(id(1, upto)).await.expect("queued");
-            tokio::time::timeout(Duration::from_secs(30), stuck)
-                .await
-                .expect("the log waits")
-                .expect("durable");
-            disk.set_capacity(None);
-            append(&wal, entries(1, count..count + 1, bytes)).await.expect("durable");
-        });
-        drop(wal);
-        disk.restart(DataLoss::All);
-        let (wal, _) = open(&disk).expect("opens");
-        let found = run(wal.clone().try_get_log_entries(..)).expect("readable");
-        assert_eq!(found, entries(1, upto + 1..count + 1, bytes));
-    }
 }
 
 /// Regression test: on Btrfs, a full disk stopped the log when it began a segment, and then kept it from opening.
