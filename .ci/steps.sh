@@ -5,7 +5,8 @@
 # Each string is a phase, and lists its steps as NAME:TIMEOUT. A timeout is at least three times the step's usual time.
 gate=(
 	'format:10m generated:2m tidy:2m runner:5m'
-	'lint_scripts:10m lint_python:10m lint_typescript:10m lint_console:10m lint_go:10m lint_java:10m lint_etcd:15m dependencies:15m'
+	'lint_scripts:10m lint_python:10m lint_typescript:10m lint_console:10m lint_go:10m lint_java:10m lint_etcd:15m dependencies:15m
+	client_compatibility:10m'
 	'clippy:20m'
 	'build:25m'
 	'api_compatibility:10m round_trips:10m'
@@ -15,7 +16,7 @@ extended=(
 	'release:30m old_binaries:30m simulation_build:30m'
 	'readme:40m slow_tests:90m debug_crashes:40m threaded_faults:45m simulation:40m etcd_go:45m etcd_programs:45m openapi_fuzzing:40m instructions:45m
 	client_python:40m client_typescript:40m client_go:40m client_java:40m client_rust:40m client_console:40m
-	generators:10m injected_bugs:90m client_mutations:45m advisories:15m
+	generators:10m compatibility_self_test:15m injected_bugs:90m client_mutations:45m advisories:15m
 	other_systems:30m server_packages:40m packages:60m release_artifacts:45m'
 )
 
@@ -36,6 +37,7 @@ step_format() {
 
 step_generated() {
 	python3 -m api.codegen --check
+	python3 -m unittest api.codegen.test_released
 	python3 docs/recipes/snippets.py --check
 }
 
@@ -63,6 +65,7 @@ step_lint_go() { clients/go/lint; }
 step_lint_java() { need_maven && clients/java/check format lint types; }
 step_lint_etcd() { tests/etcd/go/lint && tests/etcd/programs/run lint; }
 step_dependencies() { cargo_deny --deny unmatched-skip licenses bans sources; }
+step_client_compatibility() { need_python && need_maven && clients/compatibility; }
 
 step_clippy() {
 	cargo clippy --version || rustup component add clippy
@@ -133,6 +136,7 @@ step_client_java() { need_maven && with_release clients/check java; }
 step_client_rust() { with_release clients/check rust; }
 step_client_console() { install_packages chromium fonts-dejavu-core && with_release clients/check console; }
 step_generators() { need_python && clients/check generators; }
+step_compatibility_self_test() { need_python && need_maven && clients/compatibility --self-test; }
 
 step_injected_bugs() { cargo sim mutations; }
 step_client_mutations() { need_python && with_release clients/check mutations; }

@@ -6,7 +6,7 @@ import re
 import textwrap
 from collections.abc import Sequence
 
-from .model import NOTICE, Api, Field, Operation, Struct, Type
+from .model import NOTICE, Api, Field, Operation, Param, Struct, Type
 
 INITIALISMS = {"api", "dns", "id", "json", "kv", "ok", "ttl", "url"}
 SCALARS = {
@@ -23,6 +23,10 @@ SCALARS = {
 }
 # Sending zero or false differs from sending nothing, so these are pointers if they are optional.
 ZERO_IS_MEANINGFUL = {"int", "float", "bool", "duration"}
+# `==` on a struct with a field of one of these kinds does not compile, or can panic for `json`.
+NOT_COMPARABLE = {"list", "map", "bytes", "value", "json"}
+# In this release, calls with equal parameters share a type through an alias.
+RELEASE_WITH_ALIASES = "0.1.2"
 
 
 def exported(name: str) -> str:
@@ -50,6 +54,25 @@ def go_type(of: Type, optional: bool = False, sent: bool = False) -> str:
     return "*" * pointer + (exported(of.name) if of.name else SCALARS[of.kind])
 
 
+def is_comparable(api: Api, members: Sequence[Field | Param]) -> bool:
+    """Whether `==` compiles for the released form of a struct with these members."""
+    names = {member.name for member in members}
+
+    def allows_comparison(member: Field | Param) -> bool:
+        if member.type.kind == "struct":
+            return not member.required or is_comparable(api, api.structs[member.type.name].fields)
+        is_twin = member.name.endswith("_base64") and member.name.removesuffix("_base64") in names
+        return is_twin or member.type.kind not in NOT_COMPARABLE - {"json"}
+
+    return all(allows_comparison(member) for member in members if not member.added)
+
+
+def member_type(member: Field | Param, *, sent: bool, in_comparable: bool) -> str:
+    """An added slice or map is behind a pointer, if `==` on its struct has to keep working."""
+    pointer = member.added and in_comparable and member.type.kind in NOT_COMPARABLE
+    return "*" * pointer + go_type(member.type, not member.required, sent)
+
+
 def binary_strings(struct: Struct) -> list[str]:
     """Returns the fields with a `_base64` twin. One Go string holds either."""
     names = {field.name for field in struct.fields}
@@ -58,7 +81,7 @@ def binary_strings(struct: Struct) -> list[str]:
     ]
 
 
-def field_lines(struct: Struct, field: Field) -> list[str]:
+def field_lines(api: Api, struct: Struct, field: Field) -> list[str]:
     name = exported(field.name)
     tag = field.name + ("" if field.required else ",omitzero")
     doc = field.doc or f"{name} is the field {field.name}."
@@ -66,7 +89,7 @@ def field_lines(struct: Struct, field: Field) -> list[str]:
         tag, doc = "-", "The stored bytes and their content type."
     elif field.name in binary_strings(struct):
         tag, doc = "-", f"The {field.name}, which may contain any bytes."
-    of = go_type(field.type, not field.required, struct.sent)
+    of = member_type(field, sent=struct.sent, in_comparable=is_comparable(api, struct.fields))
     return [*comment(doc, "\t"), f'\t{name} {of} `json:"{tag}"`']
 
 
@@ -106,15 +129,47 @@ def types(api: Api) -> list[str]:
         lines += [*comment(f"{name}: {struct.doc or 'A JSON object.'}"), f"type {name} struct {{"]
         for field in struct.fields:
             if field.name not in twins:
-                lines += field_lines(struct, field)
+                lines += field_lines(api, struct, field)
         lines += ["}", "", *codec(struct)]
     return lines
 
 
-def call(operation: Operation, declared: dict[tuple[str, ...], str]) -> list[str]:
-    """Returns one method. Operations with equal parameters share a type through an alias."""
+def sharing_params(api: Api, operation: Operation) -> list[Operation]:
+    """Returns the calls whose parameters have the same Go type. The first one declares it."""
+
+    def released(call: Operation) -> list[tuple[str, str, bool]]:
+        return [(p.name, go_type(p.type), p.required) for p in call.query if not p.added]
+
+    if operation.release != RELEASE_WITH_ALIASES or not (own := released(operation)):
+        return [operation]
+    return [it for it in api.operations if it.release == operation.release and released(it) == own]
+
+
+def params_type(api: Api, operation: Operation) -> list[str]:
+    """Returns the type of a call's parameters. A shared type has the additions of all its calls."""
     name = exported(operation.name)
-    lines: list[str] = []
+    lines = [f"// {name}Params are the query parameters of [Client.{name}]."]
+    calls = sharing_params(api, operation)
+    if calls[0] is not operation:
+        return [*lines, f"type {name}Params = {exported(calls[0].name)}Params", ""]
+
+    in_comparable = is_comparable(api, operation.query)
+    users: dict[tuple[str, str, str], list[str]] = {}
+    for call in calls:
+        for param in call.query:
+            of = member_type(param, sent=True, in_comparable=in_comparable)
+            tag = f'`query:"{param.name}{",required" * param.required}"`'
+            users.setdefault((exported(param.name), of, tag), []).append(exported(call.name))
+    if len({field for field, _, _ in users}) < len(users):
+        raise ValueError(f"the calls that share {name}Params give one parameter different types")
+    for (field, _, _), names in users.items():
+        if len(names) < len(calls):
+            accepting = ", ".join(f"[Client.{it}]" for it in names)
+            lines += comment(f"Other calls share this type. {field} is only for {accepting}.")
+    return [*lines, f"type {name}Params struct {{", *aligned(list(users)), "}", ""]
+
+
+def method(operation: Operation, name: str, *, with_params: bool) -> list[str]:
     arguments = ["ctx context.Context"]
     arguments += [f"{param.name} {go_type(param.type)}" for param in operation.path_params]
     names = "".join(
@@ -128,23 +183,8 @@ def call(operation: Operation, declared: dict[tuple[str, ...], str]) -> list[str
         arguments.append(f"body {go_type(operation.body.type, not operation.body.required)}")
         is_value = operation.body.type.kind == "value"
         request += ".Raw(body.Bytes, body.ContentType)" if is_value else ".JSON(body)"
-    if operation.query:
-        rows = [
-            (
-                exported(p.name),
-                go_type(p.type, not p.required, sent=True),
-                f'`query:"{p.name}{",required" * p.required}"`',
-            )
-            for p in operation.query
-        ]
-        fields = tuple(aligned(rows))
-        lines += [f"// {name}Params are the query parameters of [Client.{name}]."]
-        if fields in declared:
-            lines += [f"type {name}Params = {declared[fields]}", ""]
-        else:
-            declared[fields] = f"{name}Params"
-            lines += [f"type {name}Params struct {{", *fields, "}", ""]
-        arguments.append(f"params *{name}Params")
+    if with_params:
+        arguments.append(f"params *{exported(operation.name)}Params")
         request += ".Params(params)"
     if not operation.authenticated:
         request += ".Anonymous()"
@@ -152,15 +192,20 @@ def call(operation: Operation, declared: dict[tuple[str, ...], str]) -> list[str
     doc = f"{name} sends {operation.method} {operation.path}. {operation.doc.rstrip('.')}."
     if operation.may_be_empty:
         doc += " The result is nil if the response has no body (204 or 304)."
-    lines += comment(doc)
-    lines += [f"func (c *Client) {name}({', '.join(arguments)}) (*{result}, error) {{"]
-    return [*lines, f"\treturn call[{result}](ctx, c, {request})", "}", ""]
+    head = f"func (c *Client) {name}({', '.join(arguments)}) (*{result}, error) {{"
+    return [*comment(doc), head, f"\treturn call[{result}](ctx, c, {request})", "}", ""]
 
 
 def calls(api: Api) -> list[str]:
     lines = ["import (", '\t"context"', "", '\t"coracle.invalid/client/internal/wire"', ")", ""]
-    declared: dict[tuple[str, ...], str] = {}
-    return lines + [line for operation in api.operations for line in call(operation, declared)]
+    for operation in api.operations:
+        name = exported(operation.name)
+        takes_params = any(not param.added for param in operation.query)
+        lines += params_type(api, operation) if operation.query else []
+        lines += method(operation, name, with_params=takes_params)
+        if operation.query and not takes_params:
+            lines += method(operation, f"{name}WithParams", with_params=True)
+    return lines
 
 
 def codes(api: Api) -> list[str]:

@@ -34,6 +34,7 @@ IMPORTS = (
     "coracle.client.Value",
     "coracle.client.internal.Context",
     "coracle.client.internal.concurrent.Blocking",
+    "coracle.client.internal.json.AddedField",
     "coracle.client.internal.json.Fields",
     "coracle.client.internal.json.RequestBody",
     "coracle.client.internal.json.Text",
@@ -109,7 +110,7 @@ def described(item: Field | Param) -> str:
     return prose(item.doc + (f" Known values: {values}." if values else ""))
 
 
-def component(field: Field) -> str:
+def field_type(field: Field) -> str:
     """Absent lists and maps are empty, and absent booleans are false. Other fields can be null."""
     name = java_type(field.type, sent=False).replace("Model.", "")
     if not field.required and field.type.kind not in ("list", "map", "bool"):
@@ -117,7 +118,7 @@ def component(field: Field) -> str:
         name = "byte @Nullable []" if field.type.kind == "bytes" else f"@Nullable {boxed}"
     elif field.type.kind == "value":
         name = "@Nullable Value"
-    return f"{name} {identifier(field.name)}"
+    return name
 
 
 def reader(type_: Type) -> str:
@@ -138,22 +139,43 @@ def decoded(field: Field) -> str:
     return f'in.{method}("{field.name}", {reader(field.type)})'
 
 
-def record(struct: Struct) -> list[str]:
-    tags = [f"@param {identifier(it.name)} {described(it)}" for it in struct.fields if it.doc]
-    members = [
-        f"public static {struct.name} fromJson(Map<?, ?> json) {{",
-        "    var in = new Fields(json);",
-        *indent(listed(f"return new {struct.name}(", map(decoded, struct.fields), ");")),
-        "}",
+def added_field(field: Field) -> list[str]:
+    """Returns the storage and accessor of a field that must not become a record component."""
+    type_ = field_type(field)
+    absent = {"list": "List.of()", "map": "Map.of()", "bool": "false"}.get(field.type.kind, "null")
+    stored = "Boolean" if type_ == "boolean" else type_
+    constant = field.name.upper()
+    return [
+        f"private static final AddedField<{stored}> {constant} = new AddedField<>({absent});",
+        "",
+        *javadoc(described(field), "It is not a component of this record."),
+        f"public {type_} {identifier(field.name)}() {{ return {constant}.get(this); }}",
     ]
-    if any(field.type.kind == "secret" for field in struct.fields):
+
+
+def decoder(name: str, components: list[Field], added: list[Field]) -> list[str]:
+    start = "var decoded =" if added else "return"
+    body = listed(f"{start} new {name}(", map(decoded, components), ");")
+    body += [f"{field.name.upper()}.set(decoded, {decoded(field)});" for field in added]
+    body += ["return decoded;"] if added else []
+    head = f"public static {name} fromJson(Map<?, ?> json) {{"
+    return [head, *indent(["var in = new Fields(json);", *body]), "}"]
+
+
+def record(struct: Struct) -> list[str]:
+    components = [field for field in struct.fields if not field.added]
+    added = [field for field in struct.fields if field.added]
+    tags = [f"@param {identifier(it.name)} {described(it)}" for it in components if it.doc]
+    members = [*decoder(struct.name, components, added), *separated(map(added_field, added))]
+    if any(field.type.kind == "secret" for field in components):
         shown = (
             f'"{name}=" + {name} + ", "'
-            for name in (identifier(it.name) for it in struct.fields if it.type.kind != "secret")
+            for name in (identifier(it.name) for it in components if it.type.kind != "secret")
         )
         text = listed("return ", [f'"{struct.name}["', *shown, '"secret redacted]"'], ";", " + ")
         members += ["", "@Override", "public String toString() {", *indent(text), "}"]
-    head = listed(f"public record {struct.name}(", map(component, struct.fields), ") {")
+    declared = (f"{field_type(field)} {identifier(field.name)}" for field in components)
+    head = listed(f"public record {struct.name}(", declared, ") {")
     return [*javadoc(prose(struct.doc), *tags), *head, *indent(members), "}"]
 
 
@@ -299,7 +321,9 @@ def emit(api: Api) -> dict[str, str]:
     classes = {
         "Model": namespace(
             "Model",
-            "The API's responses. An absent list or map is empty, and an absent boolean is false.",
+            "The API's responses. An absent list or map is empty, and an absent boolean is false. "
+            "A field that is newer than its record has an accessor, but is not a component, so "
+            "{@code equals} and {@code toString} ignore it.",
             separated(record(struct) for struct in structs if struct.received),
         ),
         "Requests": namespace(

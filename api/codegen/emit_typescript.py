@@ -147,11 +147,8 @@ def call_kind(call: Operation) -> str | None:
 
 def method(call: Operation) -> list[str]:
     # The `fence` option replaces `if_held`.
-    params = [
-        (param.name, param.type, param.required)
-        for param in (*call.path_params, *call.query)
-        if param.name != "if_held"
-    ]
+    given = [param for param in (*call.path_params, *call.query) if param.name != "if_held"]
+    params = [(param.name, param.type, param.required) for param in given]
     if call.body:
         params.append(("body", call.body.type, call.body.required))
     fields = "; ".join(
@@ -161,13 +158,20 @@ def method(call: Operation) -> list[str]:
     default = "" if any(required for _, _, required in params) else " = {}"
     kind = call_kind(call)
     options = "WriteOptions" if call.idempotency_key else "CallOptions"
-    signature = [f"params: {{ {fields} }}{default}"] if params else []
-    signature.append(f"options?: {options}")
+    if given and not call.body and all(param.added for param in given):
+        # The call was released with its options as the first argument, so they hold its parameters.
+        names = ", ".join(f"{param.name}: {camel(param.name)}Value" for param in given)
+        signature = [f"{{ {names}, ...options }}: {options} & {{ {fields} }} = {{}}"]
+        passed = f"{{ {names} }}"
+    else:
+        signature = [f"params: {{ {fields} }}{default}"] if params else []
+        signature.append(f"options?: {options}")
+        passed = "params" if params else "{}"
     result = f"api.{call.result.name}" + (" | undefined" if call.may_be_empty else "")
 
     query = "&".join(f"{name}={value}" for name, value in call.fixed_query)
     arguments = [f"'{call.method} {call.path}{'?' if query else ''}{query}'"]
-    arguments += ["params" if params else "{}", "options"]
+    arguments += [passed, "options"]
     details = [f"kind: '{kind}'"] if kind else []
     details += [f"body: '{BODIES[call.body.type.kind]}'"] if call.body else []
     if details:

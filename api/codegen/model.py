@@ -59,6 +59,8 @@ class Field:
     type: Type
     required: bool
     doc: str
+    added: bool = False
+    """It is newer than the first release of its struct, whose shape it must not change."""
 
 
 @dataclass(frozen=True)
@@ -85,6 +87,8 @@ class Param:
     type: Type
     required: bool
     doc: str
+    added: bool = False
+    """It is newer than the first release of its call, whose signature it must not change."""
 
 
 @dataclass(frozen=True)
@@ -119,6 +123,8 @@ class Operation:
     """Every attempt of a call carries the same `Idempotency-Key`."""
     authenticated: bool
     """False for calls that need no credentials, such as the login."""
+    release: str | None = None
+    """The first release that had this call."""
 
     @property
     def waits(self) -> bool:

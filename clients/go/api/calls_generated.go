@@ -36,8 +36,10 @@ func (c *Client) AuthDryRun(ctx context.Context, params *AuthDryRunParams) (*Aut
 }
 
 // AuthInitParams are the query parameters of [Client.AuthInit].
+// Other calls share this type. Comment is only for [Client.Txn].
 type AuthInitParams struct {
-	IfHeld []string `query:"if_held"`
+	IfHeld  []string `query:"if_held"`
+	Comment string   `query:"comment"`
 }
 
 // AuthInit sends POST /v1/auth/init. Enable authentication and create the first admin token.
@@ -646,12 +648,12 @@ type HistoryParams struct {
 	Item        string    `query:"item"`
 	Op          string    `query:"op"`
 	Principal   string    `query:"principal"`
-	Until       string    `query:"until"`
 	Limit       *int64    `query:"limit"`
 	Cursor      string    `query:"cursor"`
 	Consistency string    `query:"consistency"`
 	MaxStale    *Duration `query:"max_stale"`
 	MinRevision *int64    `query:"min_revision"`
+	Until       string    `query:"until"`
 }
 
 // History sends GET /v1/history. List past events, newest first.
@@ -662,10 +664,10 @@ func (c *Client) History(ctx context.Context, params *HistoryParams) (*History, 
 // KVAppendParams are the query parameters of [Client.KVAppend].
 type KVAppendParams struct {
 	Key     string    `query:"key,required"`
-	Comment string    `query:"comment"`
 	Session string    `query:"session"`
 	TTL     *Duration `query:"ttl"`
 	IfHeld  []string  `query:"if_held"`
+	Comment string    `query:"comment"`
 }
 
 // KVAppend sends POST /v1/kv. Create a sequential key under a folder.
@@ -679,8 +681,8 @@ type KVDeleteParams struct {
 	IfMatch     string   `query:"if_match"`
 	IfNoneMatch string   `query:"if_none_match"`
 	Return      string   `query:"return"`
-	Comment     string   `query:"comment"`
 	IfHeld      []string `query:"if_held"`
+	Comment     string   `query:"comment"`
 }
 
 // KVDelete sends DELETE /v1/kv. Delete a key.
@@ -694,8 +696,8 @@ type KVDeleteRangeParams struct {
 	Start   string   `query:"start"`
 	End     string   `query:"end"`
 	All     *bool    `query:"all"`
-	Comment string   `query:"comment"`
 	IfHeld  []string `query:"if_held"`
+	Comment string   `query:"comment"`
 }
 
 // KVDeleteRange sends DELETE /v1/kv. Delete a range of keys.
@@ -774,10 +776,10 @@ type KVPutParams struct {
 	IfNoneMatch string    `query:"if_none_match"`
 	Return      string    `query:"return"`
 	KeepSession *bool     `query:"keep_session"`
-	Comment     string    `query:"comment"`
 	Session     string    `query:"session"`
 	TTL         *Duration `query:"ttl"`
 	IfHeld      []string  `query:"if_held"`
+	Comment     string    `query:"comment"`
 }
 
 // KVPut sends PUT /v1/kv. Write a key.
@@ -1462,10 +1464,10 @@ func (c *Client) ServicesInstancesPut(ctx context.Context, name string, id strin
 type ServicesInstancesRenewParams struct {
 	Generation *int64   `query:"generation"`
 	Status     string   `query:"status"`
-	Note       string   `query:"note"`
 	Weight     *int64   `query:"weight"`
 	Load       string   `query:"load"`
 	IfHeld     []string `query:"if_held"`
+	Note       string   `query:"note"`
 }
 
 // ServicesInstancesRenew sends POST /v1/services/{name}/instances/{id}/renew. Renew an instance, and optionally
@@ -1784,10 +1786,7 @@ func (c *Client) TopicsSubscriptionsSeek(ctx context.Context, topic string, name
 }
 
 // TxnParams are the query parameters of [Client.Txn].
-type TxnParams struct {
-	Comment string   `query:"comment"`
-	IfHeld  []string `query:"if_held"`
-}
+type TxnParams = AuthInitParams
 
 // Txn sends POST /v1/txn. Change several keys atomically if all comparisons succeed.
 func (c *Client) Txn(ctx context.Context, body Txn, params *TxnParams) (*TxnResult, error) {
@@ -1848,7 +1847,11 @@ func (c *Client) VersionsList(ctx context.Context, params *VersionsListParams) (
 }
 
 // VersionsPoliciesParams are the query parameters of [Client.VersionsPolicies].
-type VersionsPoliciesParams = AuthDryRunParams
+type VersionsPoliciesParams struct {
+	Consistency string    `query:"consistency"`
+	MaxStale    *Duration `query:"max_stale"`
+	MinRevision *int64    `query:"min_revision"`
+}
 
 // VersionsPolicies sends GET /v1/versions/policies. List the versioned prefixes.
 func (c *Client) VersionsPolicies(ctx context.Context, params *VersionsPoliciesParams) (*VersionPolicies, error) {

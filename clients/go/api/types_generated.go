@@ -550,8 +550,6 @@ type Cluster struct {
 	Term int64 `json:"term"`
 	// The software version of the responding node.
 	Version string `json:"version"`
-	// The retained history, which starts after compact_revision, as stored on the responding node.
-	History *HistoryStatus `json:"history,omitzero"`
 	// Whether the responding node was started with --hold-level.
 	HoldLevel bool `json:"hold_level,omitzero"`
 	// The member ID of the Raft leader, or null if there is none.
@@ -563,6 +561,8 @@ type Cluster struct {
 	Settings *ClusterSettings `json:"settings,omitzero"`
 	// The hash of the state at revision. All nodes have the same hash at the same revision.
 	StateHash string `json:"state_hash,omitzero"`
+	// The retained history, which starts after compact_revision, as stored on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 }
 
 // ClusterSettings: Settings that apply to the whole cluster.
@@ -1174,8 +1174,6 @@ type Instance struct {
 	Lost time.Time `json:"lost,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
-	// The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
-	Note string `json:"note,omitzero"`
 	// The main port.
 	Port int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -1188,8 +1186,6 @@ type Instance struct {
 	Tags []string `json:"tags,omitzero"`
 	// The instance's time to live, if it has one.
 	TTL Duration `json:"ttl,omitzero"`
-	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
-	Unverified bool `json:"unverified,omitzero"`
 	// Since when the instance has been available for calls.
 	UpSince time.Time `json:"up_since,omitzero"`
 	// Time until the instance expires, if that was requested. Count it from when the request was sent.
@@ -1200,6 +1196,10 @@ type Instance struct {
 	Warning string `json:"warning,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
+	// The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+	Note string `json:"note,omitzero"`
+	// True if the instance registered as unverified and has not reported passing or warning yet. Otherwise absent.
+	Unverified bool `json:"unverified,omitzero"`
 }
 
 // InstancePage: One page of a list, at one revision.
@@ -1588,24 +1588,24 @@ type Limits struct {
 	// Maximum number of list items and object fields in a JSON body. The value of an operation or message counts as
 	// one.
 	BodyItemsMax int64 `json:"body_items_max,omitzero"`
-	// Maximum size of a write's comment.
-	CommentBytesMax int64 `json:"comment_bytes_max,omitzero"`
-	// Maximum size of the note of a service instance.
-	InstanceNoteBytesMax int64 `json:"instance_note_bytes_max,omitzero"`
-	// Maximum time for which a deleted key keeps its versions.
-	KeepDeletedMax Duration `json:"keep_deleted_max,omitzero"`
 	// A page of a list ends with the item that takes it past this size, and has a next_cursor if there are more.
 	PageBytesMax int64 `json:"page_bytes_max,omitzero"`
-	// Maximum total size of the old values of the keys that have changed since a rollback's revision.
-	RollbackBytesMax int64 `json:"rollback_bytes_max,omitzero"`
-	// Maximum number of keys with versions under the prefix of one rollback.
-	RollbackKeysMax int64 `json:"rollback_keys_max,omitzero"`
 	// Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
 	// bytes for each key.
 	TransactionResponseBytesMax int64 `json:"transaction_response_bytes_max,omitzero"`
 	// Maximum number of keys that the ranges of a writing etcd transaction may scan, in addition to one pass over
 	// all keys.
 	TransactionScanKeysMax int64 `json:"transaction_scan_keys_max,omitzero"`
+	// Maximum size of a write's comment.
+	CommentBytesMax int64 `json:"comment_bytes_max,omitzero"`
+	// Maximum size of the note of a service instance.
+	InstanceNoteBytesMax int64 `json:"instance_note_bytes_max,omitzero"`
+	// Maximum time for which a deleted key keeps its versions.
+	KeepDeletedMax Duration `json:"keep_deleted_max,omitzero"`
+	// Maximum total size of the old values of the keys that have changed since a rollback's revision.
+	RollbackBytesMax int64 `json:"rollback_bytes_max,omitzero"`
+	// Maximum number of keys with versions under the prefix of one rollback.
+	RollbackKeysMax int64 `json:"rollback_keys_max,omitzero"`
 	// Maximum number of versioned prefixes.
 	VersionedPrefixesMax int64 `json:"versioned_prefixes_max,omitzero"`
 	// Maximum number of versions that a key keeps.
@@ -2781,8 +2781,6 @@ type Registration struct {
 	Address string `json:"address,omitzero"`
 	// Application-defined metadata.
 	Meta map[string]string `json:"meta,omitzero"`
-	// The reason for status, such as connection refused: at most 256 bytes, without control characters.
-	Note string `json:"note,omitzero"`
 	// The main port.
 	Port *int64 `json:"port,omitzero"`
 	// Additional ports, by name.
@@ -2793,15 +2791,17 @@ type Registration struct {
 	Status InstanceStatus `json:"status,omitzero"`
 	// Application-defined tags.
 	Tags []string `json:"tags,omitzero"`
-	// If true, the instance is never picked, not even under protect, until it first reports passing or warning.
-	// status then defaults to starting.
-	Unverified *bool `json:"unverified,omitzero"`
 	// The instance's application-defined version.
 	Version string `json:"version,omitzero"`
 	// The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic.
 	Weight *int64 `json:"weight,omitzero"`
 	// The instance's zone, which a pick can prefer.
 	Zone string `json:"zone,omitzero"`
+	// The reason for status, such as connection refused: at most 256 bytes, without control characters.
+	Note string `json:"note,omitzero"`
+	// If true, the instance is never picked, not even under protect, until it first reports passing or warning.
+	// status then defaults to starting.
+	Unverified *bool `json:"unverified,omitzero"`
 }
 
 // RejectedDeadlock: A lock request that was rejected with would_deadlock because it would have completed a cycle
@@ -3020,11 +3020,11 @@ type ServiceInstances struct {
 	Revision int64 `json:"revision"`
 	// The service's configuration, if one was set.
 	Config *ServiceConfig `json:"config,omitzero"`
+	// A human-readable warning, present if some instances are permanent.
+	Warning string `json:"warning,omitzero"`
 	// The service's name in DNS, such as web.service.coracle. Absent if the responding node does not serve DNS, or
 	// if DNS cannot serve the name.
 	DNSName string `json:"dns_name,omitzero"`
-	// A human-readable warning, present if some instances are permanent.
-	Warning string `json:"warning,omitzero"`
 }
 
 // ServicePage: One page of a list, at one revision.
@@ -3264,10 +3264,10 @@ type SettingsChange struct {
 	HistoryBytes *int64 `json:"history_bytes,omitzero"`
 	// The maximum number of changes retained in history. 9007199254740991 means unlimited.
 	HistoryCount *int64 `json:"history_count,omitzero"`
-	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
-	HistoryMemoryBytes *int64 `json:"history_memory_bytes,omitzero"`
 	// The storage quota, in bytes of live data. Above it, writes that add data are rejected.
 	QuotaBytes *int64 `json:"quota_bytes,omitzero"`
+	// The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
+	HistoryMemoryBytes *int64 `json:"history_memory_bytes,omitzero"`
 }
 
 // Settled: The result of ack, nack or renew for one receipt.
@@ -3413,8 +3413,6 @@ type Summary struct {
 	Voters int64 `json:"voters"`
 	// When the oldest of the counts was taken. Absent while a resource type is missing from counts.
 	CountedAt time.Time `json:"counted_at,omitzero"`
-	// The retained history on the responding node.
-	History *HistoryStatus `json:"history,omitzero"`
 	// The name of the Raft leader. If it is absent, there is none, and the figures may be out of date.
 	Leader string `json:"leader,omitzero"`
 	// The responding node's last hour, the oldest first, with one sample every 10 seconds. A frame of a stream omits
@@ -3422,6 +3420,8 @@ type Summary struct {
 	Samples []ActivitySample `json:"samples,omitzero"`
 	// The next access token to expire. Absent if there is none, or if the caller may not list tokens.
 	TokenExpiry *TokenExpiry `json:"token_expiry,omitzero"`
+	// The retained history on the responding node.
+	History *HistoryStatus `json:"history,omitzero"`
 }
 
 // Token: An access token.

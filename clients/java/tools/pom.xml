@@ -29,6 +29,16 @@
       </dependencies>
     </profile>
     <profile>
+      <id>japicmp</id>
+      <dependencies>
+        <dependency>
+          <groupId>com.github.siom79.japicmp</groupId>
+          <artifactId>japicmp</artifactId>
+          <version>0.23.1</version>
+        </dependency>
+      </dependencies>
+    </profile>
+    <profile>
       <id>etcd</id>
       <dependencies>
         <dependency>

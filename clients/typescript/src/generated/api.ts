@@ -309,12 +309,12 @@ export class Api extends ApiBase {
   }
 
   /** List past events, newest first. */
-  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; until?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number } = {}, options?: CallOptions): Promise<api.History> {
+  history(params: { family?: string; prefix?: string; name?: string; item?: string; op?: string; principal?: string; limit?: number; cursor?: string; consistency?: 'linearizable' | 'stale'; max_stale?: Duration; min_revision?: number; until?: string } = {}, options?: CallOptions): Promise<api.History> {
     return this.call('GET /v1/history', params, options);
   }
 
   /** Create a sequential key under a folder. */
-  kvAppend(params: { key: string; comment?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvAppend(params: { key: string; session?: string; ttl?: Duration; comment?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('POST /v1/kv', params, options, { body: 'value' });
   }
 
@@ -344,7 +344,7 @@ export class Api extends ApiBase {
   }
 
   /** Write a key. */
-  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; comment?: string; session?: string; ttl?: Duration; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
+  kvPut(params: { key: string; if_match?: string; if_none_match?: '*'; return?: 'previous' | 'none'; keep_session?: boolean; session?: string; ttl?: Duration; comment?: string; body?: ValueInput }, options?: WriteOptions): Promise<api.Put> {
     return this.call('PUT /v1/kv', params, options, { body: 'value' });
   }
 
@@ -654,7 +654,7 @@ export class Api extends ApiBase {
   }
 
   /** Renew an instance, and optionally update its status, weight or load. */
-  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; note?: string; weight?: number; load?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
+  servicesInstancesRenew(params: { name: string; id: string; generation?: number; status?: 'starting' | 'passing' | 'warning' | 'critical' | 'draining' | 'maintenance'; weight?: number; load?: string; note?: string }, options?: CallOptions): Promise<api.InstanceRenewed> {
     return this.call('POST /v1/services/{name}/instances/{id}/renew', params, options, { kind: 'renewal' });
   }
 

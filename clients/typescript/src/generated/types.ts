@@ -369,8 +369,6 @@ export interface Cluster {
   term: number;
   /** The software version of the responding node. */
   version: string;
-  /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
-  history?: HistoryStatus;
   /** Whether the responding node was started with `--hold-level`. */
   hold_level?: boolean;
   /** The member ID of the Raft leader, or null if there is none. */
@@ -384,6 +382,8 @@ export interface Cluster {
   settings?: ClusterSettings;
   /** The hash of the state at `revision`. All nodes have the same hash at the same revision. */
   state_hash?: string;
+  /** The retained history, which starts after `compact_revision`, as stored on the responding node. */
+  history?: HistoryStatus;
 }
 
 /** Settings that apply to the whole cluster. */
@@ -908,8 +908,6 @@ export interface Instance {
   lost?: string;
   /** Application-defined metadata. */
   meta?: Record<string, string>;
-  /** The reason that the instance gave when it changed to its status. Absent after a drain or an expiry. */
-  note?: string;
   /** The main port. */
   port?: number;
   /** Additional ports, by name. */
@@ -922,11 +920,6 @@ export interface Instance {
   tags?: string[];
   /** The instance's time to live, if it has one. */
   ttl?: string;
-  /**
-   * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
-   * absent.
-   */
-  unverified?: boolean;
   /** Since when the instance has been available for calls. */
   up_since?: string;
   /** Time until the instance expires, if that was requested. Count it from when the request was sent. */
@@ -937,6 +930,13 @@ export interface Instance {
   warning?: string;
   /** The instance's zone, which a pick can prefer. */
   zone?: string;
+  /** The reason that the instance gave when it changed to its status. Absent after a drain or an expiry. */
+  note?: string;
+  /**
+   * True if the instance registered as `unverified` and has not reported `passing` or `warning` yet. Otherwise
+   * absent.
+   */
+  unverified?: boolean;
 }
 
 /** One page of a list, at one revision. */
@@ -1276,18 +1276,8 @@ export interface Limits {
    * one.
    */
   body_items_max?: number;
-  /** Maximum size of a write's comment. */
-  comment_bytes_max?: number;
-  /** Maximum size of the `note` of a service instance. */
-  instance_note_bytes_max?: number;
-  /** Maximum time for which a deleted key keeps its versions. */
-  keep_deleted_max?: string;
   /** A page of a list ends with the item that takes it past this size, and has a `next_cursor` if there are more. */
   page_bytes_max?: number;
-  /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
-  rollback_bytes_max?: number;
-  /** Maximum number of keys with versions under the prefix of one rollback. */
-  rollback_keys_max?: number;
   /**
    * Maximum size of the keys and values that the gets of one transaction return, before JSON encoding, plus 64
    * bytes for each key.
@@ -1298,6 +1288,16 @@ export interface Limits {
    * keys.
    */
   transaction_scan_keys_max?: number;
+  /** Maximum size of a write's comment. */
+  comment_bytes_max?: number;
+  /** Maximum size of the `note` of a service instance. */
+  instance_note_bytes_max?: number;
+  /** Maximum time for which a deleted key keeps its versions. */
+  keep_deleted_max?: string;
+  /** Maximum total size of the old values of the keys that have changed since a rollback's revision. */
+  rollback_bytes_max?: number;
+  /** Maximum number of keys with versions under the prefix of one rollback. */
+  rollback_keys_max?: number;
   /** Maximum number of versioned prefixes. */
   versioned_prefixes_max?: number;
   /** Maximum number of versions that a key keeps. */
@@ -2363,8 +2363,6 @@ export interface Registration {
   address?: string | undefined;
   /** Application-defined metadata. */
   meta?: Record<string, string> | undefined;
-  /** The reason for `status`, such as `connection refused`: at most 256 bytes, without control characters. */
-  note?: string | undefined;
   /** The main port. */
   port?: number | undefined;
   /** Additional ports, by name. */
@@ -2375,17 +2373,19 @@ export interface Registration {
   status?: InstanceStatus | undefined;
   /** Application-defined tags. */
   tags?: readonly string[] | undefined;
-  /**
-   * If true, the instance is never picked, not even under `protect`, until it first reports `passing` or `warning`.
-   * `status` then defaults to `starting`.
-   */
-  unverified?: boolean | undefined;
   /** The instance's application-defined version. */
   version?: string | undefined;
   /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
   weight?: number | undefined;
   /** The instance's zone, which a pick can prefer. */
   zone?: string | undefined;
+  /** The reason for `status`, such as `connection refused`: at most 256 bytes, without control characters. */
+  note?: string | undefined;
+  /**
+   * If true, the instance is never picked, not even under `protect`, until it first reports `passing` or `warning`.
+   * `status` then defaults to `starting`.
+   */
+  unverified?: boolean | undefined;
 }
 
 /** A lock request that was rejected with `would_deadlock` because it would have completed a cycle of waiters. */
@@ -2619,13 +2619,13 @@ export interface ServiceInstances {
   revision: number;
   /** The service's configuration, if one was set. */
   config?: ServiceConfig;
+  /** A human-readable warning, present if some instances are permanent. */
+  warning?: string;
   /**
    * The service's name in DNS, such as `web.service.coracle`. Absent if the responding node does not serve DNS, or
    * if DNS cannot serve the name.
    */
   dns_name?: string;
-  /** A human-readable warning, present if some instances are permanent. */
-  warning?: string;
 }
 
 /** One page of a list, at one revision. */
@@ -2879,10 +2879,10 @@ export interface SettingsChange {
   history_bytes?: number | undefined;
   /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
   history_count?: number | undefined;
-  /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
-  history_memory_bytes?: number | undefined;
   /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
   quota_bytes?: number | undefined;
+  /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
+  history_memory_bytes?: number | undefined;
 }
 
 /** The result of `ack`, `nack` or `renew` for one receipt. */
@@ -3036,8 +3036,6 @@ export interface Summary {
   voters: number;
   /** When the oldest of the counts was taken. Absent while a resource type is missing from `counts`. */
   counted_at?: string;
-  /** The retained history on the responding node. */
-  history?: HistoryStatus;
   /** The name of the Raft leader. If it is absent, there is none, and the figures may be out of date. */
   leader?: string;
   /**
@@ -3047,6 +3045,8 @@ export interface Summary {
   samples?: ActivitySample[];
   /** The next access token to expire. Absent if there is none, or if the caller may not list tokens. */
   token_expiry?: TokenExpiry;
+  /** The retained history on the responding node. */
+  history?: HistoryStatus;
 }
 
 /** An access token. */

@@ -220,16 +220,16 @@ class Registration(TypedDict, total=False):
     """Body of `PUT /v1/services/{service}/instances/{id}`, which registers an instance."""
     address: str
     meta: Mapping[str, str]
-    note: str
     port: int
     ports: Mapping[str, int]
     scheme: str
     status: str
     tags: Sequence[str]
-    unverified: bool
     version: str
     weight: int
     zone: str
+    note: str
+    unverified: bool
 
 
 class RoleConfig(TypedDict, total=False):
@@ -283,8 +283,8 @@ class SettingsChange(TypedDict, total=False):
     history_age: Duration
     history_bytes: int
     history_count: int
-    history_memory_bytes: int
     quota_bytes: int
+    history_memory_bytes: int
 
 
 SubscriptionConfig = TypedDict("SubscriptionConfig", {

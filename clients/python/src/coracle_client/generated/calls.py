@@ -613,46 +613,45 @@ class AsyncApi(PlainCalls):
 
     async def history(
         self, *, family: str | None = None, prefix: str | None = None, name: str | None = None, item: str | None = None,
-        op: str | None = None, principal: str | None = None, until: str | None = None, limit: int | None = None,
-        cursor: str | None = None, consistency: str | None = None, max_stale: Duration | None = None,
-        min_revision: int | None = None,
+        op: str | None = None, principal: str | None = None, limit: int | None = None, cursor: str | None = None,
+        consistency: str | None = None, max_stale: Duration | None = None, min_revision: int | None = None,
+        until: str | None = None,
     ) -> models.History:
         """List past events, newest first."""
         return await self._call(
             "GET", "/v1/history", models.History, {"family": family, "prefix": prefix, "name": name, "item": item,
-            "op": op, "principal": principal, "until": until, "limit": limit, "cursor": cursor,
-            "consistency": consistency, "max_stale": milliseconds(max_stale, "max_stale"),
-            "min_revision": min_revision},
+            "op": op, "principal": principal, "limit": limit, "cursor": cursor, "consistency": consistency,
+            "max_stale": milliseconds(max_stale, "max_stale"), "min_revision": min_revision, "until": until},
         )
 
     async def kv_append(
-        self, body: ValueLike | None = None, *, key: str, comment: str | None = None, session: str | None = None,
-        ttl: Duration | None = None, if_held: Sequence[str] | None = None,
+        self, body: ValueLike | None = None, *, key: str, session: str | None = None, ttl: Duration | None = None,
+        if_held: Sequence[str] | None = None, comment: str | None = None,
     ) -> models.Put:
         """Create a sequential key under a folder."""
         return await self._call(
-            "POST", "/v1/kv", models.Put, {"key": key, "comment": comment, "session": session,
-            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
+            "POST", "/v1/kv", models.Put, {"key": key, "session": session, "ttl": milliseconds(ttl, "ttl"),
+            "if_held": if_held, "comment": comment}, value=body, needs_key=True,
         )
 
     async def kv_delete(
         self, *, key: str, if_match: str | None = None, if_none_match: str | None = None, return_: str | None = None,
-        comment: str | None = None, if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, comment: str | None = None,
     ) -> models.Deleted:
         """Delete a key."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "comment": comment, "if_held": if_held}, needs_key=True,
+            "return": return_, "if_held": if_held, "comment": comment}, needs_key=True,
         )
 
     async def kv_delete_range(
         self, *, prefix: str | None = None, start: str | None = None, end: str | None = None, all: bool | None = None,
-        comment: str | None = None, if_held: Sequence[str] | None = None,
+        if_held: Sequence[str] | None = None, comment: str | None = None,
     ) -> models.Deleted:
         """Delete a range of keys."""
         return await self._call(
             "DELETE", "/v1/kv", models.Deleted, {"prefix": prefix, "start": start, "end": end, "all": all,
-            "comment": comment, "if_held": if_held}, needs_key=True,
+            "if_held": if_held, "comment": comment}, needs_key=True,
         )
 
     async def kv_get(
@@ -699,14 +698,14 @@ class AsyncApi(PlainCalls):
 
     async def kv_put(
         self, body: ValueLike | None = None, *, key: str, if_match: str | None = None, if_none_match: str | None = None,
-        return_: str | None = None, keep_session: bool | None = None, comment: str | None = None,
-        session: str | None = None, ttl: Duration | None = None, if_held: Sequence[str] | None = None,
+        return_: str | None = None, keep_session: bool | None = None, session: str | None = None,
+        ttl: Duration | None = None, if_held: Sequence[str] | None = None, comment: str | None = None,
     ) -> models.Put:
         """Write a key."""
         return await self._call(
             "PUT", "/v1/kv", models.Put, {"key": key, "if_match": if_match, "if_none_match": if_none_match,
-            "return": return_, "keep_session": keep_session, "comment": comment, "session": session,
-            "ttl": milliseconds(ttl, "ttl"), "if_held": if_held}, value=body, needs_key=True,
+            "return": return_, "keep_session": keep_session, "session": session, "ttl": milliseconds(ttl, "ttl"),
+            "if_held": if_held, "comment": comment}, value=body, needs_key=True,
         )
 
     async def latches_await(
@@ -1336,14 +1335,15 @@ class AsyncApi(PlainCalls):
         )
 
     async def services_instances_renew(
-        self, name: str, id: str, *, generation: int | None = None, status: str | None = None, note: str | None = None,
+        self, name: str, id: str, *, generation: int | None = None, status: str | None = None,
         weight: int | None = None, load: str | None = None, if_held: Sequence[str] | None = None,
+        note: str | None = None,
     ) -> models.InstanceRenewed:
         """Renew an instance, and optionally update its status, weight or load."""
         return await self._call(
             "POST", f"/v1/services/{segment(name, 'name')}/instances/{segment(id, 'id')}/renew", models.InstanceRenewed,
-            {"generation": generation, "status": status, "note": note, "weight": weight, "load": load,
-            "if_held": if_held},
+            {"generation": generation, "status": status, "weight": weight, "load": load, "if_held": if_held,
+            "note": note},
         )
 
     async def services_instances_report(
@@ -1677,11 +1677,11 @@ class AsyncApi(PlainCalls):
         )
 
     async def txn(
-        self, body: bodies.Txn, *, comment: str | None = None, if_held: Sequence[str] | None = None,
+        self, body: bodies.Txn, *, if_held: Sequence[str] | None = None, comment: str | None = None,
     ) -> models.TxnResult:
         """Change several keys atomically if all comparisons succeed."""
         return await self._call(
-            "POST", "/v1/txn", models.TxnResult, {"comment": comment, "if_held": if_held}, json=body, needs_key=True,
+            "POST", "/v1/txn", models.TxnResult, {"if_held": if_held, "comment": comment}, json=body, needs_key=True,
         )
 
     async def version(

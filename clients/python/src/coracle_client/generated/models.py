@@ -201,12 +201,12 @@ class Cluster(Model):
     role: str
     term: int
     version: str
-    history: HistoryStatus | None
     hold_level: bool | None
     leader: str | None
     newest_level: int | None
     settings: ClusterSettings | None
     state_hash: str | None
+    history: HistoryStatus | None
 
 
 class ClusterSettings(Model):
@@ -485,19 +485,19 @@ class Instance(Model):
     load: float | None
     lost: datetime | None
     meta: dict[str, str] | None
-    note: str | None
     port: int | None
     ports: dict[str, int] | None
     scheme: str | None
     session: str | None
     tags: list[str] | None
     ttl: timedelta | None
-    unverified: bool | None
     up_since: datetime | None
     valid_for: timedelta | None
     version: str | None
     warning: str | None
     zone: str | None
+    note: str | None
+    unverified: bool | None
 
 
 class InstancePage(Model):
@@ -676,14 +676,14 @@ class Limits(Model):
     waiters_per_object_max: int
     waiting_requests_max: int
     body_items_max: int | None
+    page_bytes_max: int | None
+    transaction_response_bytes_max: int | None
+    transaction_scan_keys_max: int | None
     comment_bytes_max: int | None
     instance_note_bytes_max: int | None
     keep_deleted_max: timedelta | None
-    page_bytes_max: int | None
     rollback_bytes_max: int | None
     rollback_keys_max: int | None
-    transaction_response_bytes_max: int | None
-    transaction_scan_keys_max: int | None
     versioned_prefixes_max: int | None
     versions_per_key_max: int | None
 
@@ -1250,8 +1250,8 @@ class ServiceInstances(Model):
     name: str
     revision: int
     config: ServiceConfig | None
-    dns_name: str | None
     warning: str | None
+    dns_name: str | None
 
 
 class ServicePage(Model):
@@ -1451,10 +1451,10 @@ class Summary(Model):
     time: datetime
     voters: int
     counted_at: datetime | None
-    history: HistoryStatus | None
     leader: str | None
     samples: list[ActivitySample] | None
     token_expiry: TokenExpiry | None
+    history: HistoryStatus | None
 
 
 class Token(Model):

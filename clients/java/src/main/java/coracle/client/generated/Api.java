@@ -464,8 +464,8 @@ public final class Api {
     /** List past events, newest first. <code>GET /v1/history</code>. */
     public Model.History history() { return history(new Query()); }
     /**
-     * Accepts family, prefix, name, item, op, principal, until, limit, cursor, consistency, max_stale,
-     * min_revision.
+     * Accepts family, prefix, name, item, op, principal, limit, cursor, consistency, max_stale, min_revision,
+     * until.
      */
     public Model.History history(Query query) {
         return Blocking.await(() -> async.history(query));
@@ -473,21 +473,21 @@ public final class Api {
 
     /** Create a sequential key under a folder. <code>POST /v1/kv</code>. */
     public Model.Put kvAppend(String key, Value body) { return kvAppend(key, body, new Query()); }
-    /** Accepts comment, session, ttl, if_held. */
+    /** Accepts session, ttl, if_held, comment. */
     public Model.Put kvAppend(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvAppend(key, body, query));
     }
 
     /** Delete a key. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDelete(String key) { return kvDelete(key, new Query()); }
-    /** Accepts if_match, if_none_match, return, comment, if_held. */
+    /** Accepts if_match, if_none_match, return, if_held, comment. */
     public Model.Deleted kvDelete(String key, Query query) {
         return Blocking.await(() -> async.kvDelete(key, query));
     }
 
     /** Delete a range of keys. <code>DELETE /v1/kv</code>. */
     public Model.Deleted kvDeleteRange() { return kvDeleteRange(new Query()); }
-    /** Accepts prefix, start, end, all, comment, if_held. */
+    /** Accepts prefix, start, end, all, if_held, comment. */
     public Model.Deleted kvDeleteRange(Query query) {
         return Blocking.await(() -> async.kvDeleteRange(query));
     }
@@ -521,7 +521,7 @@ public final class Api {
 
     /** Write a key. <code>PUT /v1/kv</code>. */
     public Model.Put kvPut(String key, Value body) { return kvPut(key, body, new Query()); }
-    /** Accepts if_match, if_none_match, return, keep_session, comment, session, ttl, if_held. */
+    /** Accepts if_match, if_none_match, return, keep_session, session, ttl, if_held, comment. */
     public Model.Put kvPut(String key, Value body, Query query) {
         return Blocking.await(() -> async.kvPut(key, body, query));
     }
@@ -1000,7 +1000,7 @@ public final class Api {
      * /v1/services/{name}/instances/{id}/renew</code>.
      */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id) { return servicesInstancesRenew(name, id, new Query()); }
-    /** Accepts generation, status, note, weight, load, if_held. */
+    /** Accepts generation, status, weight, load, if_held, note. */
     public Model.InstanceRenewed servicesInstancesRenew(String name, String id, Query query) {
         return Blocking.await(() -> async.servicesInstancesRenew(name, id, query));
     }
@@ -1261,7 +1261,7 @@ public final class Api {
 
     /** Change several keys atomically if all comparisons succeed. <code>POST /v1/txn</code>. */
     public Model.TxnResult txn(Requests.Txn body) { return txn(body, new Query()); }
-    /** Accepts comment, if_held. */
+    /** Accepts if_held, comment. */
     public Model.TxnResult txn(Requests.Txn body, Query query) {
         return Blocking.await(() -> async.txn(body, query));
     }

@@ -3,6 +3,7 @@
 package coracle.client.generated;
 
 import coracle.client.Value;
+import coracle.client.internal.json.AddedField;
 import coracle.client.internal.json.Fields;
 import java.time.Duration;
 import java.time.Instant;
@@ -10,7 +11,11 @@ import java.util.List;
 import java.util.Map;
 import org.jspecify.annotations.Nullable;
 
-/** The API's responses. An absent list or map is empty, and an absent boolean is false. */
+/**
+ * The API's responses. An absent list or map is empty, and an absent boolean is false. A field that is
+ * newer than its record has an accessor, but is not a component, so {@code equals} and {@code toString}
+ * ignore it.
+ */
 public final class Model {
     private Model() {}
 
@@ -200,19 +205,27 @@ public final class Model {
      * @param revision The revision at which the role was last changed.
      * @param bytes The current usage that counts toward <code>limits.bytes</code>.
      * @param warnings Explanations of rules that are valid, but probably mistyped.
-     * @param writeRate Maximum bytes per second that all principals of this role together may write. Absent if
-     * there is no limit.
      */
     public record AuthRole(List<String> allow, RoleLimits limits, String name, long revision,
-            @Nullable Long bytes, List<String> warnings, @Nullable Long writeRate) {
+            @Nullable Long bytes, List<String> warnings) {
         public static AuthRole fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new AuthRole(in.list("allow", Fields.STRING),
+            var decoded = new AuthRole(in.list("allow", Fields.STRING),
                     in.required("limits", Fields.struct(RoleLimits::fromJson)),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
-                    in.optional("bytes", Fields.LONG), in.list("warnings", Fields.STRING),
-                    in.optional("write_rate", Fields.LONG));
+                    in.optional("bytes", Fields.LONG), in.list("warnings", Fields.STRING));
+            WRITE_RATE.set(decoded, in.optional("write_rate", Fields.LONG));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> WRITE_RATE = new AddedField<>(null);
+
+        /**
+         * Maximum bytes per second that all principals of this role together may write. Absent if there is no
+         * limit.
+         * It is not a component of this record.
+         */
+        public @Nullable Long writeRate() { return WRITE_RATE.get(this); }
     }
 
     /**
@@ -410,8 +423,6 @@ public final class Model {
      * <code>learner</code>, <code>unknown</code>.
      * @param term The current Raft term.
      * @param version The software version of the responding node.
-     * @param history The retained history, which starts after <code>compact_revision</code>, as stored on the
-     * responding node.
      * @param holdLevel Whether the responding node was started with <code>--hold-level</code>.
      * @param leader The member ID of the Raft leader, or null if there is none.
      * @param newestLevel The highest feature level that the responding node supports. It becomes active once
@@ -422,23 +433,32 @@ public final class Model {
      */
     public record Cluster(long appliedIndex, String clusterId, long committedIndex, long compactRevision,
             long epoch, long featureLevel, String memberId, String name, long revision, String role,
-            long term, String version, @Nullable HistoryStatus history, boolean holdLevel,
-            @Nullable String leader, @Nullable Long newestLevel, @Nullable ClusterSettings settings,
-            @Nullable String stateHash) {
+            long term, String version, boolean holdLevel, @Nullable String leader,
+            @Nullable Long newestLevel, @Nullable ClusterSettings settings, @Nullable String stateHash) {
         public static Cluster fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Cluster(in.required("applied_index", Fields.LONG),
+            var decoded = new Cluster(in.required("applied_index", Fields.LONG),
                     in.required("cluster_id", Fields.STRING), in.required("committed_index", Fields.LONG),
                     in.required("compact_revision", Fields.LONG), in.required("epoch", Fields.LONG),
                     in.required("feature_level", Fields.LONG), in.required("member_id", Fields.STRING),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("role", Fields.STRING), in.required("term", Fields.LONG),
-                    in.required("version", Fields.STRING),
-                    in.optional("history", Fields.struct(HistoryStatus::fromJson)), in.flag("hold_level"),
+                    in.required("version", Fields.STRING), in.flag("hold_level"),
                     in.optional("leader", Fields.STRING), in.optional("newest_level", Fields.LONG),
                     in.optional("settings", Fields.struct(ClusterSettings::fromJson)),
                     in.optional("state_hash", Fields.STRING));
+            HISTORY.set(decoded, in.optional("history", Fields.struct(HistoryStatus::fromJson)));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable HistoryStatus> HISTORY = new AddedField<>(null);
+
+        /**
+         * The retained history, which starts after <code>compact_revision</code>, as stored on the responding
+         * node.
+         * It is not a component of this record.
+         */
+        public @Nullable HistoryStatus history() { return HISTORY.get(this); }
     }
 
     /**
@@ -449,17 +469,26 @@ public final class Model {
      * unlimited.
      * @param historyCount The maximum number of changes retained in history. 9007199254740991 means unlimited.
      * @param quotaBytes The storage quota, in bytes of live data. Above it, writes that add data are rejected.
-     * @param historyMemoryBytes The size of the newest history that each node keeps in memory, in bytes. Older
-     * history is on disk. Absent below feature level 8, where all history is in memory.
      */
     public record ClusterSettings(Duration historyAge, long historyBytes, long historyCount,
-            long quotaBytes, @Nullable Long historyMemoryBytes) {
+            long quotaBytes) {
         public static ClusterSettings fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ClusterSettings(in.required("history_age", Fields.DURATION),
+            var decoded = new ClusterSettings(in.required("history_age", Fields.DURATION),
                     in.required("history_bytes", Fields.LONG), in.required("history_count", Fields.LONG),
-                    in.required("quota_bytes", Fields.LONG), in.optional("history_memory_bytes", Fields.LONG));
+                    in.required("quota_bytes", Fields.LONG));
+            HISTORY_MEMORY_BYTES.set(decoded, in.optional("history_memory_bytes", Fields.LONG));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> HISTORY_MEMORY_BYTES = new AddedField<>(null);
+
+        /**
+         * The size of the newest history that each node keeps in memory, in bytes. Older history is on disk.
+         * Absent below feature level 8, where all history is in memory.
+         * It is not a component of this record.
+         */
+        public @Nullable Long historyMemoryBytes() { return HISTORY_MEMORY_BYTES.get(this); }
     }
 
     /**
@@ -1034,16 +1063,12 @@ public final class Model {
      * @param load The load that the instance last reported, if any.
      * @param lost When the instance's session or TTL expired. Absent if it has not.
      * @param meta Application-defined metadata.
-     * @param note The reason that the instance gave when it changed to its status. Absent after a drain or an
-     * expiry.
      * @param port The main port.
      * @param ports Additional ports, by name.
      * @param scheme The URL scheme, such as <code>http</code>.
      * @param session The session that the instance is attached to, if any.
      * @param tags Application-defined tags.
      * @param ttl The instance's time to live, if it has one.
-     * @param unverified True if the instance registered as <code>unverified</code> and has not reported
-     * <code>passing</code> or <code>warning</code> yet. Otherwise absent.
      * @param upSince Since when the instance has been available for calls.
      * @param validFor Time until the instance expires, if that was requested. Count it from when the request
      * was sent.
@@ -1055,27 +1080,45 @@ public final class Model {
     public record Instance(String address, long generation, String id, String liveness,
             Instant registered, String status, long weight, @Nullable Instant ejectedUntil,
             @Nullable Instant leaves, @Nullable Double load, @Nullable Instant lost,
-            Map<String, String> meta, @Nullable String note, @Nullable Long port,
-            Map<String, Long> ports, @Nullable String scheme, @Nullable String session,
-            List<String> tags, @Nullable Duration ttl, boolean unverified, @Nullable Instant upSince,
-            @Nullable Duration validFor, @Nullable String version, @Nullable String warning,
-            @Nullable String zone) {
+            Map<String, String> meta, @Nullable Long port, Map<String, Long> ports,
+            @Nullable String scheme, @Nullable String session, List<String> tags, @Nullable Duration ttl,
+            @Nullable Instant upSince, @Nullable Duration validFor, @Nullable String version,
+            @Nullable String warning, @Nullable String zone) {
         public static Instance fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Instance(in.required("address", Fields.STRING), in.required("generation", Fields.LONG),
-                    in.required("id", Fields.STRING), in.required("liveness", Fields.STRING),
-                    in.required("registered", Fields.INSTANT), in.required("status", Fields.STRING),
-                    in.required("weight", Fields.LONG), in.optional("ejected_until", Fields.INSTANT),
-                    in.optional("leaves", Fields.INSTANT), in.optional("load", Fields.DOUBLE),
-                    in.optional("lost", Fields.INSTANT), in.map("meta", Fields.STRING),
-                    in.optional("note", Fields.STRING), in.optional("port", Fields.LONG),
+            var decoded = new Instance(in.required("address", Fields.STRING),
+                    in.required("generation", Fields.LONG), in.required("id", Fields.STRING),
+                    in.required("liveness", Fields.STRING), in.required("registered", Fields.INSTANT),
+                    in.required("status", Fields.STRING), in.required("weight", Fields.LONG),
+                    in.optional("ejected_until", Fields.INSTANT), in.optional("leaves", Fields.INSTANT),
+                    in.optional("load", Fields.DOUBLE), in.optional("lost", Fields.INSTANT),
+                    in.map("meta", Fields.STRING), in.optional("port", Fields.LONG),
                     in.map("ports", Fields.LONG), in.optional("scheme", Fields.STRING),
                     in.optional("session", Fields.STRING), in.list("tags", Fields.STRING),
-                    in.optional("ttl", Fields.DURATION), in.flag("unverified"),
-                    in.optional("up_since", Fields.INSTANT), in.optional("valid_for", Fields.DURATION),
-                    in.optional("version", Fields.STRING), in.optional("warning", Fields.STRING),
-                    in.optional("zone", Fields.STRING));
+                    in.optional("ttl", Fields.DURATION), in.optional("up_since", Fields.INSTANT),
+                    in.optional("valid_for", Fields.DURATION), in.optional("version", Fields.STRING),
+                    in.optional("warning", Fields.STRING), in.optional("zone", Fields.STRING));
+            NOTE.set(decoded, in.optional("note", Fields.STRING));
+            UNVERIFIED.set(decoded, in.flag("unverified"));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> NOTE = new AddedField<>(null);
+
+        /**
+         * The reason that the instance gave when it changed to its status. Absent after a drain or an expiry.
+         * It is not a component of this record.
+         */
+        public @Nullable String note() { return NOTE.get(this); }
+
+        private static final AddedField<Boolean> UNVERIFIED = new AddedField<>(false);
+
+        /**
+         * True if the instance registered as <code>unverified</code> and has not reported <code>passing</code> or
+         * <code>warning</code> yet. Otherwise absent.
+         * It is not a component of this record.
+         */
+        public boolean unverified() { return UNVERIFIED.get(this); }
     }
 
     /**
@@ -1415,20 +1458,12 @@ public final class Model {
      * @param waitingRequestsMax Maximum number of concurrently waiting requests per node.
      * @param bodyItemsMax Maximum number of list items and object fields in a JSON body. The
      * <code>value</code> of an operation or message counts as one.
-     * @param commentBytesMax Maximum size of a write's comment.
-     * @param instanceNoteBytesMax Maximum size of the <code>note</code> of a service instance.
-     * @param keepDeletedMax Maximum time for which a deleted key keeps its versions.
      * @param pageBytesMax A page of a list ends with the item that takes it past this size, and has a
      * <code>next_cursor</code> if there are more.
-     * @param rollbackBytesMax Maximum total size of the old values of the keys that have changed since a
-     * rollback's revision.
-     * @param rollbackKeysMax Maximum number of keys with versions under the prefix of one rollback.
      * @param transactionResponseBytesMax Maximum size of the keys and values that the gets of one transaction
      * return, before JSON encoding, plus 64 bytes for each key.
      * @param transactionScanKeysMax Maximum number of keys that the ranges of a writing etcd transaction may
      * scan, in addition to one pass over all keys.
-     * @param versionedPrefixesMax Maximum number of versioned prefixes.
-     * @param versionsPerKeyMax Maximum number of versions that a key keeps.
      */
     public record Limits(long bodyBytesMax, long claimsPerHoldMax, long countPerLatchMax,
             long declaredMembersMax, long deliveriesInFlightMax, long electionValueBytesMax,
@@ -1443,14 +1478,11 @@ public final class Model {
             Duration sessionTtlMax, Duration sessionTtlMin, long slotsPerGroupMax, long streamsMax,
             long subscriptionsPerTopicMax, long transactionDeletesMax, long transactionOperationsMax,
             long valueBytesMax, Duration waitMax, long waitersPerObjectMax, long waitingRequestsMax,
-            @Nullable Long bodyItemsMax, @Nullable Long commentBytesMax,
-            @Nullable Long instanceNoteBytesMax, @Nullable Duration keepDeletedMax,
-            @Nullable Long pageBytesMax, @Nullable Long rollbackBytesMax, @Nullable Long rollbackKeysMax,
-            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax,
-            @Nullable Long versionedPrefixesMax, @Nullable Long versionsPerKeyMax) {
+            @Nullable Long bodyItemsMax, @Nullable Long pageBytesMax,
+            @Nullable Long transactionResponseBytesMax, @Nullable Long transactionScanKeysMax) {
         public static Limits fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Limits(in.required("body_bytes_max", Fields.LONG),
+            var decoded = new Limits(in.required("body_bytes_max", Fields.LONG),
                     in.required("claims_per_hold_max", Fields.LONG),
                     in.required("count_per_latch_max", Fields.LONG),
                     in.required("declared_members_max", Fields.LONG),
@@ -1488,16 +1520,74 @@ public final class Model {
                     in.required("value_bytes_max", Fields.LONG), in.required("wait_max", Fields.DURATION),
                     in.required("waiters_per_object_max", Fields.LONG),
                     in.required("waiting_requests_max", Fields.LONG), in.optional("body_items_max", Fields.LONG),
-                    in.optional("comment_bytes_max", Fields.LONG),
-                    in.optional("instance_note_bytes_max", Fields.LONG),
-                    in.optional("keep_deleted_max", Fields.DURATION), in.optional("page_bytes_max", Fields.LONG),
-                    in.optional("rollback_bytes_max", Fields.LONG),
-                    in.optional("rollback_keys_max", Fields.LONG),
+                    in.optional("page_bytes_max", Fields.LONG),
                     in.optional("transaction_response_bytes_max", Fields.LONG),
-                    in.optional("transaction_scan_keys_max", Fields.LONG),
-                    in.optional("versioned_prefixes_max", Fields.LONG),
-                    in.optional("versions_per_key_max", Fields.LONG));
+                    in.optional("transaction_scan_keys_max", Fields.LONG));
+            COMMENT_BYTES_MAX.set(decoded, in.optional("comment_bytes_max", Fields.LONG));
+            INSTANCE_NOTE_BYTES_MAX.set(decoded, in.optional("instance_note_bytes_max", Fields.LONG));
+            KEEP_DELETED_MAX.set(decoded, in.optional("keep_deleted_max", Fields.DURATION));
+            ROLLBACK_BYTES_MAX.set(decoded, in.optional("rollback_bytes_max", Fields.LONG));
+            ROLLBACK_KEYS_MAX.set(decoded, in.optional("rollback_keys_max", Fields.LONG));
+            VERSIONED_PREFIXES_MAX.set(decoded, in.optional("versioned_prefixes_max", Fields.LONG));
+            VERSIONS_PER_KEY_MAX.set(decoded, in.optional("versions_per_key_max", Fields.LONG));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable Long> COMMENT_BYTES_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum size of a write's comment.
+         * It is not a component of this record.
+         */
+        public @Nullable Long commentBytesMax() { return COMMENT_BYTES_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> INSTANCE_NOTE_BYTES_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum size of the <code>note</code> of a service instance.
+         * It is not a component of this record.
+         */
+        public @Nullable Long instanceNoteBytesMax() { return INSTANCE_NOTE_BYTES_MAX.get(this); }
+
+        private static final AddedField<@Nullable Duration> KEEP_DELETED_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum time for which a deleted key keeps its versions.
+         * It is not a component of this record.
+         */
+        public @Nullable Duration keepDeletedMax() { return KEEP_DELETED_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> ROLLBACK_BYTES_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum total size of the old values of the keys that have changed since a rollback's revision.
+         * It is not a component of this record.
+         */
+        public @Nullable Long rollbackBytesMax() { return ROLLBACK_BYTES_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> ROLLBACK_KEYS_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum number of keys with versions under the prefix of one rollback.
+         * It is not a component of this record.
+         */
+        public @Nullable Long rollbackKeysMax() { return ROLLBACK_KEYS_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> VERSIONED_PREFIXES_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum number of versioned prefixes.
+         * It is not a component of this record.
+         */
+        public @Nullable Long versionedPrefixesMax() { return VERSIONED_PREFIXES_MAX.get(this); }
+
+        private static final AddedField<@Nullable Long> VERSIONS_PER_KEY_MAX = new AddedField<>(null);
+
+        /**
+         * Maximum number of versions that a key keeps.
+         * It is not a component of this record.
+         */
+        public @Nullable Long versionsPerKeyMax() { return VERSIONS_PER_KEY_MAX.get(this); }
     }
 
     /**
@@ -2706,21 +2796,29 @@ public final class Model {
      * @param name The service's name.
      * @param revision The revision at which the request was applied or read.
      * @param config The service's configuration, if one was set.
-     * @param dnsName The service's name in DNS, such as <code>web.service.coracle</code>. Absent if the
-     * responding node does not serve DNS, or if DNS cannot serve the name.
      * @param warning A human-readable warning, present if some instances are permanent.
      */
     public record ServiceInstances(boolean degraded, long healthy, List<Instance> items, String name,
-            long revision, @Nullable ServiceConfig config, @Nullable String dnsName,
-            @Nullable String warning) {
+            long revision, @Nullable ServiceConfig config, @Nullable String warning) {
         public static ServiceInstances fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new ServiceInstances(in.required("degraded", Fields.BOOLEAN),
+            var decoded = new ServiceInstances(in.required("degraded", Fields.BOOLEAN),
                     in.required("healthy", Fields.LONG), in.list("items", Fields.struct(Instance::fromJson)),
                     in.required("name", Fields.STRING), in.required("revision", Fields.LONG),
                     in.optional("config", Fields.struct(ServiceConfig::fromJson)),
-                    in.optional("dns_name", Fields.STRING), in.optional("warning", Fields.STRING));
+                    in.optional("warning", Fields.STRING));
+            DNS_NAME.set(decoded, in.optional("dns_name", Fields.STRING));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable String> DNS_NAME = new AddedField<>(null);
+
+        /**
+         * The service's name in DNS, such as <code>web.service.coracle</code>. Absent if the responding node does
+         * not serve DNS, or if DNS cannot serve the name.
+         * It is not a component of this record.
+         */
+        public @Nullable String dnsName() { return DNS_NAME.get(this); }
     }
 
     /**
@@ -3135,7 +3233,6 @@ public final class Model {
      * @param voters The number of voters.
      * @param countedAt When the oldest of the counts was taken. Absent while a resource type is missing from
      * <code>counts</code>.
-     * @param history The retained history on the responding node.
      * @param leader The name of the Raft leader. If it is absent, there is none, and the figures may be out of
      * date.
      * @param samples The responding node's last hour, the oldest first, with one sample every 10 seconds. A
@@ -3146,11 +3243,11 @@ public final class Model {
     public record Summary(List<AttentionItem> attention, String clusterId, List<FamilyCount> counts,
             List<RejectedDeadlock> deadlocks, long faultTolerance, long healthyVoters,
             List<MemberSummary> members, String node, long revision, StorageUsage storage, Instant time,
-            long voters, @Nullable Instant countedAt, @Nullable HistoryStatus history,
-            @Nullable String leader, List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
+            long voters, @Nullable Instant countedAt, @Nullable String leader,
+            List<ActivitySample> samples, @Nullable TokenExpiry tokenExpiry) {
         public static Summary fromJson(Map<?, ?> json) {
             var in = new Fields(json);
-            return new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
+            var decoded = new Summary(in.list("attention", Fields.struct(AttentionItem::fromJson)),
                     in.required("cluster_id", Fields.STRING),
                     in.list("counts", Fields.struct(FamilyCount::fromJson)),
                     in.list("deadlocks", Fields.struct(RejectedDeadlock::fromJson)),
@@ -3159,12 +3256,20 @@ public final class Model {
                     in.required("node", Fields.STRING), in.required("revision", Fields.LONG),
                     in.required("storage", Fields.struct(StorageUsage::fromJson)),
                     in.required("time", Fields.INSTANT), in.required("voters", Fields.LONG),
-                    in.optional("counted_at", Fields.INSTANT),
-                    in.optional("history", Fields.struct(HistoryStatus::fromJson)),
-                    in.optional("leader", Fields.STRING),
+                    in.optional("counted_at", Fields.INSTANT), in.optional("leader", Fields.STRING),
                     in.list("samples", Fields.struct(ActivitySample::fromJson)),
                     in.optional("token_expiry", Fields.struct(TokenExpiry::fromJson)));
+            HISTORY.set(decoded, in.optional("history", Fields.struct(HistoryStatus::fromJson)));
+            return decoded;
         }
+
+        private static final AddedField<@Nullable HistoryStatus> HISTORY = new AddedField<>(null);
+
+        /**
+         * The retained history on the responding node.
+         * It is not a component of this record.
+         */
+        public @Nullable HistoryStatus history() { return HISTORY.get(this); }
     }
 
     /**

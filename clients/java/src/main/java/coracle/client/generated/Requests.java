@@ -451,11 +451,6 @@ public final class Requests {
         public Registration address(@Nullable String address) { set("address", address); return this; }
         /** Application-defined metadata. */
         public Registration meta(@Nullable Map<String, String> meta) { set("meta", meta); return this; }
-        /**
-         * The reason for <code>status</code>, such as <code>connection refused</code>: at most 256 bytes, without
-         * control characters.
-         */
-        public Registration note(@Nullable String note) { set("note", note); return this; }
         /** The main port. */
         public Registration port(long port) { set("port", port); return this; }
         /** Additional ports, by name. */
@@ -470,18 +465,23 @@ public final class Requests {
         public Registration status(@Nullable String status) { set("status", status); return this; }
         /** Application-defined tags. */
         public Registration tags(@Nullable List<String> tags) { set("tags", tags); return this; }
-        /**
-         * If true, the instance is never picked, not even under <code>protect</code>, until it first reports
-         * <code>passing</code> or <code>warning</code>. <code>status</code> then defaults to
-         * <code>starting</code>.
-         */
-        public Registration unverified(boolean unverified) { set("unverified", unverified); return this; }
         /** The instance's application-defined version. */
         public Registration version(@Nullable String version) { set("version", version); return this; }
         /** The relative share of traffic: 0 to 1000, default 100. An instance with weight 0 gets no traffic. */
         public Registration weight(long weight) { set("weight", weight); return this; }
         /** The instance's zone, which a pick can prefer. */
         public Registration zone(@Nullable String zone) { set("zone", zone); return this; }
+        /**
+         * The reason for <code>status</code>, such as <code>connection refused</code>: at most 256 bytes, without
+         * control characters.
+         */
+        public Registration note(@Nullable String note) { set("note", note); return this; }
+        /**
+         * If true, the instance is never picked, not even under <code>protect</code>, until it first reports
+         * <code>passing</code> or <code>warning</code>. <code>status</code> then defaults to
+         * <code>starting</code>.
+         */
+        public Registration unverified(boolean unverified) { set("unverified", unverified); return this; }
     }
 
     /** Body of <code>PUT /v1/auth/roles/{name}</code>. */
@@ -594,10 +594,10 @@ public final class Requests {
         public SettingsChange historyBytes(long historyBytes) { set("history_bytes", historyBytes); return this; }
         /** The maximum number of changes retained in history. 9007199254740991 means unlimited. */
         public SettingsChange historyCount(long historyCount) { set("history_count", historyCount); return this; }
-        /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
-        public SettingsChange historyMemoryBytes(long historyMemoryBytes) { set("history_memory_bytes", historyMemoryBytes); return this; }
         /** The storage quota, in bytes of live data. Above it, writes that add data are rejected. */
         public SettingsChange quotaBytes(long quotaBytes) { set("quota_bytes", quotaBytes); return this; }
+        /** The size of the newest history that each node keeps in memory, in bytes. Older history is on disk. */
+        public SettingsChange historyMemoryBytes(long historyMemoryBytes) { set("history_memory_bytes", historyMemoryBytes); return this; }
     }
 
     /** Body of <code>PUT /v1/topics/{topic}/subscriptions/{name}</code>. Absent fields take their defaults. */

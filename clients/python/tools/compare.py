@@ -1,0 +1,41 @@
+"""Prints the changes that break the public API, given the old and the new source folder."""
+
+from __future__ import annotations
+
+import sys
+
+import griffe
+
+PUBLIC_MODULES = ("coracle_client", "coracle_client.testing")
+# Programs reach these as `client.api`.
+UNEXPORTED = ("coracle_client.generated.calls.Api", "coracle_client.generated.calls.AsyncApi")
+
+
+def public_api(folder: str) -> griffe.Module:
+    """Returns a module of only the exported names. Griffe would take every submodule as public."""
+    package = griffe.load("coracle_client", search_paths=[folder], try_relative_path=False)
+    modules = package.modules_collection
+    exported = [f"{path}.{name}" for path in PUBLIC_MODULES for name in modules[path].exports]
+    api = griffe.Module("api", filepath=package.filepath, modules_collection=modules)
+    api.exports = []
+    for path in (*exported, *UNEXPORTED):
+        name = path.removeprefix("coracle_client.").replace(".", "/")
+        api.set_member(name, griffe.Alias(name, path))
+        api.exports.append(name)
+    return api
+
+
+def main(old: str, new: str) -> int:
+    found = {
+        breakage.explain()
+        for breakage in griffe.find_breaking_changes(public_api(old), public_api(new))
+        # A blocking method is an attribute whose value is an implementation detail.
+        if breakage.kind is not griffe.BreakageKind.ATTRIBUTE_CHANGED_VALUE
+    }
+    for explanation in sorted(found):
+        print(explanation)
+    return int(bool(found))
+
+
+if __name__ == "__main__":
+    sys.exit(main(*sys.argv[1:]))
