@@ -208,8 +208,7 @@ impl NodeInner {
             return Ok(id);
         }
         self.await_caught_up(id, deadline).await?;
-        let voters = self.members().into_iter().filter(|member| member.voter || member.id == id);
-        self.check_majority(&voters.map(|member| member.id).collect()).await?;
+        self.check_majority(&(&self.next_voters() | &BTreeSet::from([id]))).await?;
         self.write_members(&ChangeMembers::AddVoterIds(BTreeSet::from([id])), deadline).await?;
         Ok(id)
     }
@@ -219,13 +218,7 @@ impl NodeInner {
             self.write_members(&ChangeMembers::RemoveNodes(BTreeSet::from([id])), deadline).await?;
             return Ok(id);
         }
-        let rest: BTreeSet<NodeId> = self
-            .members()
-            .iter()
-            .filter(|member| member.voter && member.id != id)
-            .map(|member| member.id)
-            .collect();
-        self.check_majority(&rest).await?;
+        self.check_majority(&(&self.next_voters() - &BTreeSet::from([id]))).await?;
         if id == self.id {
             let next_leader = self.best_next_leader().await.ok_or(MemberError::WouldLoseQuorum)?;
             self.transfer_and_wait(next_leader, deadline).await?;
@@ -286,6 +279,12 @@ impl NodeInner {
 
     fn member(&self, id: NodeId) -> Result<MemberStatus, MemberError> {
         self.members().into_iter().find(|member| member.id == id).ok_or(MemberError::Unknown(id))
+    }
+
+    /// Returns the voters that remain when a pending change is complete.
+    fn next_voters(&self) -> BTreeSet<NodeId> {
+        let current = self.raft.metrics().borrow_watched().membership_config.clone();
+        current.membership().get_joint_config().last().cloned().unwrap_or_default()
     }
 
     async fn check_majority(&self, voters: &BTreeSet<NodeId>) -> Result<(), MemberError> {
