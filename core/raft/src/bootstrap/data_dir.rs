@@ -213,7 +213,12 @@ pub async fn open(
         let archive = open_archive(&data, owner, segment_bytes, &applied.store)?;
         Ok((wal, disk, applied, archive))
     };
-    runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))?
+    let (wal, disk, applied, archive) =
+        runtime::spawn_blocking(open).await.map_err(|error| StartError::Data(error.to_string()))??;
+    if let Some(position) = applied.position {
+        wal.continue_from(position).await.map_err(|error| data_error(&options.data, &error))?;
+    }
+    Ok((wal, disk, applied, archive))
 }
 
 /// Opens the log and the checkpoint, and checks that they belong together.

@@ -3,7 +3,7 @@
 //! A small file next to the log holds a vote and a last log ID that were durable when the file was written. A log that
 //! is behind this mark has lost acknowledged data (from a restored disk image, a swapped directory or a truncated
 //! tail), and its node must not vote. The mark may lag behind the log but never lead it: it is written after the log,
-//! and lowered before a truncation.
+//! and lowered before the end of the log moves back.
 //!
 //! The file has two slots that are written alternately, each with a checksum and a sequence number. A torn write loses
 //! only the newer one.
@@ -110,7 +110,7 @@ impl HighWaterFile {
         Ok(())
     }
 
-    /// Lowers the mark to `last`. Called before a truncation, so that the mark never exceeds the remaining log.
+    /// Lowers the mark to `last`. Called before entries are removed, so that it never exceeds the remaining log.
     pub fn lower(&mut self, last: Option<LogId>) -> io::Result<()> {
         if self.mark.last > last { self.write(HighWaterMark { last, ..self.mark }) } else { Ok(()) }
     }

@@ -42,9 +42,9 @@ pub struct WalBatch {
     pub records: u64,
     pub entries: u64,
     pub waiters: Vec<SyncWaiter>,
-    /// The lowest last log id that a truncation in this batch leaves.
+    /// The lowest log ID to which a record of this batch moves the end of the log back.
     #[expect(clippy::option_option, reason = "no truncation differs from a truncation that leaves nothing")]
-    pub truncated: Option<Option<LogId>>,
+    pub lowered: Option<Option<LogId>>,
     /// The batch contains a vote, so the high-water file is updated immediately after it.
     pub vote: bool,
     /// The batch contains a record that must be synced.
@@ -55,6 +55,10 @@ impl WalBatch {
     fn put(&mut self, kind: RecordKind, body: impl FnOnce(&mut Vec<u8>)) -> usize {
         self.records += 1;
         record::put(&mut self.bytes, kind, body)
+    }
+
+    fn lower(&mut self, last: Option<LogId>) {
+        self.lowered = Some(self.lowered.map_or(last, |other| other.min(last)));
     }
 
     /// Notifies the waiters that the batch is durable.
@@ -264,8 +268,7 @@ impl WalShared {
         state
             .pending
             .put(RecordKind::Truncate, |out| codec::put_option(out, last.as_ref(), codec::put_log_id));
-        let lowest = state.pending.truncated.map_or(last, |other| other.min(last));
-        state.pending.truncated = Some(lowest);
+        state.pending.lower(last);
         state.pending.sync = true;
         self.wake_writer(&mut state);
         Ok(())
@@ -277,7 +280,12 @@ impl WalShared {
         if state.stamp.purged.is_some_and(|purged| purged.index >= upto.index) {
             return Ok(());
         }
+        let last = state.stamp.last;
         record::RecordEffect::Purge(upto).apply(&mut state.stamp);
+        // A snapshot has replaced uncommitted entries of a later term.
+        if state.stamp.last < last {
+            state.pending.lower(Some(upto));
+        }
         state.first = upto.index + 1;
         state.tail.purge(upto.index);
         state.pending.put(RecordKind::Purge, |out| codec::put_log_id(out, &upto));

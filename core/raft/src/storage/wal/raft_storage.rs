@@ -121,6 +121,31 @@ impl EntryCursor {
     }
 }
 
+impl Wal {
+    /// Makes the log continue from a checkpoint that ends at `applied`. A crash during the installation of a snapshot can
+    /// leave the uncommitted entries that it replaces. openraft repairs that only if they are older and end before it.
+    ///
+    /// # Errors
+    /// If the log cannot be read, or has committed another entry at that index.
+    pub async fn continue_from(&self, applied: LogId) -> io::Result<()> {
+        let stamp = self.stamp();
+        let stored = self.read(applied.index, applied.index + 1, None).await?;
+        match stored.first().map(|entry| entry.log_id) {
+            Some(id) if id != applied => {
+                if stamp.committed.is_some_and(|committed| committed.index >= id.index) {
+                    let message =
+                        format!("the log contradicts the checkpoint: log={id} checkpoint={applied}");
+                    return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+                }
+                self.shared().truncate(stamp.committed)?;
+                self.shared().purge(applied)
+            }
+            None if stamp.last.is_some_and(|last| last.index < applied.index) => self.shared().purge(applied),
+            _ => Ok(()),
+        }
+    }
+}
+
 impl RaftLogReader<RaftTypes> for Wal {
     async fn try_get_log_entries<RB>(&mut self, range: RB) -> Result<Vec<Entry>, io::Error>
     where

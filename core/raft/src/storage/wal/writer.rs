@@ -169,7 +169,7 @@ impl WalWriter {
     /// Seals and writes the records, starts new segments as needed, and syncs. A record that is larger than a segment
     /// gets its own segment, which grows to fit it.
     async fn write_batch(&mut self, batch: &mut WalBatch) -> io::Result<()> {
-        if let Some(last) = batch.truncated {
+        if let Some(last) = batch.lowered {
             while let Err(e) = self.high_water.lower(last) {
                 if !files::is_full(&e) {
                     return Err(e);

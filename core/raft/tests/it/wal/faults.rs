@@ -15,7 +15,7 @@ pub fn eager() -> Options {
 }
 
 /// Returns options with which the high-water file is rarely written, so that only batches are synced.
-fn unmarked() -> Options {
+pub fn unmarked() -> Options {
     Options { high_water_interval: Duration::from_hours(1), ..options() }
 }
 

@@ -7,4 +7,5 @@ mod faults;
 mod fixture;
 mod model;
 mod purge_ahead;
+mod replaced_by_snapshot;
 mod suite;

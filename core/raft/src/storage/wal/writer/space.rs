@@ -63,7 +63,7 @@ impl WalWriter {
         let Some(queued) = state.stamp.purged else { return Ok(None) };
         // The purge must not pass an entry that is yet to be written, or to be replaced.
         limits.extend([self.stamp.last, Some(queued)]);
-        limits.extend(state.pending.truncated);
+        limits.extend(truncations(&state.pending.bytes)?);
         let lowest = limits.into_iter().min_by_key(|id| id.map(|id| id.index)).flatten();
         // A snapshot can replace uncommitted entries of a later term without a truncation. Their ID would hide the
         // snapshot's purge, because the greater log ID wins.
