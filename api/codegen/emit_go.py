@@ -70,6 +70,8 @@ def is_comparable(api: Api, members: Sequence[Field | Param]) -> bool:
 def member_type(member: Field | Param, *, sent: bool, in_comparable: bool) -> str:
     """An added slice or map is behind a pointer, if `==` on its struct has to keep working."""
     pointer = member.added and in_comparable and member.type.kind in NOT_COMPARABLE
+    if pointer and member.type.kind == "value":
+        raise ValueError("a comparable Go struct cannot gain a stored value: nest it in an object")
     return "*" * pointer + go_type(member.type, not member.required, sent)
 
 

@@ -19,6 +19,7 @@ SCALARS = {
     "bool": "boolean",
     "json": "unknown",
 }
+OPTIONS = {"signal", "timeout", "traceparent", "fence"}
 BODIES = {"struct": "json", "json": "json", "value": "value", "int": "integer"}
 
 
@@ -160,6 +161,8 @@ def method(call: Operation) -> list[str]:
     options = "WriteOptions" if call.idempotency_key else "CallOptions"
     if given and not call.body and all(param.added for param in given):
         # The call was released with its options as the first argument, so they hold its parameters.
+        if taken := OPTIONS & {param.name for param in given}:
+            raise ValueError(f"{call.name} has an option named {taken.pop()}: rename the parameter")
         names = ", ".join(f"{param.name}: {camel(param.name)}Value" for param in given)
         signature = [f"{{ {names}, ...options }}: {options} & {{ {fields} }} = {{}}"]
         passed = f"{{ {names} }}"

@@ -1,8 +1,8 @@
 """Keeps the released shapes of generated types and calls, so that released programs compile.
 
-`released/VERSION.json` records each type and call as it was in the first release that had it.
-Members that came later are marked as `added`, and each emitter offers them in a way that leaves the
-released shape alone. Any other change is rejected.
+`released/VERSION.json` records the types, calls and members that were new in that release. A member
+that is newer than its type or call is marked as `added`, and each emitter offers it in a way that
+leaves the first shape alone. Any other change is rejected.
 """
 
 from __future__ import annotations
@@ -32,60 +32,78 @@ class Shape:
     """Everything that cannot change."""
     members: Mapping[str, str]
     """The type of each field or query parameter, in order. More can be added."""
-    release: str = ""
 
 
-def read() -> dict[str, Shape]:
-    """Returns the released shapes by name."""
-    return {
-        name: Shape(signature, members, path.stem)
-        for path in sorted(FOLDER.glob("*.json"))
-        for name, (signature, members) in json.loads(path.read_bytes()).items()
-    }
+@dataclass(frozen=True)
+class Released:
+    """A shape in its first release, and the members that later releases added."""
+
+    release: str
+    first: Shape
+    later: Mapping[str, str]
+
+    @property
+    def members(self) -> Mapping[str, str]:
+        return {**self.first.members, **self.later}
 
 
-def record(api: Api, released: Mapping[str, Shape]) -> str:
-    """Returns the text of a release's file, with one line for each shape that is new in it."""
-    rows = [
-        f"{json.dumps(name)}: {json.dumps([shape.signature, shape.members])}"
-        for name, shape in _shapes(api).items()
-        if name not in released
-    ]
+def read(folder: Path = FOLDER) -> dict[str, Released]:
+    """Returns the released types and calls by name."""
+    found: dict[str, Released] = {}
+    for path in sorted(folder.glob("*.json"), key=lambda it: [*map(int, it.stem.split("."))]):
+        for name, (signature, members) in json.loads(path.read_bytes()).items():
+            if old := found.get(name):
+                found[name] = replace(old, later={**old.later, **members})
+            else:
+                found[name] = Released(path.stem, Shape(signature, members), {})
+    return found
+
+
+def record(api: Api, released: Mapping[str, Released]) -> str:
+    """Returns the text of a release's file, with one line for each new or grown shape."""
+    rows = []
+    for name, shape in _shapes(api).items():
+        known = released[name].members if name in released else {}
+        members = {member: it for member, it in shape.members.items() if member not in known}
+        if members or name not in released:
+            rows.append(f"{json.dumps(name)}: {json.dumps([shape.signature, members])}")
     return "{\n" + ",\n".join(rows) + "\n}\n"
 
 
-def keep(api: Api, released: Mapping[str, Shape]) -> Api:
-    """Returns the model with released members first, or raises `BreakingChangeError`."""
-    shapes = _shapes(api)
-    for name, old in released.items():
-        if name not in shapes:
-            raise BreakingChangeError(f"{name} was removed")
-        _require_same(name, old.signature, shapes[name].signature)
-        for member, type_ in old.members.items():
-            _require_same(f"{name}.{member}", type_, shapes[name].members.get(member))
+def keep(api: Api, released: Mapping[str, Released]) -> Api:
+    """Returns the model with its released shapes, or raises `BreakingChangeError`."""
 
     def struct(it: Struct) -> Struct:
         old = released.get(it.name)
-        return replace(it, fields=_grown(it.name, it.fields, old, it.sent)) if old else it
+        return replace(it, fields=_grown(it.name, it.fields, old.first, it.sent)) if old else it
 
     def call(it: Operation) -> Operation:
         old = released.get(it.name)
         if not old:
             return it
-        return replace(it, query=_grown(it.name, it.query, old, True), release=old.release)
+        return replace(it, query=_grown(it.name, it.query, old.first, True), release=old.release)
 
-    return replace(
-        api,
-        structs={name: struct(it) for name, it in api.structs.items()},
-        operations=tuple(map(call, api.operations)),
-    )
+    structs = {name: struct(it) for name, it in api.structs.items()}
+    kept = replace(api, structs=structs, operations=tuple(map(call, api.operations)))
+    shapes = _shapes(kept)
+    for name, old in released.items():
+        if name not in shapes:
+            raise BreakingChangeError(f"{name} was removed")
+        _require_same(name, old.first.signature, shapes[name].signature)
+        for member, type_ in old.members.items():
+            _require_same(f"{name}.{member}", type_, shapes[name].members.get(member))
+    return kept
 
 
 def _require_same(name: str, old: str, new: str | None) -> None:
+    """Compares two signatures or members. The list of known values may grow."""
     if new is None:
         raise BreakingChangeError(f"{name} was removed")
-    if new != old:
-        raise BreakingChangeError(f"{name} was released as `{old}`, but is now `{new}`")
+    (old_type, *old_values), (new_type, *new_values) = old.split("|"), new.split("|")
+    if new_type != old_type:
+        raise BreakingChangeError(f"{name} was released as `{old_type}`, but is now `{new_type}`")
+    if removed := sorted({*old_values} - {*new_values}):
+        raise BreakingChangeError(f"{name} no longer has the values {', '.join(removed)}")
 
 
 def _grown(owner: str, members: Sequence[Member], old: Shape, is_sent: bool) -> tuple[Member, ...]:
@@ -94,7 +112,9 @@ def _grown(owner: str, members: Sequence[Member], old: Shape, is_sent: bool) -> 
         if member.required and is_sent:
             raise BreakingChangeError(f"{owner}.{member.name} is new, so it must be optional")
     kept = [member for name in old.members for member in members if member.name == name]
-    # An older server does not send an added field, even if this one always does.
+    if not is_sent:
+        kept = [replace(it, required=False) if "?" in old.members[it.name] else it for it in kept]
+    # An older server can omit a field, even if this one always sends it.
     return tuple(kept + [replace(member, required=False, added=True) for member in added])
 
 
@@ -105,7 +125,7 @@ def _shapes(api: Api) -> dict[str, Shape]:
         uses = ["request"] * struct.sent + ["response"] * struct.received
         shapes[struct.name] = Shape(" and ".join(uses), _members(struct.fields))
     for call in api.operations:
-        arguments = [f"{name}: {type_}" for name, type_ in _members(call.path_params).items()]
+        arguments = [f"{param.name}: {_type(param.type)}" for param in call.path_params]
         if call.body:
             arguments.append(f"body: {_type(call.body.type, call.body.required)}")
         result = _type(call.result, not call.may_be_empty)
@@ -114,7 +134,11 @@ def _shapes(api: Api) -> dict[str, Shape]:
 
 
 def _members(members: Iterable[Field | Param]) -> dict[str, str]:
-    return {member.name: _type(member.type, member.required) for member in members}
+    """Describes each member as its type, followed by its known values: `Mode?|read|write`."""
+    return {
+        it.name: "|".join([_type(it.type, it.required), *(it.type.item or it.type).values])
+        for it in members
+    }
 
 
 def _type(type_: Type, required: bool = True) -> str:

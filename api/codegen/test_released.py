@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import shutil
+import tempfile
 import unittest
 from pathlib import Path
 
@@ -17,10 +19,11 @@ class ReleasedShapes(unittest.TestCase):
     def setUp(self) -> None:
         self.document = json.loads(DOCUMENT.read_bytes())
         self.schemas = self.document["components"]["schemas"]
+        self.shapes = released.read()
         self.logout = self.document["paths"]["/v1/auth/logout"]["post"]
 
     def keep(self) -> Api:
-        return released.keep(load(self.document), released.read())
+        return released.keep(load(self.document), self.shapes)
 
     def assert_rejected(self, message: str) -> None:
         with self.assertRaises(released.BreakingChangeError) as raised:
@@ -54,9 +57,24 @@ class ReleasedShapes(unittest.TestCase):
         self.logout["requestBody"] = {"content": {"*/*": {}}}
         self.assert_rejected("auth_logout was released as `() -> ")
 
-    def test_release_records_only_new_types_and_calls(self) -> None:
-        shapes = released.read()
-        del shapes["Counted"]
-        recorded = json.loads(released.record(self.keep(), shapes))
-        self.assertEqual(recorded["Counted"][0], "response")
-        self.assertNotIn("auth_logout", recorded)
+    def test_optional_response_field_stays_optional(self) -> None:
+        self.schemas["Waiting"]["properties"]["token"] = {"type": "integer"}
+        self.schemas["Waiting"]["required"].append("token")
+        fields = self.keep().structs["AcquiredOrWaiting"].fields
+        self.assertEqual([it.required for it in fields if it.name == "token"], [False])
+
+    def test_removed_enum_value_is_rejected(self) -> None:
+        text = json.dumps(self.document).replace('"suspect"', '"doubtful"')
+        self.document = json.loads(text)
+        self.assert_rejected("no longer has the values suspect")
+
+    def test_added_field_is_frozen_by_the_next_release(self) -> None:
+        properties = self.schemas["Counted"]["properties"]
+        properties["attempts"] = {"type": "integer"}
+        with tempfile.TemporaryDirectory() as name:
+            folder = shutil.copytree(released.FOLDER, Path(name), dirs_exist_ok=True)
+            (folder / "0.1.100.json").write_text(released.record(self.keep(), self.shapes))
+            self.shapes = released.read(folder)
+        self.assertTrue(self.keep().structs["Counted"].fields[-1].added)
+        del properties["attempts"]
+        self.assert_rejected("Counted.attempts was removed")

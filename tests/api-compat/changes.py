@@ -24,6 +24,8 @@ BREAKS = {
     ],
     "typescript": [
         ("src/counter.ts", "  min?: number", "  step: number;\n  min?: number", "step is new"),
+        ("src/counter.ts", "max?: number", "max?: 1", "type AddOptions accepts fewer values"),
+        ("src/client.ts", "counter(name: string", "counter(name: 'a'", "counter accepts fewer"),
         ("src/latch.ts", "  show(", "  describe(", "type Latch is incompatible"),
         ("src/session/session.ts", "| 'lost';", "| 'lost' | 'new';", "type SessionState is"),
         ("src/index.ts", "export { authority }", "export {}", "value authority was removed"),

@@ -11,10 +11,20 @@ const options = { strict: true, skipLibCheck: true, module: ts.ModuleKind.Node16
 const { Alias, Class, Module, Optional, Type, Value } = ts.SymbolFlags;
 const has = (symbol, flags) => (symbol.flags & flags) !== 0;
 
+/**
+ * Rewrites declarations so that two versions can be compared. Private members would make a class incompatible with any
+ * other class, including its own next version.
+ */
+function structural(text) {
+  return text.replace(/^ *(#private|(private|protected) .*);$/gm, '');
+}
+
 function compile(files) {
   const host = ts.createCompilerHost(options);
-  // Private members make a class incompatible with any other class, including its own next version.
-  host.readFile = (path) => ts.sys.readFile(path)?.replace(/^ *(#private|(private|protected) .*);$/gm, '');
+  host.readFile = (path) => {
+    const text = ts.sys.readFile(path);
+    return text && !path.includes('/node_modules/') ? structural(text) : text;
+  };
   return ts.createProgram(files, options, host);
 }
 
@@ -58,27 +68,64 @@ const [oldExports, newExports] = indexes.map((index) => {
   return propertiesOf(checker.getTypeOfSymbol(exported));
 });
 
+const isClass = (type) => has(type.symbol ?? {}, Class);
+
+/**
+ * Returns whether `after` accepts every value that `before` accepted. A class stands for its next version, because
+ * programs get their instances from the library.
+ */
+function accepts(before, after, seen = new Set()) {
+  if (checker.isTypeAssignableTo(before, after) || seen.has(before)) return true;
+  const nested = (old, current) => accepts(old, current, new Set([...seen, before]));
+  if (before.isUnion()) return before.types.every((member) => nested(member, after));
+  if (after.isUnion()) return after.types.some((member) => accepts(before, member, seen));
+  if (!(before.flags & after.flags & ts.TypeFlags.StructuredType)) return false;
+  if (isClass(before)) return before.symbol.name === after.symbol?.name;
+  if (checker.isArrayLikeType(before)) return nested(before.getNumberIndexType(), after.getNumberIndexType() ?? after);
+  // The library passes its own objects to callbacks, so the assignability of the whole export covers them.
+  if (before.getCallSignatures().length > 0) return after.getCallSignatures().length > 0;
+  const current = propertiesOf(after);
+  return [...propertiesOf(before)].every(
+    ([key, old]) => current.has(key) && nested(checker.getTypeOfSymbol(old), checker.getTypeOfSymbol(current.get(key))),
+  );
+}
+
+/** The compiler accepts a method whose parameter has become narrower, so parameters are compared here. */
+function* compareParameters(name, before, after) {
+  const parameters = (signature) => signature.parameters.map((symbol) => checker.getTypeOfSymbol(symbol));
+  const successors = after.getCallSignatures().map(parameters);
+  for (const signature of before.getCallSignatures().filter((it) => !it.typeParameters)) {
+    const covers = (current) => parameters(signature).every((old, at) => current[at] && accepts(old, current[at]));
+    if (!successors.some(covers)) yield `${name} accepts fewer arguments`;
+  }
+}
+
 function* compareProperties(name, before, after) {
   const [old, current] = [propertiesOf(before), propertiesOf(after)];
   for (const [key, property] of old) {
-    if (!current.has(key)) yield `${name}: ${key} was removed`;
-    else if (has(property, Optional) !== has(current.get(key), Optional)) yield `${name}: ${key} changed optionality`;
+    const successor = current.get(key);
+    if (!successor) yield `${name}: ${key} was removed`;
+    else if (has(property, Optional) !== has(successor, Optional)) yield `${name}: ${key} changed optionality`;
+    else
+      yield* compareParameters(
+        `${name}: ${key}`,
+        checker.getTypeOfSymbol(property),
+        checker.getTypeOfSymbol(successor),
+      );
   }
-  for (const [key, property] of current) {
+  // Programs write their own values of an interface, such as options and test doubles, but not of a class.
+  for (const [key, property] of name.startsWith('type ') && !isClass(before) ? current : []) {
     if (!old.has(key) && !has(property, Optional)) yield `${name}: ${key} is new, so it must be optional`;
   }
 }
 
 function* compare(name, before, after) {
-  // Programs write their own values of an interface, such as options and test doubles, but not of a class.
-  const isInterface =
-    name.startsWith('type ') && before.flags & ts.TypeFlags.Object && !has(before.symbol ?? {}, Class);
-  if (isInterface && !checker.isArrayLikeType(before)) yield* compareProperties(name, before, after);
-  // Other unions cannot grow, because programs switch over them. The API's enums are open in responses.
-  const mayWiden = isInterface || name.startsWith('type api.');
-  if (!checker.isTypeAssignableTo(after, before) && !(mayWiden && checker.isTypeAssignableTo(before, after))) {
-    yield `${name} is incompatible with its released form`;
-  }
+  const isObject = before.flags & ts.TypeFlags.Object && !checker.isArrayLikeType(before);
+  if (isObject) yield* compareProperties(name, before, after);
+  if (name.startsWith('type ') && !accepts(before, after)) yield `${name} accepts fewer values`;
+  // Options, and the types of the HTTP API, may widen. Other unions cannot, because programs switch over them.
+  const mayWiden = name.endsWith('Options') || name.startsWith('type api.');
+  if (!mayWiden && !checker.isTypeAssignableTo(after, before)) yield `${name} is incompatible with its released form`;
 }
 
 function* breaks() {
