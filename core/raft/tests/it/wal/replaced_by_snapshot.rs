@@ -48,7 +48,7 @@ fn the_log_continues_from_a_snapshot_that_was_installed_before_a_crash() {
         let (wal, _) = open(&disk).expect("opens");
         let found = run(view(&wal));
         assert_eq!(found.purged, Some(id(2, 100)), "term={term} end={end}");
-        assert_eq!(Vec::from_iter(found.entries.into_values()), entries(4, 101..102, 10));
+        assert_eq!(found.entries.into_values().collect::<Vec<_>>(), entries(4, 101..102, 10));
     }
 }
 
