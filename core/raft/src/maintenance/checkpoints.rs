@@ -154,6 +154,7 @@ pub async fn write(node: &NodeInner) -> Result<(), checkpoint::Error> {
         Err(checkpoint::Error::Backwards { durable, .. }) => durable,
         Err(error) => return Err(error),
     };
+    node.wal.set_checkpointed(reached);
     node.shared.checkpointed.fetch_max(reached.map_or(0, |id| id.index), Ordering::AcqRel);
     node.checkpoint_metrics.written.fetch_add(1, Ordering::Relaxed);
     node.checkpoint_metrics.micros.time(started.elapsed());

@@ -114,6 +114,12 @@ impl EntryIndex {
         is_purged && self.segments.len() > 1
     }
 
+    /// Returns the index that follows the entries of the oldest segment.
+    #[must_use]
+    pub fn oldest_end(&self) -> u64 {
+        self.segments.front().filter(|it| !it.offsets.is_empty()).map_or(0, IndexedSegment::end)
+    }
+
     /// Returns the locations of the entries in `start..end`, up to `limit` bytes but at least one entry. The result is
     /// empty if `start` is not on disk.
     #[must_use]

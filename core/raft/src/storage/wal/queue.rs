@@ -95,6 +95,10 @@ pub struct State {
     pub first: u64,
     pub tail: TailCache,
     pub index: EntryIndex,
+    /// The last entry that a durable checkpoint covers.
+    pub checkpointed: Option<LogId>,
+    /// The oldest entries, if a full disk needed their segments before openraft purged them.
+    pub evacuated: TailCache,
     pub pending: WalBatch,
     /// Number of the pending batch.
     pub batch: u64,
@@ -115,10 +119,12 @@ pub struct WalShared {
     low_on_space: AtomicBool,
 }
 
-/// The entries of a range: those that are in memory, and the disk locations of the rest.
+/// The entries of a range in order: those that are in memory, and the disk locations of the rest.
+#[derive(Default)]
 pub struct LocatedEntries {
     /// The part of the requested range that the log contains.
     pub range: Range<u64>,
+    pub evacuated: Vec<Entry>,
     pub on_disk: Vec<SegmentExtent>,
     pub in_memory: Vec<Entry>,
 }
@@ -130,6 +136,8 @@ impl WalShared {
             first,
             tail,
             index,
+            checkpointed: None,
+            evacuated: TailCache::new(usize::MAX),
             pending: WalBatch::default(),
             batch: 1,
             committed_changed: false,
@@ -288,6 +296,7 @@ impl WalShared {
         }
         state.first = upto.index + 1;
         state.tail.purge(upto.index);
+        state.evacuated.purge(upto.index);
         state.pending.put(RecordKind::Purge, |out| codec::put_log_id(out, &upto));
         state.pending.sync = true;
         self.wake_writer(&mut state);
@@ -313,9 +322,14 @@ impl WalShared {
         let state = self.lock();
         let start = start.max(state.first);
         let end = end.min(state.stamp.last.map_or(0, |id| id.index + 1));
-        let mut found = LocatedEntries { range: start..end, on_disk: Vec::new(), in_memory: Vec::new() };
+        let mut found = LocatedEntries { range: start..end, ..LocatedEntries::default() };
         if found.range.is_empty() {
             found.range = start..start;
+            return found;
+        }
+        found.evacuated = state.evacuated.range(start, end, limit.unwrap_or(usize::MAX));
+        let start = start + found.evacuated.len() as u64;
+        if limit.is_some() && !found.evacuated.is_empty() {
             return found;
         }
         let held = state.tail.first().unwrap_or(u64::MAX);
@@ -355,6 +369,11 @@ struct AppendUndo {
 }
 
 impl State {
+    /// Returns the log index of the oldest entry that readers get from a segment.
+    pub fn first_on_disk(&self) -> u64 {
+        self.evacuated.end().unwrap_or(self.first)
+    }
+
     fn push(&mut self, entry: Entry) -> io::Result<()> {
         let id = entry.log_id;
         let expected = match self.stamp.last {

@@ -35,11 +35,11 @@ impl Wal {
     }
 
     async fn read(&self, start: u64, end: u64, limit: Option<usize>) -> io::Result<Vec<Entry>> {
-        let LocatedEntries { range, on_disk, in_memory } = self.shared().find(start, end, limit);
-        let mut entries = Vec::new();
+        let LocatedEntries { range, evacuated, on_disk, in_memory } = self.shared().find(start, end, limit);
+        let mut entries = evacuated;
         if !on_disk.is_empty() {
             let reading = runtime::spawn_blocking(move || read_extents(&on_disk));
-            entries = reading.await.map_err(io::Error::other)??;
+            entries.extend(reading.await.map_err(io::Error::other)??);
         }
         // Only a limit may shorten the result, and it must never have a gap.
         let next = entries.last().map_or(range.start, |last: &Entry| last.log_id.index + 1);
@@ -69,7 +69,7 @@ impl Wal {
     }
 }
 
-fn read_extents(extents: &[SegmentExtent]) -> io::Result<Vec<Entry>> {
+pub(super) fn read_extents(extents: &[SegmentExtent]) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::with_capacity(extents.iter().map(|e| e.offsets.len()).sum());
     for SegmentExtent { segment, first, offsets } in extents {
         let mut scan = SegmentScanner::new(segment)?;
@@ -122,15 +122,29 @@ impl EntryCursor {
 }
 
 impl Wal {
+    /// Reports that a durable checkpoint ends at `applied`. On a full disk, the log may reuse the space of those entries.
+    pub fn set_checkpointed(&self, applied: Option<LogId>) {
+        let mut state = self.shared().lock();
+        state.checkpointed = state.checkpointed.max(applied);
+    }
+
+    /// Returns the ID of the entry at `index`, if the log has one.
+    ///
+    /// # Errors
+    /// If the log cannot be read.
+    pub async fn id_at(&self, index: u64) -> io::Result<Option<LogId>> {
+        Ok(self.read(index, index + 1, None).await?.first().map(|entry| entry.log_id))
+    }
+
     /// Makes the log continue from a checkpoint that ends at `applied`. A crash during the installation of a snapshot can
     /// leave the uncommitted entries that it replaces. openraft repairs that only if they are older and end before it.
     ///
     /// # Errors
     /// If the log cannot be read, or has committed another entry at that index.
     pub async fn continue_from(&self, applied: LogId) -> io::Result<()> {
+        self.set_checkpointed(Some(applied));
         let stamp = self.stamp();
-        let stored = self.read(applied.index, applied.index + 1, None).await?;
-        match stored.first().map(|entry| entry.log_id) {
+        match self.id_at(applied.index).await? {
             Some(id) if id != applied => {
                 if stamp.committed.is_some_and(|committed| committed.index >= id.index) {
                     let message =

@@ -21,7 +21,7 @@ struct CachedEntry {
     batch: u64,
 }
 
-/// Consecutive entries at the end of the log.
+/// Consecutive entries of the log.
 #[derive(Debug)]
 pub struct TailCache {
     entries: VecDeque<CachedEntry>,
@@ -39,6 +39,12 @@ impl TailCache {
     #[must_use]
     pub fn first(&self) -> Option<u64> {
         self.entries.front().map(|held| held.entry.log_id.index)
+    }
+
+    /// Log index that follows the newest entry held.
+    #[must_use]
+    pub fn end(&self) -> Option<u64> {
+        self.entries.back().map(|held| held.entry.log_id.index + 1)
     }
 
     /// Adds the next entry, which batch number `batch` will make durable.

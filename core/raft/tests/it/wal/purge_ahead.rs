@@ -9,10 +9,11 @@ use std::time::Duration;
 use coracle_raft::runtime::files::sim::{DataLoss, Operation, SimDisk};
 use coracle_raft::storage::wal::Wal;
 use coracle_raft::types::Entry;
+use openraft::RaftLogReader;
 use openraft::storage::RaftLogStorage;
 
 use super::faults::{eager, until};
-use super::fixture::{append, entries, id, open, open_with, queue, run, view};
+use super::fixture::{append, entries, id, open, open_with, queue, run, view, vote};
 
 /// Returns a log whose disk has space for two segments. Each holds 11 entries of 1,000 bytes.
 fn on_full_disk() -> (SimDisk, Wal) {
@@ -107,4 +108,52 @@ fn segments_that_were_purged_before_a_crash_are_reused() {
     let next = recovered.stamp.last.expect("entries are left").index + 1;
     run(append(&wal, entries(1, next..next + 10, 0))).expect("durable");
     assert_eq!(entries_after_restart(&disk, wal), entries(1, 301..next + 10, 0));
+}
+
+/// Regression test: openraft requests no purge while it waits for a vote, so a cluster with full disks elected no leader.
+#[test]
+fn a_checkpoint_frees_space_for_a_vote_and_its_entries_stay_readable() {
+    // The checkpoint ends inside the oldest segment's successor, with the entries on disk, or after them.
+    for (count, checkpoint, purged) in [(30, 15, None), (30, 21, Some(4)), (50, 45, None), (50, 45, Some(4))]
+    {
+        let (disk, wal) = on_full_disk();
+        run(async {
+            let waiting = overflow(&wal, 1, 0..count, 1000).await;
+            if let Some(index) = purged {
+                wal.clone().purge(id(1, index)).await.expect("queued");
+            }
+            wal.set_checkpointed(Some(id(1, checkpoint)));
+            wal.clone().save_vote(&vote(2)).await.expect("durable");
+            waiting.await.expect("durable");
+
+            let all = entries(1, purged.map_or(0, |index| index + 1)..count, 1000);
+            assert_eq!(view(&wal).await.entries.into_values().collect::<Vec<_>>(), all);
+            for entry in &all {
+                let index = entry.log_id.index;
+                let found = wal.clone().limited_get_log_entries(index, count).await.expect("readable");
+                assert_eq!(found.first(), Some(entry));
+            }
+            wal.clone().purge(id(1, 7)).await.expect("queued");
+            assert_eq!(
+                view(&wal).await.entries.into_values().collect::<Vec<_>>(),
+                entries(1, 8..count, 1000)
+            );
+        });
+        let found = entries_after_restart(&disk, wal);
+        let first = found[0].log_id.index;
+        assert!(first <= checkpoint + 1, "entry {first} is the first after checkpoint {checkpoint}");
+        assert_eq!(found, entries(1, first..count, 1000));
+    }
+}
+
+#[test]
+fn entries_after_the_checkpoint_are_never_purged_for_space() {
+    let (disk, wal) = on_full_disk();
+    run(async {
+        wal.set_checkpointed(Some(id(1, 5)));
+        let waiting = overflow(&wal, 1, 0..30, 1000).await;
+        disk.set_capacity(None);
+        waiting.await.expect("durable");
+    });
+    assert_eq!(entries_after_restart(&disk, wal), entries(1, 0..30, 1000));
 }

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::WalWriter;
 use crate::codec;
 use crate::runtime::files;
+use crate::storage::wal::raft_storage::read_extents;
 use crate::storage::wal::record::{self, RecordEffect, RecordKind};
 use crate::storage::wal::segment::{SpareSegment, spare_path};
 use crate::types::LogId;
@@ -39,36 +40,58 @@ impl WalWriter {
         }
     }
 
-    /// Writes a queued purge ahead of the records that wait for space, and frees its segments. Otherwise the log would
-    /// wait forever for space that only it can free. The whole purge is still written in its turn.
-    ///
-    /// openraft requests no purge while it waits for a vote. A vote cannot go ahead in the same way, because openraft
-    /// takes a durable vote as proof that all earlier entries are durable.
+    /// Frees the oldest segment for the records that wait for space, by writing a purge ahead of them. Otherwise the log
+    /// would wait forever for space that only it can free. openraft's own purge is still written in its turn.
     async fn purge_ahead(&mut self, unwritten: &[u8]) -> io::Result<()> {
-        let fits = self.end.offset as usize + PURGE_RESERVE <= self.options.segment_bytes as usize;
-        let Some(upto) = self.purgeable_ahead(unwritten)?.filter(|_| fits) else { return Ok(()) };
-        let mut bytes = Vec::new();
-        record::put(&mut bytes, RecordKind::Purge, |out| codec::put_log_id(out, &upto));
-        self.seal(&mut bytes, self.end.offset)?;
-        self.write(&bytes).await?;
-        self.sync().await?;
-        self.update_index()?;
+        let can_pop = |id: &LogId| self.shared.lock().index.can_pop(id.index);
+        if !self.stamp.purged.as_ref().is_some_and(can_pop) {
+            let fits = self.end.offset as usize + PURGE_RESERVE <= self.options.segment_bytes as usize;
+            let Some(upto) = self.purgeable_ahead(unwritten)?.filter(|id| fits && can_pop(id)) else {
+                return Ok(());
+            };
+            let mut bytes = Vec::new();
+            record::put(&mut bytes, RecordKind::Purge, |out| codec::put_log_id(out, &upto));
+            self.seal(&mut bytes, self.end.offset)?;
+            // The index keeps the entries for as long as openraft can read them.
+            self.unindexed.clear();
+            self.write(&bytes).await?;
+            self.sync().await?;
+        }
+        self.evacuate_oldest()?;
         self.recycle()
     }
 
-    /// Returns how much of the queued purge can be written now, if that frees a segment.
+    /// Copies the entries of the oldest segment to memory, unless openraft has purged them.
+    ///
+    /// openraft cannot purge while it waits for a vote to be written, but may read those entries afterwards. The vote cannot
+    /// go ahead instead, because openraft takes a durable vote as proof that all earlier entries are durable.
+    fn evacuate_oldest(&self) -> io::Result<()> {
+        let extents = {
+            let state = self.shared.lock();
+            state.index.extents(state.first_on_disk(), state.index.oldest_end(), u64::MAX)
+        };
+        let entries = read_extents(&extents)?;
+        let mut state = self.shared.lock();
+        let first = state.first;
+        for entry in entries.into_iter().filter(|entry| entry.log_id.index >= first) {
+            state.evacuated.push(entry, 0);
+        }
+        Ok(())
+    }
+
+    /// Returns how far the log can be purged now. Only what a checkpoint covers is ever purged.
     fn purgeable_ahead(&self, unwritten: &[u8]) -> io::Result<Option<LogId>> {
         let mut limits = truncations(unwritten)?;
         let state = self.shared.lock();
-        let Some(queued) = state.stamp.purged else { return Ok(None) };
+        let Some(covered) = state.stamp.purged.max(state.checkpointed) else { return Ok(None) };
         // The purge must not pass an entry that is yet to be written, or to be replaced.
-        limits.extend([self.stamp.last, Some(queued)]);
+        limits.extend([self.stamp.last, Some(covered)]);
         limits.extend(truncations(&state.pending.bytes)?);
         let lowest = limits.into_iter().min_by_key(|id| id.map(|id| id.index)).flatten();
         // A snapshot can replace uncommitted entries of a later term without a truncation. Their ID would hide the
         // snapshot's purge, because the greater log ID wins.
-        let upto = if lowest > Some(queued) { self.stamp.committed.min(Some(queued)) } else { lowest };
-        Ok(upto.filter(|id| Some(id.index) <= lowest.map(|id| id.index) && state.index.can_pop(id.index)))
+        let upto = if lowest > Some(covered) { self.stamp.committed.min(Some(covered)) } else { lowest };
+        Ok(upto.filter(|id| Some(id.index) <= lowest.map(|id| id.index)))
     }
 
     /// Turns purged segments into spares or deletes them, oldest first. Each step is durable before the next, so that
@@ -76,7 +99,11 @@ impl WalWriter {
     pub(super) fn recycle(&mut self) -> io::Result<()> {
         let Some(purged) = self.stamp.purged else { return Ok(()) };
         loop {
-            let popped = self.shared.lock().index.pop_purged(purged.index);
+            let popped = {
+                let mut state = self.shared.lock();
+                let is_read = state.index.oldest_end() > state.first_on_disk();
+                if is_read { None } else { state.index.pop_purged(purged.index) }
+            };
             let Some((segment, used)) = popped else { return Ok(()) };
             let spare = spare_path(&self.dir, segment.number);
             let path = segment.path.clone();
