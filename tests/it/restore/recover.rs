@@ -1,8 +1,12 @@
 //! Tests `coracle recover` on the surviving member after two of three are lost.
 
+use std::fs;
+use std::process::Command;
+
 use coracle_tests::cluster::Cluster;
 use coracle_tests::node::Node;
 use coracle_tests::wait::{self, TIMEOUT};
+use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{coracle, result, text};
 
@@ -23,7 +27,7 @@ async fn recover_warns_of_lost_writes_and_rejects_old_members() {
 
     let survivor = &mut cluster.nodes[2];
     let old = survivor.data().with_extension("old");
-    std::fs::rename(survivor.data(), &old).unwrap();
+    fs::rename(survivor.data(), &old).unwrap();
     let (made, output) = result(&coracle(["recover", "--from", text(&old), "--data", text(survivor.data())]));
     assert_eq!(made["revision"], revision);
     assert!(made["term"].as_u64() >= Some(1), "{made}");
@@ -51,4 +55,38 @@ async fn recover_warns_of_lost_writes_and_rejects_old_members() {
     assert_eq!(back.http().get("/v1/kv/kept").expect(200).await.text(), "yes");
     assert!(back.status().await.unwrap()["epoch"].as_u64() >= made["epoch"].as_u64());
     back.http().put("/v1/kv/kept", "no").header("If-Held", &guard).expect_error(410, "epoch_changed").await;
+}
+
+/// A crash during the installation of a snapshot leaves its checkpoint beside the entries that it replaces.
+#[tokio::test(flavor = "multi_thread")]
+async fn recover_does_not_apply_entries_of_another_history_to_the_checkpoint() {
+    let mut cluster = Cluster::start(1).await;
+    let node = &mut cluster.nodes[0];
+    let old = node.data().with_extension("old");
+    node.terminate().await;
+    let copied = Command::new("cp").arg("-a").args([node.data(), &old]).status().unwrap();
+    assert!(copied.success());
+
+    node.restart().await;
+    for _ in 0..30 {
+        node.http().post("/v1/counters/replaced/add", "").expect(200).await;
+    }
+    node.kill9();
+    renameat_with(CWD, node.data(), CWD, &old, RenameFlags::EXCHANGE).unwrap();
+    // The second start begins a later term.
+    for value in ["first", "second"] {
+        node.restart().await;
+        node.http().put(&format!("/v1/kv/{value}"), value).expect(201).await;
+        node.terminate().await;
+    }
+    fs::remove_dir_all(old.join("state")).unwrap();
+    fs::rename(node.data().join("state"), old.join("state")).unwrap();
+    fs::remove_dir_all(node.data()).unwrap();
+
+    result(&coracle(["recover", "--from", text(&old), "--data", text(node.data())]));
+    node.clear_arguments();
+    node.restart().await;
+    assert_eq!(node.http().get("/v1/kv/second").expect(200).await.text(), "second");
+    let counters = node.http().get("/v1/counters").expect(200).await;
+    assert!(!counters.text().contains("replaced"), "{}", counters.text());
 }

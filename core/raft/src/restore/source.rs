@@ -87,7 +87,14 @@ async fn read_directory(
     let incarnation = store.incarnation().or(old.incarnation);
     let shared =
         NodeShared::new(AppliedState { store, position: applied, membership, unsaved: 0 }, Archive::unused());
-    let end = log.stamp().last.map_or(0, |last| last.index + 1);
+    // A crash during the installation of a snapshot can leave the entries that it replaces.
+    let is_replaced = match applied {
+        Some(id) => {
+            log.id_at(id.index).await.map_err(|error| data_error(from, &error))?.is_some_and(|it| it != id)
+        }
+        None => false,
+    };
+    let end = log.stamp().last.filter(|_| !is_replaced).map_or(0, |last| last.index + 1);
     let mut next = applied.map_or(0, |id| id.index + 1);
     while next < end {
         let entries =
