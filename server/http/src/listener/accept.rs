@@ -179,6 +179,7 @@ impl ClientConnection {
             local_ip: reached,
             host: OnceLock::new(),
             socket: Arc::downgrade(&socket),
+            is_body_unread: Arc::default(),
         });
         let command = tokio::select! {
             biased;

@@ -3,6 +3,7 @@
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
@@ -71,6 +72,9 @@ impl HttpService {
         }
         let mut parked = None;
         let admitted = state.admit(|| routed.1.as_ref().is_ok_and(|route| route.is_limit_exempt()));
+        let is_large =
+            request.version() < Version::HTTP_2 && request.body().size_hint().lower() > BUFFERED_BODY_BYTES;
+        client.is_body_unread.store(is_large && admitted.is_some(), Ordering::Relaxed);
         let (route, mut response) = if let Some(admitted) = admitted {
             let (route, handled, authorized) =
                 start_handler(&state, routed, request, client.clone(), admitted);
@@ -96,7 +100,8 @@ impl HttpService {
             response = without_body(response);
         }
         let headers = response.headers_mut();
-        if is_last || state.is_shutting_down() {
+        // hyper closes a connection whose large request body was dropped, but would not tell the client.
+        if is_last || client.is_body_unread.load(Ordering::Relaxed) || state.is_shutting_down() {
             headers.insert(header::CONNECTION, HeaderValue::from_static("close"));
         }
         headers.entry(header::CACHE_CONTROL).or_insert(const { HeaderValue::from_static("no-store") });
@@ -204,6 +209,9 @@ async fn delegated(
     }
     Ok(response)
 }
+
+/// hyper skips an unread body if it gets the rest in one read, and keeps the connection. That is usual up to this size.
+const BUFFERED_BODY_BYTES: u64 = 64 * 1024;
 
 /// Whether the connection must close after this request, because its body has ambiguous framing or is too long to
 /// drain.

@@ -3,6 +3,7 @@
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -27,11 +28,16 @@ pub const DRAIN_BYTES: u64 = 16 * 1024 * 1024;
 const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 impl HttpCall {
+    fn take_body(&mut self) -> Option<Incoming> {
+        self.client.is_body_unread.store(false, Ordering::Relaxed);
+        self.body.take()
+    }
+
     /// Reads the whole body. If it exceeds `max` bytes, fails with `too_large` and reports `limit` as the limit's name.
     pub async fn read_body(&mut self, limit: &'static str, max: usize) -> HandlerResult<Bytes> {
         let announced =
             self.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
-        let Some(body) = self.body.take().filter(|body| !body.is_end_stream()) else {
+        let Some(body) = self.take_body().filter(|body| !body.is_end_stream()) else {
             return Ok(Bytes::new());
         };
         if let Some(actual) = announced.filter(|actual| *actual > max as u64) {
@@ -70,7 +76,7 @@ impl HttpCall {
     /// Discards the body like [`discard`], after releasing this request's admission slot.
     pub async fn discard_body(&mut self) {
         self.admitted = None;
-        if let Some(body) = self.body.take().filter(|_| !self.headers.contains_key(header::EXPECT)) {
+        if let Some(body) = self.take_body().filter(|_| !self.headers.contains_key(header::EXPECT)) {
             drain(body).await;
         }
     }
