@@ -201,10 +201,10 @@ func Concurrency(handlers int) Option {
 	return setting("Concurrency", func(s *settings) { s.concurrency = handlers })
 }
 
-// Visibility sets how soon the messages of a crashed worker are delivered again, 30 s by default. It does not limit how
-// long a handler may run.
+// Visibility sets how soon the messages of a crashed worker are delivered again. It does not limit how long a handler
+// may run. The default is the setting of the queue or subscription when the worker starts.
 func Visibility(timeout time.Duration) Option {
-	return setting("Visibility", func(s *settings) { s.visibility = timeout })
+	return setting("Visibility", func(s *settings) { s.visibility = &timeout })
 }
 
 // ShutdownGrace lets running handlers continue for this long after the worker's context is done. The default is 0.

@@ -59,7 +59,8 @@ func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Opti
 // delay, until it becomes a dead letter; see also [Permanent]. A handler that fails after the shutdown has canceled it
 // does not count as a failure.
 //
-// It takes [Concurrency], [Visibility], [ShutdownGrace] and [Owner].
+// It takes [Concurrency], [Visibility], [ShutdownGrace], [Owner] and [InSession], which a queue with a single active
+// consumer needs.
 func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
 	source := deliverySource[Job]{
 		label:   q.label(),
@@ -68,12 +69,19 @@ func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *
 			job.queue = q.name
 			return delivered{job.Receipt, job.Deliveries, time.Duration(job.ValidFor)}
 		},
+		configuredVisibility: func(ctx context.Context) (api.Duration, error) {
+			queue, err := q.Get(ctx)
+			if err != nil {
+				return 0, err
+			}
+			return queue.Config.Visibility, nil
+		},
 		hasRetryPolicy: func(ctx context.Context) bool {
 			queue, err := q.Get(ctx)
 			return err == nil && queue.Config.Retry != nil
 		},
 	}
-	err := work(ctx, q.client, source, handle, options, " Owner")
+	err := work(ctx, q.client, source, handle, options, " Owner InSession")
 	if errors.Is(err, ErrUnknownParameter) {
 		return &InvalidError{newBase(ErrInvalid, err, "%s takes no workers: for broadcast delivery, use Broadcast", q.label())}
 	}

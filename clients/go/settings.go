@@ -36,7 +36,7 @@ type settings struct {
 	after       *int64
 	heartbeat   time.Duration
 	concurrency int
-	visibility  time.Duration
+	visibility  *time.Duration
 	grace       time.Duration
 	linger      time.Duration
 	onGap       func(api.Gap)
@@ -44,7 +44,7 @@ type settings struct {
 
 // parseOptions checks options against the space-separated names in accepted. It records mistakes in request.
 func parseOptions(request *wire.Request, options []Option, accepted string) *settings {
-	s := &settings{heartbeat: 5 * time.Second, concurrency: 1, visibility: 30 * time.Second, linger: time.Second}
+	s := &settings{heartbeat: 5 * time.Second, concurrency: 1, linger: time.Second}
 	for _, given := range options {
 		if given == nil {
 			request.Fail("an option of %v is nil", request)

@@ -32,7 +32,8 @@ func (s *Subscription) Configure(ctx context.Context, config api.SubscriptionCon
 	return s.topic.client.do(ctx, s.write("PUT", "").JSON(config))
 }
 
-// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner].
+// Work calls handle for each message, exactly as [Queue.Work] does. It takes [OnGap] instead of [Owner] and
+// [InSession].
 func (s *Subscription) Work(
 	ctx context.Context, handle func(ctx context.Context, delivery *Delivery) error, options ...Option,
 ) error {
@@ -42,6 +43,13 @@ func (s *Subscription) Work(
 		prepare: func(delivery *Delivery) delivered {
 			delivery.subscription = s
 			return delivered{delivery.Receipt, delivery.Deliveries, time.Duration(delivery.ValidFor)}
+		},
+		configuredVisibility: func(ctx context.Context) (api.Duration, error) {
+			subscription, err := s.Get(ctx)
+			if err != nil {
+				return 0, err
+			}
+			return subscription.Visibility, nil
 		},
 	}
 	return work(ctx, s.topic.client, source, handle, options, " OnGap")

@@ -44,12 +44,17 @@ func newTransport(config *Config, endpoints []*url.URL) *transport {
 
 // send repeats a request until it has a final result, the call's timeout has passed, or ctx is done.
 func (t *transport) send(ctx context.Context, request *wire.Request) (*response, error) {
-	if request.Err != nil {
-		return nil, invalid("%v", request.Err)
-	}
 	var key string
 	if request.IsKeyed {
 		key = t.newKey()
+	}
+	return t.sendWithKey(ctx, request, &key)
+}
+
+// sendWithKey is like send, for a caller that may repeat the call. It replaces a key that the server rejects as expired.
+func (t *transport) sendWithKey(ctx context.Context, request *wire.Request, key *string) (*response, error) {
+	if request.Err != nil {
+		return nil, invalid("%v", request.Err)
 	}
 	deadline := time.Now().Add(t.timeout).Add(request.Wait)
 	waits := newRetriedWait(request)
@@ -61,16 +66,16 @@ func (t *transport) send(ctx context.Context, request *wire.Request) (*response,
 	)
 	for attempt := 1; ctx.Err() == nil; attempt++ {
 		timeout := min(attemptTimeout, t.timeout, time.Until(deadline))
-		response, failed := t.attempt(ctx, waits.next(), key, timeout)
+		response, failed := t.attempt(ctx, waits.next(), *key, timeout)
 		if failed == nil {
 			return response, nil
 		}
 		if waits.fallBack(failed) {
 			continue
 		}
-		if attempt == 1 && key != "" && t.learnKeyExpiry(failed.err) {
+		if attempt == 1 && *key != "" && t.learnKeyExpiry(failed.err) {
 			// No other attempt has used the old key, so a new one cannot cause a duplicate.
-			key = t.newKey()
+			*key = t.newKey()
 			continue
 		}
 		isUnknown = !request.IsRead() && (failed.err.Effect() == EffectUnknown || isUnknown && !failed.isVerdict())

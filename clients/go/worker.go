@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,10 @@ import (
 
 const (
 	receiveWait = 20 * time.Second
+	// defaultVisibility applies if the queue does not exist yet, or the worker may not read its settings.
+	defaultVisibility = 30 * time.Second
+	// recoveryTimeout limits how long a shutdown looks for the messages of a receive that it has canceled.
+	recoveryTimeout = 2 * time.Second
 	// maxBatch is the server's limit for the messages of a receive and the receipts of a renewal.
 	maxBatch       = 100
 	maxReasonBytes = 250
@@ -45,6 +50,8 @@ type deliverySource[M any] struct {
 	label   string
 	request func(action string) *wire.Request
 	prepare func(*M) delivered
+	// configuredVisibility reads the setting of the queue or subscription.
+	configuredVisibility func(context.Context) (api.Duration, error)
 	// hasRetryPolicy reports whether the server delays failed messages by itself.
 	hasRetryPolicy func(context.Context) bool
 }
@@ -55,6 +62,7 @@ type worker[M any] struct {
 	*settings
 	client *Client
 	handle func(context.Context, *M) error
+	// leases is nil until the visibility timeout is known.
 	leases *leases
 	// receiving is done when the shutdown starts, and handling when it cancels the handlers.
 	receiving, handling context.Context
@@ -74,9 +82,10 @@ func work[M any](
 		return invalid("%v", check.Err)
 	case handle == nil:
 		return invalid("the handler for %s is nil", source.label)
-	case s.concurrency < 1 || s.visibility < time.Second:
-		return invalid("a worker needs a concurrency of at least 1 and a visibility of at least 1s, not %d and %s",
-			s.concurrency, s.visibility)
+	case s.concurrency < 1:
+		return invalid("a worker needs a concurrency of at least 1, not %d", s.concurrency)
+	case s.visibility != nil && *s.visibility < time.Second:
+		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
 	w := &worker[M]{deliverySource: source, settings: s, client: c, handle: handle, busy: make(chan struct{}, s.concurrency)}
 	var stopReceiving, stopHandling, unlink context.CancelFunc
@@ -85,8 +94,11 @@ func work[M any](
 	defer stopHandling()
 	w.handling, unlink = either(w.handling, c.open)
 	defer unlink()
-	w.leases = startLeases(c, source.label, source.request("/renew"), s.visibility)
-	defer w.leases.stop()
+	defer func() {
+		if w.leases != nil {
+			w.leases.stop()
+		}
+	}()
 
 	err := w.receiveAll()
 	stopReceiving()
@@ -107,7 +119,12 @@ func (w *worker[M]) receiveAll() error {
 		case <-w.receiving.Done():
 			return nil
 		}
-		err := w.receive(min(cap(w.busy)-len(w.busy), maxBatch))
+		var err error
+		if w.leases == nil {
+			err = w.prepareLeases()
+		} else {
+			err = w.receive(min(cap(w.busy)-len(w.busy), maxBatch))
+		}
 		switch {
 		case w.receiving.Err() != nil:
 			return nil
@@ -115,7 +132,7 @@ func (w *worker[M]) receiveAll() error {
 			delays = backoff{}
 			continue
 		case !isOutage(err) && !isAny(err, ErrTooManyInFlight, ErrTooManyWaiters, ErrQuotaExceeded, ErrDiskFull,
-			ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired):
+			ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired, ErrNotConsumer):
 			return err
 		}
 		w.client.log.Warn("coracle: a worker cannot receive, and keeps trying", "from", w.label, "error", err)
@@ -123,15 +140,46 @@ func (w *worker[M]) receiveAll() error {
 	}
 }
 
+func (w *worker[M]) prepareLeases() error {
+	visibility := w.visibility
+	if visibility == nil {
+		configured, err := w.configuredVisibility(w.receiving)
+		if err != nil && !isAny(err, ErrQueueNotFound, ErrPermissionDenied) {
+			return err
+		}
+		timeout := cmp.Or(time.Duration(configured), defaultVisibility)
+		visibility = &timeout
+	}
+	w.leases = startLeases(w.client, w.label, w.request("/renew"), *visibility)
+	return nil
+}
+
+// batch is the response to a receive.
+type batch[M any] struct {
+	Items []*M     `json:"items"`
+	Gap   *api.Gap `json:"gap"`
+}
+
 // receive makes one call, and starts a handler for each message.
 func (w *worker[M]) receive(limit int) error {
-	request := w.request("/receive").Param("max", limit).Param("visibility", w.visibility).Param("wait", receiveWait)
+	visibility := w.leases.visibility
+	request := w.request("/receive").Param("max", limit).Param("visibility", visibility).Param("wait", receiveWait)
 	w.applyParams(request)
-	response, err := w.client.transport.send(w.receiving, request)
-	received, err := decoded[struct {
-		Items []*M     `json:"items"`
-		Gap   *api.Gap `json:"gap"`
-	}](response, err)
+	if w.session != nil {
+		if err := w.session.Check(); err != nil {
+			return err
+		}
+		request.Param("session", w.session.id)
+	}
+	key := w.client.transport.newKey()
+	response, err := w.client.transport.sendWithKey(w.receiving, request, &key)
+	if failed, ok := as[Error](err); ok && failed.Effect() == EffectUnknown && w.receiving.Err() != nil {
+		// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
+		ctx, cancel := context.WithTimeout(w.client.cleanup, recoveryTimeout)
+		defer cancel()
+		response, err = w.client.transport.sendWithKey(ctx, request.WithWait(0), &key)
+	}
+	received, err := decoded[batch[M]](response, err)
 	if err != nil {
 		return err
 	}
@@ -143,11 +191,11 @@ func (w *worker[M]) receive(limit int) error {
 	for i, message := range received.Items {
 		d := w.prepare(message)
 		if d.validFor == 0 && !isReplay {
-			d.validFor = w.visibility
+			d.validFor = visibility
 		}
 		// Without valid_for, a replayed delivery is of unknown age, so it counts as expired until it is renewed.
 		leases[i] = newLease(d, since.Add(d.validFor))
-		if leases[i].validUntil.Remaining() < w.visibility/2 {
+		if leases[i].validUntil.Remaining() < visibility/2 {
 			doubtful = append(doubtful, leases[i])
 		}
 	}
@@ -168,6 +216,10 @@ func (w *worker[M]) receive(limit int) error {
 
 // process runs the handler and settles the delivery, however the handler ends.
 func (w *worker[M]) process(message *M, lease *lease) {
+	if w.session != nil {
+		// Closing the session ends its deliveries, so it has to wait for their handlers.
+		defer w.session.blocks.enter()()
+	}
 	settlement := w.requeueUncounted()
 	defer func() {
 		w.settle(lease, settlement)
@@ -175,8 +227,11 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		<-w.busy
 		w.handlers.Done()
 	}()
-	if w.receiving.Err() != nil || lease.valid.Err() != nil {
+	if w.receiving.Err() != nil || lease.valid.Err() != nil || w.session != nil && w.session.Check() != nil {
 		return
+	}
+	if w.session != nil {
+		defer context.AfterFunc(w.session.alive, func() { lease.end(claimLost(w.leases.label, context.Cause(w.session.alive))) })()
 	}
 	ctx, cancel := either(w.handling, lease.valid)
 	defer cancel()

@@ -6,6 +6,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	coracle "coracle.invalid/client"
 	"coracle.invalid/client/api"
@@ -111,4 +112,21 @@ func TestABarrierQueueBroadcastsAfterItsSignal(t *testing.T) {
 	equal(t, len(released.Items), 2)
 	expect(t, errorOf(queue.Broadcast(ctx, released.Generation, coracle.Wait(0))), coracle.ErrNotAcquired)
 	expect(t, queue.Work(ctx, func(context.Context, *coracle.Job) error { return nil }), coracle.ErrInvalid)
+}
+
+func TestClosingAWorkersSessionWaitsForItsHandler(t *testing.T) {
+	ctx, client := connect(t)
+	queue := client.Queue("single")
+	expect(t, queue.Configure(ctx, api.QueueConfigRequest{SingleActive: api.Ptr(true)}))
+	must(queue.Send(ctx, coracle.Text("1")))
+	session := must(client.Session(ctx, time.Minute))
+	err := queue.Work(ctx, func(handling context.Context, _ *coracle.Job) error {
+		expect(t, session.Close(ctx), coracle.ErrStillRunning)
+		<-handling.Done()
+		expect(t, context.Cause(handling), coracle.ErrClaimLost)
+		equal(t, must(queue.Get(ctx)).InFlight, 1)
+		return handling.Err()
+	}, coracle.InSession(session))
+	expect(t, err, session.Check())
+	eventually(t, "the message is requeued", func() bool { return must(queue.Get(ctx)).InFlight == 0 })
 }

@@ -14,6 +14,7 @@ CAPABILITIES = {
     "keepalive_thread",
     "keepalive_on_loop",
     "health_check",
+    "ignore_cancel",
 }
 CLUSTERS = {"single", "three", "auth", "tls", "tls-wrong-name"}
 

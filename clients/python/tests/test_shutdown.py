@@ -1,6 +1,7 @@
 """Interrupts, closing and interpreter exit, at inconvenient moments."""
 
 import asyncio
+import contextlib
 import gc
 import os
 import signal
@@ -285,3 +286,49 @@ def test_a_cancelled_block_does_not_wait_for_a_silent_cluster(coracle_server):
             assert task.cancelled()
 
     asyncio.run(main())
+
+
+def test_close_keeps_the_session_of_a_running_handler(coracle, monkeypatch):
+    monkeypatch.setattr(keepalive, "BLOCK_GRACE", 0.1)
+    coracle.queue("q").configure(single_active=True)
+    coracle.queue("q").send("a")
+    client, entered, finish = cc.Coracle(), threading.Event(), threading.Event()
+
+    def handle(job):
+        entered.set()
+        finish.wait(DEADLINE)
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(client.queue("q").work, handle, session=client.session("10m"))
+        try:
+            assert entered.wait(DEADLINE)
+            with pytest.raises(cc.ClosedError, match="still running"):
+                client.close()
+            assert coracle.api.queues_get("q").in_flight == 1
+        finally:
+            finish.set()
+
+
+def test_a_handler_that_returns_because_the_client_is_closed_is_not_acknowledged(coracle):
+    coracle.queue("q").send("a")
+    client, entered = cc.Coracle(), threading.Event()
+
+    def handle(job):
+        entered.set()
+        with contextlib.suppress(cc.ClosedError):
+            while True:
+                client.kv.get("k")
+
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(client.queue("q").work, handle)
+        assert entered.wait(DEADLINE)
+        client.close()
+    assert coracle.api.queues_get("q").length == 1
+
+
+def test_a_block_does_not_start_after_its_session_was_closed(coracle):
+    session = coracle.session("10m")
+    held = coracle.lock("a", session=session).acquire()
+    session.close()
+    with pytest.raises(cc.ClaimLostError), held:
+        pytest.fail("the block has no lock")

@@ -18,6 +18,14 @@ import coracle_client as cc
 POLL = 0.01
 
 
+def is_notified(command: Command, subject: cc.Held | cc.Job) -> bool:
+    """Waits briefly for the loss of a claim or job, unless the command ignores it."""
+    if command.get("ignore_cancel"):
+        time.sleep(POLL)
+        return False
+    return subject.lost.wait(POLL)
+
+
 class SyncDriver:
     def __init__(self) -> None:
         self.client: cc.Coracle
@@ -71,6 +79,9 @@ class SyncDriver:
     def do_state(self, command: Command) -> Fields:
         return {"state": self.handles[command["target"]].state}
 
+    def do_close_session(self, command: Command) -> None:
+        self.handles[command["target"]].close()
+
     def do_hold(self, command: Command) -> None:
         name, options = command["name"], driver.claim_options(command, self.handles)
         claim: Any
@@ -85,7 +96,7 @@ class SyncDriver:
             write(id=command["id"], event="acquired", token=held.token, session=held.session_id)
             cancelled = self.cancelled[command["id"]]
             while (command["id"], None) not in self.finished and not cancelled.is_set():
-                if held.lost.wait(POLL):
+                if is_notified(command, held):
                     break
 
     def do_check(self, command: Command) -> None:
@@ -107,7 +118,7 @@ class SyncDriver:
                 id=id, event="job", job=number, headers=job.headers, **driver.show_value(job.value)
             )
             while (id, number) not in self.finished:
-                if job.lost.wait(POLL):
+                if is_notified(command, job):
                     write(id=id, event="job_cancelled", job=number)
                     job.check()
             if error := self.finished[id, number].get("error"):
@@ -119,7 +130,10 @@ class SyncDriver:
             else self.client.topic(command["topic"]).subscription(command["subscription"])
         )
         visibility, stop = duration(command, "visibility_ms"), self.cancelled[id]
-        consumer.work(handle, concurrency=command["concurrency"], visibility=visibility, stop=stop)
+        options: Fields = {"grace": 0} if command.get("ignore_cancel") else {}
+        consumer.work(
+            handle, concurrency=command["concurrency"], visibility=visibility, stop=stop, **options
+        )
 
     def do_register(self, command: Command) -> None:
         service = self.client.service(command["service"])
@@ -179,7 +193,7 @@ class SyncDriver:
 
 def main() -> None:
     sync = SyncDriver()
-    write(hello="python-sync", capabilities=["mirror", "fork", "health_check"])
+    write(hello="python-sync", capabilities=["mirror", "fork", "health_check", "ignore_cancel"])
     for line in sys.stdin.buffer:
         command = json.loads(line)
         sync.running.add(command["id"])

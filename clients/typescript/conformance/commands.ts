@@ -37,10 +37,11 @@ export interface Command {
   error?: string;
   traceparent?: string;
   keepalive_thread?: boolean;
+  ignore_cancel?: boolean;
   ms: number;
   wait_ms: number;
   ttl_ms?: number;
-  visibility_ms: number;
+  visibility_ms?: number;
   heartbeat_ms?: number;
 }
 
@@ -125,6 +126,10 @@ export class Commands {
     return { state: lookUp(this.#sessions, target).state };
   }
 
+  close_session({ target }: Command): Promise<void> {
+    return lookUp(this.#sessions, target).close();
+  }
+
   hold(command: Command): Promise<void> {
     const { id, kind, name } = command;
     const session = command.session === undefined ? undefined : lookUp(this.#sessions, command.session);
@@ -132,7 +137,7 @@ export class Commands {
     const block = async (held: Held): Promise<void> => {
       this.#claims.set(id, held);
       this.#write({ id, event: 'acquired', token: held.token, session: held.session.id });
-      await this.#finished(`${id}/0`, held.signal);
+      await this.#finished(`${id}/0`, command.ignore_cancel ? undefined : held.signal);
     };
     if (kind === 'semaphore') return this.#client.semaphore(name).run(block, { ...options, limit: 1 });
     return kind === 'lock'
@@ -152,18 +157,20 @@ export class Commands {
     return this.#client.queue(command.queue ?? '').send(valueOf(command), { headers: command.headers });
   }
 
-  work({ id, queue, topic, subscription, concurrency, visibility_ms }: Command): Promise<void> {
+  work({ id, queue, topic, subscription, concurrency, visibility_ms, ignore_cancel }: Command): Promise<void> {
     const source =
       queue === undefined ? this.#client.topic(topic).subscription(subscription) : this.#client.queue(queue);
     let calls = 0;
-    const handler = async ({ value, headers, signal }: Delivery): Promise<void> => {
+    const handler = async (delivery: Delivery): Promise<void> => {
       const job = ++calls;
-      this.#write({ id, event: 'job', job, headers, ...encode(value) });
+      const signal = ignore_cancel ? undefined : delivery.signal;
+      this.#write({ id, event: 'job', job, headers: delivery.headers, ...encode(delivery.value) });
       await this.#finished(`${id}/${job}`, signal);
-      if (signal.aborted) this.#write({ id, event: 'job_cancelled', job });
-      signal.throwIfAborted();
+      if (signal?.aborted) this.#write({ id, event: 'job_cancelled', job });
+      signal?.throwIfAborted();
     };
-    return source.work(handler, { concurrency, visibility: visibility_ms, signal: this.#signalFor(id) });
+    const gracePeriod = ignore_cancel ? 0 : undefined;
+    return source.work(handler, { concurrency, gracePeriod, visibility: visibility_ms, signal: this.#signalFor(id) });
   }
 
   async register({ id, service, instance, port, ttl_ms, check_ms }: Command): Promise<void> {
@@ -251,15 +258,15 @@ export class Commands {
   }
 
   /** Waits for a `finish` command, or until `signal` aborts. */
-  #finished(name: string, signal: AbortSignal): Promise<void> {
+  #finished(name: string, signal: AbortSignal | undefined): Promise<void> {
     return new Promise((resolve, reject) => {
       const finish = (error?: string): void => {
         if (error === undefined) resolve();
         else reject(new Error(error));
       };
       this.#finishers.set(name, finish);
-      signal.addEventListener('abort', finish.bind(undefined, undefined));
-      if (signal.aborted) finish();
+      signal?.addEventListener('abort', finish.bind(undefined, undefined));
+      if (signal?.aborted) finish();
     });
   }
 }

@@ -172,18 +172,20 @@ test('a watch closes its connection when its loop is left, or when it is aborted
   await assert.rejects(watch.next(), AbortError);
 });
 
-test('a shutdown requeues the message of a handler that ignores its signal', async (t) => {
+test('a shutdown requeues the message of an aborted handler only when it has ended', async (t) => {
   const queue = connect(t).queue('stubborn');
   await queue.configure({ max_deliveries: 1 });
   await queue.send('x');
   const controller = new AbortController();
-  let job;
+  let job, finish;
   const handler = (delivery) => {
     job = delivery;
     controller.abort();
-    return new Promise(() => undefined);
+    return new Promise((resolve) => (finish = resolve));
   };
   await queue.work(handler, { signal: controller.signal, gracePeriod: 10, onError: assert.ifError });
   assert.equal(job.signal.reason.reason, 'closed');
+  assert.equal((await queue.show()).in_flight, 1);
+  finish();
   await until(async () => (await queue.show()).ready === 1);
 });

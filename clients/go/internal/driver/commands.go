@@ -62,6 +62,8 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		}
 	case "state":
 		result["state"] = handle[*coracle.Session](d, c.Target).State()
+	case "close_session":
+		err = handle[*coracle.Session](d, c.Target).Close(ctx)
 	case "hold":
 		err = d.hold(ctx, c, options)
 	case "check":
@@ -142,6 +144,14 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 	return options
 }
 
+// cancellation returns what a block or handler waits for besides its finish command.
+func (c *command) cancellation(ctx context.Context) <-chan struct{} {
+	if c.IgnoreCancel {
+		return nil
+	}
+	return ctx.Done()
+}
+
 func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option) (err error) {
 	var claim *coracle.Claim
 	switch c.Kind {
@@ -163,7 +173,7 @@ func (d *driver) hold(ctx context.Context, c *command, options []coracle.Option)
 		d.emit(c, "acquired", object{"token": fence.Token(), "session": claim.Session().ID()})
 		select {
 		case <-c.finish(0):
-		case <-ctx.Done():
+		case <-c.cancellation(ctx):
 		}
 		return nil
 	})
@@ -177,7 +187,7 @@ func (d *driver) work(ctx context.Context, c *command, options []coracle.Option)
 		select {
 		case err := <-c.finish(job):
 			return err
-		case <-ctx.Done():
+		case <-c.cancellation(ctx):
 			d.emit(c, "job_cancelled", object{"job": job})
 			return ctx.Err()
 		}

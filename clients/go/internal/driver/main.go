@@ -38,6 +38,8 @@ type command struct {
 	Heartbeat  *int64 `json:"heartbeat_ms"`
 	Check      *int64 `json:"check_ms"`
 
+	IgnoreCancel bool `json:"ignore_cancel"`
+
 	cancel context.CancelFunc
 	// handle is the command's claim, session or registration.
 	handle atomic.Value
@@ -60,7 +62,7 @@ type driver struct {
 
 func main() {
 	d := &driver{output: json.NewEncoder(os.Stdout)}
-	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check"}})
+	d.write(object{"hello": "go", "capabilities": []string{"cancel_acquire", "mirror", "health_check", "ignore_cancel"}})
 	for input := json.NewDecoder(os.Stdin); ; {
 		c := &command{}
 		if err := input.Decode(c); err == io.EOF {
@@ -148,7 +150,7 @@ func describe(err error) object {
 		fields["kind"] = "tls"
 	case *coracle.ProtocolError:
 		fields["kind"] = "protocol"
-	case *coracle.ClosedError:
+	case *coracle.ClosedError, *coracle.StillRunningError:
 		fields["kind"] = "closed"
 	case *coracle.CanceledError:
 		fields["kind"] = "cancelled"

@@ -132,10 +132,11 @@ class Claim(Lease):
         return request
 
     def enter_block(self) -> None:
-        """Keeps the client's `close()` from ending the claim before its release starts."""
+        """Keeps `close()` from ending the claim before its release starts."""
         if self._release is None:
             self.session.open_blocks.add(self._block_left)
-            if self.engine.closed.is_set:  # Closing may not have seen this block.
+            # Closing may not have seen this block.
+            if self.engine.closed.is_set or self.session.loss() == "closed":
                 self.abandon()
                 raise self.error("closed")
 

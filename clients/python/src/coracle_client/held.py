@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import sys
 import threading
-from collections.abc import Hashable
+from types import FrameType
 from typing import Generic, Self, TypeVar
 
 from .claim import BRIEF_WAIT, Claim, ClaimTarget
@@ -145,20 +147,34 @@ T = TypeVar("T")
 class _Claimable(Generic[T]):
     def __init__(self, core: Core, target: ClaimTarget, options: ClaimOptions) -> None:
         self._core, self._target, self._options = core, target, options
-        self._entered: dict[Hashable, list[T]] = {}
-        """The open blocks of each thread or task, so that they can share this object."""
+        self._entered: dict[T, tuple[object, object]] = {}
+        """The scope and the thread or task of each open block, so that blocks can share this."""
 
-    def _pop(self, owner: Hashable) -> T:
-        # Another thread or task may leave a block, as test fixtures do, if that is unambiguous.
-        if owner not in self._entered and len(self._entered) == 1:
-            (owner,) = self._entered
-        blocks = self._entered[owner]
-        # No call follows a change, because Python raises `KeyboardInterrupt` at calls.
-        if len(blocks) == 1:
-            del self._entered[owner]
-        else:
-            self._entered[owner] = blocks[:-1]
-        return blocks[-1]
+    def _pop(self, caller: FrameType, owner: object) -> T:
+        """Removes the block that `caller` is leaving."""
+        scope, blocks = _scope(caller), self._entered.copy()
+        found = [held for held, (entered_in, _) in blocks.items() if entered_in is scope]
+        # Without a scope, `__exit__` was called by hand, as in a test's teardown.
+        found = found or [held for held, (_, entered_by) in blocks.items() if entered_by is owner]
+        if not found and len({id(entered_by) for _, entered_by in blocks.values()}) != 1:
+            raise InvalidError(
+                f"cannot tell which of the {len(blocks)} open blocks of {self._target} is ending: "
+                "use a `with` statement, or `acquire()` and `release()`"
+            )
+        held = (found or list(blocks))[-1]
+        # No call follows the change, because Python raises `KeyboardInterrupt` at calls.
+        del self._entered[held]
+        return held
+
+
+def _scope(caller: FrameType) -> object:
+    """Returns what enters and leaves a block: the frame of a `with` statement, or an `ExitStack`.
+
+    The thread cannot tell, because frameworks such as FastAPI resume a generator on any thread.
+    """
+    if caller.f_globals is vars(contextlib):
+        return caller.f_locals.get("self", caller)
+    return caller
 
 
 class AsyncClaimable(_Claimable[A]):
@@ -171,13 +187,14 @@ class AsyncClaimable(_Claimable[A]):
         return self._held(await self._options.acquire(self._core, self._target))
 
     async def __aenter__(self) -> A:
+        block = _scope(sys._getframe(1)), asyncio.current_task()
         held = await self.acquire()
         await held.__aenter__()
-        self._entered.setdefault(asyncio.current_task(), []).append(held)
+        self._entered[held] = block
         return held
 
     async def __aexit__(self, kind: object, error: BaseException | None, trace: object) -> None:
-        await self._pop(asyncio.current_task()).__aexit__(kind, error, trace)
+        await self._pop(sys._getframe(1), asyncio.current_task()).__aexit__(kind, error, trace)
 
 
 class Claimable(_Claimable[H]):
@@ -190,25 +207,25 @@ class Claimable(_Claimable[H]):
         return self._acquire(None)
 
     def __enter__(self) -> H:
-        return self._acquire(threading.current_thread())
+        return self._acquire((_scope(sys._getframe(1)), threading.current_thread()))
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         held = None
         try:
-            held = self._pop(threading.current_thread())
+            held = self._pop(sys._getframe(1), threading.current_thread())
             held.__exit__(kind, error, trace)
         except BaseException:
-            (held or self._pop(threading.current_thread()))._claim.abandon()
+            (held or self._pop(sys._getframe(1), threading.current_thread()))._claim.abandon()
             raise
 
-    def _acquire(self, block_owner: threading.Thread | None) -> H:
+    def _acquire(self, block: tuple[object, object] | None) -> H:
         # A grant that an interrupt keeps from reaching the caller would be renewed forever.
         abandoned = Signal()
         try:
             held = self._held(run(self._options.acquire(self._core, self._target, abandoned)))
-            if block_owner:
+            if block:
                 held.__enter__()
-                self._entered[block_owner] = [*self._entered.get(block_owner, ()), held]
+                self._entered[held] = block
             return held
         except BaseException:
             abandoned.set()

@@ -47,6 +47,8 @@ class KeepAlive(Lease):
         self.ttl = created.ttl.total_seconds()
         self.valid_until = sent + created.valid_for.total_seconds()
         self.observers: dict[Observer, None] = {}
+        self.outlasted = Signal()
+        """Set when closing has stopped waiting for a block that is still running."""
         self.open_blocks: set[Signal] = set()
         """Each is set when the application leaves a block that holds a claim of this session."""
         self.last_renewal: tuple[SessionRenewed, int] | None = None
@@ -106,9 +108,14 @@ class KeepAlive(Lease):
             self.engine.closed.unsubscribe(self.close)
         # A lost session is left to expire. Closing it would skip its `lock_delay`.
         if self.loss() == "closed":
-            if self.engine.closed.is_set and not await self._wait_for_blocks():
-                log.warning("session %s is left to expire: a block is still running", self.id)
-                self.engine.expiring_sessions.append(self.id)
+            if not await self._wait_for_blocks():
+                log.warning("session %s is left to expire unless its block ends", self.id)
+                self.outlasted.set()
+                for left in self.open_blocks.copy():
+                    await wait_async((left, self.engine.closed), self.valid_until - now())
+            if self.open_blocks:
+                if self.engine.closed.is_set:
+                    self.engine.expiring_sessions.append(self.id)
                 return
             timeout = min(max(self.valid_until - now(), 1.0), self.engine.config.timeout)
             try:

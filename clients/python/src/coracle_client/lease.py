@@ -16,6 +16,8 @@ class Lease(ABC):
     def __init__(self, engine: Engine) -> None:
         self.engine = engine
         self.ended = Signal()
+        self.was_noticed = False
+        """Whether the application has seen the end, so that it may have cut its work short."""
         self._reasons: list[LossReason] = []
 
     def end(self, reason: LossReason) -> None:
@@ -35,6 +37,7 @@ class Lease(ABC):
 
     def check(self) -> None:
         if reason := self.loss():
+            self.was_noticed = True
             raise self.error(reason)
 
     def listen(self) -> None:  # noqa: B027
@@ -53,7 +56,10 @@ class _LossEvent:
         self._lease = lease
 
     def is_set(self) -> bool:
-        return self._lease.loss() is not None
+        if self._lease.loss() is None:
+            return False
+        self._lease.was_noticed = True
+        return True
 
     def __bool__(self) -> bool:
         # Otherwise `if held.lost:` would always be true.
@@ -98,7 +104,7 @@ class CancelOnLoss:
 
     def _cancel(self) -> None:
         if self._is_active and self._lease.loss() != "released":
-            self._has_cancelled = True
+            self._has_cancelled = self._lease.was_noticed = True
             self._task.cancel()
 
     def finish(self, error: BaseException | None) -> BaseException | None:

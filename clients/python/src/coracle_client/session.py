@@ -50,7 +50,9 @@ class BaseSession:
         keepalive = self._keepalive
         keepalive.close()
         if keepalive.loss() == "closed":
-            await keepalive.engine.join(keepalive.task)
+            await keepalive.engine.wait(keepalive.task.done, keepalive.outlasted)
+            if keepalive.task.done.is_set:
+                keepalive.task.result()
 
     async def _leave(self, error: BaseException | None) -> None:
         keepalive = self._keepalive
@@ -85,7 +87,11 @@ class AsyncSession(BaseSession):
         return AsyncLossEvent(self._keepalive)
 
     async def close(self) -> None:
-        """Ends the session, which releases its claims and deletes its keys."""
+        """Ends the session, which releases its claims and deletes its keys.
+
+        A block that runs under one of the claims is notified. If it is still running after two
+        seconds, this logs a warning and returns, and the session ends with the block or its TTL.
+        """
         await self._close()
 
     async def __aenter__(self) -> Self:

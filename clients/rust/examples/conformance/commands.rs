@@ -217,13 +217,19 @@ impl Target {
     }
 
     async fn work(&self, client: &Coracle, command: &Command) -> Result<(), Error> {
-        let (visibility, stop) = (Duration::from_millis(command.visibility_ms), self.cancel.notified());
+        let (visibility, stop) = (command.visibility_ms.map(Duration::from_millis), self.cancel.notified());
         if let Some(queue) = &command.queue {
-            let worker = client.queue(queue).worker().concurrency(command.concurrency).visibility(visibility);
+            let mut worker = client.queue(queue).worker().concurrency(command.concurrency);
+            if let Some(visibility) = visibility {
+                worker = worker.visibility(visibility);
+            }
             return worker.run_until(stop, |it| self.handle(command, it.value, it.headers)).await;
         }
-        let worker = client.topic(&command.topic).subscription(&command.subscription).worker();
-        let worker = worker.concurrency(command.concurrency).visibility(visibility);
+        let subscription = client.topic(&command.topic).subscription(&command.subscription);
+        let mut worker = subscription.worker().concurrency(command.concurrency);
+        if let Some(visibility) = visibility {
+            worker = worker.visibility(visibility);
+        }
         worker.run_until(stop, |it| self.handle(command, it.message.value, it.message.headers)).await
     }
 

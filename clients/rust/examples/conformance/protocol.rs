@@ -33,7 +33,7 @@ pub struct Command {
     pub topic: String,
     pub subscription: String,
     pub concurrency: usize,
-    pub visibility_ms: u64,
+    pub visibility_ms: Option<u64>,
     pub job: Option<u64>,
     pub error: Option<String>,
     pub service: String,

@@ -45,6 +45,7 @@ export class Held implements AsyncDisposable {
   #error: ClaimLostError | undefined;
   #controller: AbortController | undefined;
   #stopWatching: (() => void) | undefined;
+  #block: Promise<unknown> | undefined;
   #released: Promise<void> | undefined;
 
   /** @internal */
@@ -121,6 +122,7 @@ export class Held implements AsyncDisposable {
       })
       .finally(() => blocks.delete(running));
     blocks.add(running);
+    this.#block = running;
     let result: T;
     try {
       result = await inForeground(running);
@@ -140,6 +142,8 @@ export class Held implements AsyncDisposable {
     this.#request.lease.remaining();
     const loss = this.#loss;
     this.#end(RELEASED);
+    // A block that releases its claim early has nothing left to protect.
+    if (this.#block) this.#request.lease.blocks.delete(this.#block);
     const released = this.#request.release({ token: this.token });
     if (loss) {
       await settlesWithin(released, CLEANUP_GRACE);

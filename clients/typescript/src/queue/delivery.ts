@@ -1,6 +1,6 @@
 /** A message from a queue or subscription that this process must acknowledge or return. */
 
-import { onAbort } from '../abort.js';
+import { abortable, onAbort } from '../abort.js';
 import { checkOptions, invalid } from '../arguments.js';
 import { inForeground } from '../clock.js';
 import { WRITE } from '../core.js';
@@ -68,6 +68,10 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
   readonly #stopListening: () => void;
   #controller: AbortController | undefined;
   #loss: Loss | undefined;
+  /** A shutdown that the handler has been told of. The delivery lasts until the handler ends. */
+  #interruption: Loss | undefined;
+  #hasNoticedInterruption = false;
+  #hasHandler = false;
   #isSettling = false;
   #lossWhileSettling: Loss | undefined;
 
@@ -81,20 +85,33 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
     this.origin = origin;
     this.#core = core;
     this.#path = path;
-    this.#stopListening = onAbort([core.closing], () => void this.giveBack(CLIENT_CLOSED));
+    this.#stopListening = onAbort([core.closing], () => {
+      if (this.#hasHandler) this.interrupt(CLIENT_CLOSED);
+      else void this.giveBack(CLIENT_CLOSED);
+    });
   }
 
   /** Aborts with a `ClaimLostError` if the message may have gone to another receiver, or a shutdown returns it. */
   get signal(): AbortSignal {
     this.#controller ??= new AbortController();
-    if (this.#loss && this.#loss !== SETTLED) this.#controller.abort(this.#errorFor(this.#loss));
+    const loss = this.#loss ?? this.#interruption;
+    if (loss && loss !== SETTLED) this.#controller.abort(this.#errorFor(loss));
     return this.#controller.signal;
   }
 
   /** Whether the delivery is neither settled nor lost. */
   get isOpen(): boolean {
     this.renewal?.validity.remaining();
-    return !this.#loss;
+    this.#hasNoticedInterruption = this.#interruption !== undefined;
+    return !this.#loss && !this.#interruption;
+  }
+
+  /** Returns why the handler's return is no success: the delivery is lost, or it may have stopped early. @internal */
+  get cutShortBy(): Loss | undefined {
+    this.renewal?.validity.remaining();
+    // A handler can see a closed client in any call.
+    const mayHaveNoticed = this.#controller ?? (this.#hasNoticedInterruption || this.#core.closing.aborted);
+    return this.#loss ?? (mayHaveNoticed ? this.#interruption : undefined);
   }
 
   /** Whether this process has acknowledged or returned the delivery by itself. @internal */
@@ -112,7 +129,8 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
 
   /** Throws a `ClaimLostError` if the delivery has ended. It sends no request. */
   check(): void {
-    if (!this.isOpen && this.#loss) throw this.#errorFor(this.#loss);
+    const loss = this.isOpen ? undefined : (this.#loss ?? this.#interruption);
+    if (loss) throw this.#errorFor(loss);
   }
 
   /** Acknowledges the message, so that it is not delivered again. Rejects with a `ClaimLostError` if too late. */
@@ -135,6 +153,24 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
     if (this.isOpen) await this.nack({ reason: 'the receiver did not acknowledge the message' });
   }
 
+  /** Keeps the message in flight while `handling` runs, also during a shutdown. It must settle the message. @internal */
+  async handleWith(handling: Promise<void>): Promise<void> {
+    this.#hasHandler = true;
+    // Closing the client waits for this, for a bounded time.
+    await this.#core.track(abortable(handling, [this.#core.transport.closed])).catch(() => {
+      if (!this.#loss)
+        console.warn(`coracle: the client is closed under a running handler, so a message of ${this.#path} times out`);
+      this.end(CLIENT_CLOSED);
+    });
+  }
+
+  /** Tells the handler to stop. @internal */
+  interrupt(loss: Loss): void {
+    if (this.#loss || this.#interruption) return;
+    this.#interruption = loss;
+    this.#controller?.abort(this.#errorFor(loss));
+  }
+
   /** Ends the delivery, and requeues the message without counting a failure. It never rejects. @internal */
   async giveBack(loss: Loss): Promise<void> {
     const { receipt } = this;
@@ -153,7 +189,7 @@ export class Delivery<M extends Message = Message> implements AsyncDisposable {
     this.#isSettling = false;
     const loss = isSettled ? SETTLED : this.#lossWhileSettling;
     if (loss) this.end(loss);
-    else if (this.#core.closing.aborted) await this.giveBack(CLIENT_CLOSED);
+    else if (this.#core.closing.aborted && !this.#hasHandler) await this.giveBack(CLIENT_CLOSED);
   }
 
   /** @internal */

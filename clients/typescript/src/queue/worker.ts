@@ -3,7 +3,7 @@
 import { abortable, isAborted, throwIfAborted } from '../abort.js';
 import { callable, checkOptions, integer } from '../arguments.js';
 import { inForeground, settlesWithin, sleep } from '../clock.js';
-import { CALL, CLEANUP_GRACE } from '../core.js';
+import { CALL } from '../core.js';
 import { milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { UnreachableError, isProblem, messageOf } from '../errors.js';
@@ -22,15 +22,15 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
   signal?: AbortSignal | undefined;
   /** How many handlers may run at once. Default: 1. */
   concurrency?: number | undefined;
-  /** How long a shutdown waits for handlers, before it aborts them and requeues their messages. Default: 10 s. */
+  /** How long a shutdown waits for handlers, before it aborts their signals. Default: 10 s. */
   gracePeriod?: Duration | undefined;
   /** Called for each error that the worker survives, with the job if there is one. Default: `console.error`. */
   onError?: ((error: unknown, job: Delivery<M> | undefined) => void) | undefined;
 }
 
 const SHUTDOWN: Loss = { reason: 'closed', detail: 'the worker was shut down' };
-/** How long a shutdown waits for the cluster to take messages back. */
-const REQUEUE_TIMEOUT = 5000;
+/** How long a shutdown waits for aborted handlers, and for the cluster to take their messages back. */
+const STOP_TIMEOUT = 5000;
 
 function logError(error: unknown): void {
   console.error('coracle: a worker continues after an error:', error);
@@ -71,8 +71,8 @@ class Worker<M extends Message> {
     } finally {
       const finished = Promise.all(this.#running.values());
       await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
-      await Promise.all([...this.#running.keys()].map((job) => settlesWithin(job.giveBack(SHUTDOWN), REQUEUE_TIMEOUT)));
-      await settlesWithin(finished, CLEANUP_GRACE);
+      for (const job of this.#running.keys()) job.interrupt(SHUTDOWN);
+      await settlesWithin(finished, STOP_TIMEOUT);
     }
   }
 
@@ -92,7 +92,7 @@ class Worker<M extends Message> {
         const jobs = await this.#inbox.send(receive, this.#options);
         receive = undefined;
         backoff.reset();
-        for (const job of jobs) this.#running.set(job, this.#process(job));
+        for (const job of jobs) this.#running.set(job, job.handleWith(this.#process(job)));
       } catch (error) {
         if (isAborted(signals) || this.#inbox.core.transport.isFinal(error)) throw error;
         // After an outage, the same request recovers the messages of a response that was lost.
@@ -109,6 +109,7 @@ class Worker<M extends Message> {
     await Promise.resolve();
     try {
       try {
+        job.check();
         await this.#handler(job);
       } catch (error) {
         if (!job.isSettled) job.check();
@@ -116,12 +117,13 @@ class Worker<M extends Message> {
         if (!job.isSettled) await this.#requeue(job, error);
       }
       if (job.isSettled) return;
-      // A handler that was aborted may have returned early, so its message must not be acknowledged.
-      job.check();
+      // A handler that has seen its abort may have returned early, so its message must not be acknowledged.
+      if (job.cutShortBy) job.check();
       await job.ack();
     } catch (error) {
       const isShutdown = (error as Partial<Loss>).reason === 'closed' || this.#inbox.core.closing.aborted;
-      if (!isShutdown) this.#report(error, job);
+      if (isShutdown) await job.giveBack(SHUTDOWN);
+      else this.#report(error, job);
     } finally {
       this.#running.delete(job);
       this.#onFreeSlot?.();

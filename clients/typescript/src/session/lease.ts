@@ -1,6 +1,6 @@
 /** The client's side of an open session: its renewals, its validity, and what the cluster says that it holds. */
 
-import { onAbort } from '../abort.js';
+import { abortable, onAbort } from '../abort.js';
 import { jsonBody } from '../body.js';
 import { now, sleep } from '../clock.js';
 import type { CallOptions, Core } from '../core.js';
@@ -41,7 +41,7 @@ export class Lease {
   readonly ttl: number;
   /** Called after each renewal, and when the session ends. */
   readonly observers = new Set<() => void>();
-  /** The blocks that are running under the session's claims. Closing the client waits for them. */
+  /** The blocks that are running under the session's claims. Closing waits for them. */
   readonly blocks = new Set<Promise<unknown>>();
   holdings: Holdings | undefined;
   loss: Loss | undefined;
@@ -133,7 +133,12 @@ export class Lease {
       this.end(loss);
       if (this.loss?.reason === 'expired') return;
       // The blocks have only just been aborted, and the next holder must not overlap with them.
-      if (loss === CLIENT_CLOSED && this.blocks.size > 0) await Promise.allSettled(this.blocks);
+      if (this.blocks.size > 0)
+        await abortable(Promise.allSettled(this.blocks), [this.#core.transport.closed]).catch(() => undefined);
+      if (this.blocks.size > 0) {
+        console.warn(`coracle: the client is closed under a running block, so session ${this.id} ends with its TTL`);
+        return;
+      }
       try {
         await this.#core.cleanUp({ method: 'DELETE', target: this.#path });
       } catch (error) {

@@ -27,6 +27,9 @@ export type SessionState = 'active' | 'suspended' | 'lost';
 /** The server would reject every renewal with a longer note, so the session would expire. */
 const MAX_NOTE_BYTES = 512;
 
+/** How long closing waits for aborted blocks, one of which may be its caller. */
+const BLOCK_GRACE = 2000;
+
 const leases = new WeakMap<object, Lease>();
 
 /** Returns the state behind a `session` option. */
@@ -100,12 +103,23 @@ export class Session implements AsyncDisposable {
     this.#lease.reportProgress({ percent, note });
   }
 
-  /** Ends the session, which releases its claims and deletes its keys. A `signal` ends only the wait. */
+  /**
+   * Ends the session, which releases its claims and deletes its keys. A `signal` ends only the wait.
+   *
+   * The block of a `run` under one of the claims is aborted. If it is still running after two seconds, this logs a
+   * warning and resolves, and the session ends with the block or with its TTL.
+   */
   async close(options: Pick<CallOptions, 'signal'> = {}): Promise<void> {
     checkOptions(options, ['signal']);
     const wasLost = this.state === 'lost';
     const closed = this.#lease.close();
-    if (wasLost) await settlesWithin(closed, CLEANUP_GRACE);
+    const { blocks } = this.#lease;
+    if (
+      blocks.size > 0 &&
+      !(await abortable(settlesWithin(Promise.allSettled(blocks), BLOCK_GRACE), [options.signal], 'unknown'))
+    ) {
+      console.warn(`coracle: session ${this.id} ends with its running block, or with its TTL`);
+    } else if (wasLost) await settlesWithin(closed, CLEANUP_GRACE);
     else await inForeground(abortable(closed, [options.signal], 'unknown'));
   }
 

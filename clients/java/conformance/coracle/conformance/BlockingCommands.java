@@ -23,7 +23,7 @@ final class BlockingCommands extends Commands {
         claimable.run(command.millis("wait_ms"), held -> {
             command.announce(held);
             try {
-                command.finished(0).get();
+                await(command, 0);
             } catch (InterruptedException | ExecutionException notified) {
                 // The block ends without an error of its own, so that the client has to report the loss.
             }
@@ -35,12 +35,22 @@ final class BlockingCommands extends Commands {
         return inbox.work((int) command.number("concurrency"), job -> {
             long number = command.announce(job);
             try {
-                command.finished(number).get();
+                await(command, number);
             } catch (InterruptedException cancellation) {
                 command.emit("job_cancelled", Map.of("job", number));
                 throw cancellation;
             }
         });
+    }
+
+    private static void await(Command command, long job) throws InterruptedException, ExecutionException {
+        if (command.has("ignore_cancel")) {
+            command.finished(job).join();
+            // Returning with the interrupt still set is how Java code reports that it has stopped early.
+            Thread.interrupted();
+        } else {
+            command.finished(job).get();
+        }
     }
 
     @Override

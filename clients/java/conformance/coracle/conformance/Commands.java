@@ -58,6 +58,7 @@ abstract class Commands {
             case "connect" -> client = new Coracle();
             case "close" -> client.close();
             case "cancel" -> target(command).cancelled.complete(null);
+            case "close_session" -> handle(command, "target", Session.class).close();
             case "hold" -> hold(command, claimable(command));
             case "check" -> handle(command, "target", Claim.class).check();
             case "finish" -> finish(command);
@@ -191,14 +192,12 @@ abstract class Commands {
     }
 
     private void runWorker(Command command) {
-        Duration visibility = command.millis("visibility_ms");
+        Inbox<?, ?> inbox = command.has("queue")
+                ? client.queue(command.text("queue"))
+                : client.topic(command.text("topic")).subscription(command.text("subscription"));
         Worker worker = work(
                 command,
-                command.has("queue")
-                        ? client.queue(command.text("queue")).visibility(visibility)
-                        : client.topic(command.text("topic"))
-                                .subscription(command.text("subscription"))
-                                .visibility(visibility));
+                command.has("visibility_ms") ? (Inbox<?, ?>) inbox.visibility(command.millis("visibility_ms")) : inbox);
         command.cancelled.thenRun(worker::closeAsync);
         worker.join();
     }

@@ -10,7 +10,7 @@ from ..duration import Duration, seconds, wait_seconds
 from ..runtime.blocking import blocking_as
 from ..runtime.engine import Core, Engine
 from ..runtime.signal import Signal
-from ..session import BaseSession, session_id
+from ..session import BaseSession, keepalive_of, session_id
 from ..transport.retry import wait_steps
 from ..watch import Gap
 from .inbox import RECEIVE_STEP, Delivery, Inbox
@@ -45,7 +45,10 @@ class _Consumer:
     ) -> Worker:
         timeout = None if visibility is None else seconds(visibility, "visibility")
         receiver = {"session": session_id(session), "owner": owner}
-        return Worker(self._core.engine, self._source, concurrency, timeout, receiver, on_gap)
+        blocks = set() if session is None else keepalive_of(session).open_blocks
+        return Worker(
+            self._core.engine, self._source, concurrency, timeout, receiver, on_gap, blocks
+        )
 
     async def _receive(
         self,
@@ -146,8 +149,8 @@ class Consumer(_Consumer):
 
         A return acknowledges the message, and an exception requeues it with a growing delay. Once
         `stop` is set, the running handlers have `grace` to finish. After that, or immediately on
-        `KeyboardInterrupt`, their `job.lost` is set, and when they end their messages are requeued
-        without counting as a failure.
+        `KeyboardInterrupt`, their `job.lost` is set. If a handler sees that or raises, its message
+        is requeued without counting as a failure. If it returns without looking, it acknowledges.
 
         `visibility` defaults to the server's setting. A single active consumer needs `session`.
         `owner` names the worker on its messages in flight. Only a queue accepts it.

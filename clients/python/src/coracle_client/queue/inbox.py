@@ -19,8 +19,9 @@ from ..errors import (
 )
 from ..generated import codes
 from ..generated.models import SettledMany
-from ..keepalive import auth_rejection
+from ..keepalive import BLOCK_GRACE, auth_rejection
 from ..lease import Lease
+from ..runtime.background import log
 from ..runtime.engine import Engine
 from ..runtime.signal import Signal, any_set, wait_async
 from ..transport.hedge import send_hedged
@@ -51,7 +52,11 @@ class Delivery(Lease):
         self.inbox, self.message, self.valid_until = inbox, message, valid_until
         self.receipt = message.receipt or ""
         self.finished = Signal()
+        self.handled = Signal()
+        """Set when a worker's handler has ended, even if the delivery was lost before."""
         self.is_settling = False
+        self.has_handler = False
+        """Whether a worker's handler or a `with` block will settle it when that ends."""
 
     def finish(self, reason: LossReason) -> None:
         self.end(reason)
@@ -203,7 +208,21 @@ class Inbox:
                 pause = 1.0 if auth_rejection(error) else backoff.next()
                 retry_at = now() + max(min(pause, self._visibility / 6), error.retry_after)
         self._is_renewing = False
-        await self.give_back([it for it in self._open if not it.is_settling])
+        await self._close()
+
+    async def _close(self) -> None:
+        """Requeues the open messages, but none whose handler is still running."""
+        handled, end = [it for it in self._open if it.has_handler], now() + BLOCK_GRACE
+        for delivery in handled:
+            delivery.end("closed")
+        await self.give_back([it for it in self._open if not (it.is_settling or it.has_handler)])
+        for delivery in handled:
+            await wait_async((delivery.finished,), end - now())
+            if not (delivery.finished.is_set or delivery.is_settling):
+                log.warning(
+                    "a handler of the %s is still running, so its message times out", self.source
+                )
+                delivery.finish("closed")
 
     async def _renew(self, deliveries: list[Delivery], expiry: float) -> None:
         transport, request = self.engine.keepalive, self._renewal(deliveries)

@@ -24,11 +24,14 @@ _MAX_REASON_BYTES = 512
 async def conclude(delivery: Delivery, error: BaseException | None) -> None:
     """Settles a delivery by the outcome of its handler. It runs on the keep-alive thread."""
     inbox, loss = delivery.inbox, delivery.loss()
-    # An interrupted handler may have returned early, so its return does not mean success.
     if loss and loss != "closed":
         delivery.finish(loss)
+    # A handler that has seen the shutdown may have returned early, which is not a success. It can
+    # see a closed client in any call.
+    may_have_noticed = delivery.was_noticed or delivery.engine.closed.is_set
+    is_interrupted = loss == "closed" and (may_have_noticed or error is not None)
     try:
-        if loss == "closed" or not isinstance(error, Exception | None):
+        if is_interrupted or not isinstance(error, Exception | None):
             await inbox.settle(delivery, "nack", GIVE_BACK)
         elif error is None:
             await inbox.settle(delivery, "ack", {})
@@ -104,6 +107,11 @@ class BaseJob:
             raise UnreachableError(f"the {verb} of message {self.id} was not confirmed", "unknown")
         task.result()
 
+    def _enter_block(self) -> None:
+        self._delivery.has_handler = True
+        if self._delivery.engine.closed.is_set:  # Closing may have requeued the message.
+            raise self._delivery.error("closed")
+
     async def _leave_block(self, error: BaseException | None) -> None:
         delivery, engine = self._delivery, self._delivery.engine
         if engine.is_orphaned:
@@ -150,6 +158,7 @@ class AsyncJob(BaseJob):
         )
 
     async def __aenter__(self) -> Self:
+        self._enter_block()
         self._guard = CancelOnLoss(self._delivery)
         return self
 
@@ -168,6 +177,7 @@ class Job(BaseJob):
     nack = blocking(AsyncJob.nack)
 
     def __enter__(self) -> Self:
+        self._enter_block()
         return self
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> None:

@@ -54,6 +54,7 @@ class Worker:
         visibility: float | None,
         receiver: Mapping[str, object],
         on_gap: Callable[[Gap], object] | None,
+        session_blocks: set[Signal],
     ) -> None:
         if type(concurrency) is not int or concurrency < 1:
             raise InvalidError(f"concurrency must be an int of at least 1, not {concurrency!r}")
@@ -61,6 +62,8 @@ class Worker:
         self.concurrency = concurrency
         self._engine, self._source, self._visibility = engine, source, visibility
         self._receiver, self._on_gap = receiver, on_gap
+        self._session_blocks = session_blocks
+        """Closing the worker's session waits for these, because it ends the deliveries."""
         self._active: set[Delivery] = set()
         self._gaps: SimpleQueue[Gap] = SimpleQueue()
         self._slot_freed, self._stop = Signal(), Signal()
@@ -97,8 +100,15 @@ class Worker:
                 # A handler that exits or cancels itself has failed, or it would run forever.
                 error = RuntimeError(f"the handler raised {error!r}")
             log.error("a handler of the %s failed", self._source, exc_info=error)
-        if not self._engine.closed.is_set:  # Closing has given the message back.
+        # Closing waits for a handler only briefly.
+        if self._engine.closed.is_set and delivery.finished.is_set:
+            self._leave_session(delivery)
+        else:
             self._engine.background.spawn(lambda: self._conclude(delivery, error))
+
+    def _leave_session(self, delivery: Delivery) -> None:
+        self._session_blocks.discard(delivery.handled)
+        delivery.handled.set()
 
     def _report_gaps(self) -> None:
         while not self._gaps.empty():
@@ -118,6 +128,7 @@ class Worker:
             log.warning("a message may be delivered again: %s", failure)
         finally:
             self._active.discard(delivery)
+            self._leave_session(delivery)
             self._slot_freed.set()
 
     async def _run(self, dispatch: Callable[[Delivery], object]) -> None:
@@ -162,6 +173,8 @@ class Worker:
                 self._gaps.put(gap)
             for delivery in deliveries:
                 self._active.add(delivery)
+                delivery.has_handler = True
+                self._session_blocks.add(delivery.handled)
                 if self._interrupted.is_set:
                     delivery.end("closed")
                 dispatch(delivery)

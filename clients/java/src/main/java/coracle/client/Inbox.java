@@ -54,7 +54,8 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
      * Starts a worker that runs up to {@code concurrency} handlers, each on its own thread.
      *
      * <p>A return acknowledges the job. An exception requeues it with the reason and a growing delay. If the delivery is
-     * lost or the worker is closed, the handler's thread is interrupted.
+     * lost or the worker is closed, the handler's thread is interrupted. A handler that returns with the interrupt still
+     * set counts as cancelled, so one that finishes anyway calls {@link Thread#interrupted} first.
      */
     public Worker work(int concurrency, Handler<M> handler) {
         Arguments.required("the handler", handler);

@@ -18,6 +18,7 @@ import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.List;
 import java.util.Set;
@@ -105,7 +106,12 @@ public final class Session implements AutoCloseable {
         keepAlive.report(Arguments.required("the progress", progress));
     }
 
-    /** Ends the session, which releases its claims and deletes its keys. An interrupt does not cancel this. */
+    /**
+     * Ends the session, which releases its claims and deletes its keys. An interrupt does not cancel this.
+     *
+     * <p>A block that runs under one of the claims is interrupted. If it is still running after two seconds, this logs a
+     * warning and returns, and the session ends with the block or with its TTL.
+     */
     @Override
     public void close() {
         Blocking.join(end());
@@ -145,11 +151,16 @@ public final class Session implements AutoCloseable {
         Call delete = Call.delete("/v1/sessions/" + Text.segment(id));
         Engine engine = context.engine();
         var deleted = engine.track(waitForBlocks(!wasLost).thenCompose(haveEnded -> {
-            if (!haveEnded && engine.calls().isCancelled()) {
-                engine.leaveToExpire(id);
-                return completedFuture(null);
+            if (haveEnded) {
+                return context.cleanUp(delete);
             }
-            return context.cleanUp(delete);
+            if (engine.calls().isCancelled()) {
+                engine.leaveToExpire(id);
+            } else {
+                Engine.LOG.log(Level.WARNING, "session " + id + " ends with its running block, or with its TTL");
+                Futures.all(List.copyOf(blocks)).thenRun(() -> context.cleanUp(delete));
+            }
+            return completedFuture(null);
         }));
         Futures.forward(
                 wasLost

@@ -146,6 +146,11 @@ final class WorkLoop<M> {
     private void handle(Job<M> job) {
         var settled = new CompletableFuture<Void>();
         running.put(job, settled);
+        // Closing the session ends its deliveries, so it has to wait for their handlers.
+        Session session = source.session();
+        if (session != null) {
+            settled.thenRun(session.enterBlock());
+        }
         var stop = new Cancellation();
         Runnable detach = stopHandlers.onCancel(stop::cancel);
         job.delivery().ended().onCancel(reason -> {
@@ -199,13 +204,13 @@ final class WorkLoop<M> {
         var overdue = new CompletableFuture<Void>();
         stopHandlers.onCancel(reason -> context.scheduler()
                 .endedWithin(CANCEL_TIMEOUT, settled)
-                .thenCompose(ignored -> context.scheduler()
-                        .endedWithin(
-                                CANCEL_TIMEOUT,
-                                Futures.all(running.keySet().stream()
-                                        .map(Job::requeue)
-                                        .toList())))
-                .thenRun(() -> overdue.complete(null)));
+                .thenRun(() -> {
+                    // Requeuing a job would let another worker overlap with its handler.
+                    running.keySet()
+                            .forEach(job ->
+                                    Engine.LOG.log(Level.WARNING, job + " outlasts its worker, and stays in flight"));
+                    overdue.complete(null);
+                }));
         context.engine()
                 .background()
                 .waitFor(CompletableFuture.anyOf(settled, overdue))

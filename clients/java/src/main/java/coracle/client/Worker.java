@@ -44,7 +44,8 @@ public final class Worker implements AutoCloseable {
 
     /**
      * Stops receiving, cancels the running handlers and requeues their jobs without counting a failure. It waits up to
-     * three seconds for a handler that ignores the cancellation, and then requeues its job anyway.
+     * three seconds for a handler that ignores the cancellation. That job stays in flight until its handler ends, or
+     * times out once the client is closed.
      */
     @Override
     public void close() {

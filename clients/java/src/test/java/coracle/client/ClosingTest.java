@@ -11,6 +11,7 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 import coracle.client.errors.ClaimLostException;
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.NotAcquiredException;
+import coracle.client.generated.Requests;
 import coracle.client.testing.CoracleExtension;
 import coracle.client.testing.TestServer;
 import java.time.Duration;
@@ -41,6 +42,25 @@ class ClosingTest {
             finish.complete(null);
         }
         assertInstanceOf(ClaimLostException.class, failure(block));
+    }
+
+    @Test
+    void theSessionOfAHandlerThatKeepsRunningIsLeftToExpire(TestServer server, Coracle other) throws Exception {
+        var closing = server.newClient();
+        var finish = new CompletableFuture<Void>();
+        other.queue("q").configure(new Requests.QueueConfig().singleActive(true));
+        other.queue("q").send(Value.of(new byte[1]));
+        closing.queue("q").session(closing.session(TTL)).work(1, job -> {
+            entered.complete(null);
+            finish.join();
+        });
+        try {
+            result(entered);
+            assertThrows(ClosedException.class, closing::close);
+            assertEquals(1, other.api().queuesGet("q").inFlight());
+        } finally {
+            finish.complete(null);
+        }
     }
 
     @Test

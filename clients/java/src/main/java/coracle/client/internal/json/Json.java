@@ -7,6 +7,7 @@ import com.fasterxml.jackson.core.JsonGenerator;
 import com.fasterxml.jackson.core.JsonParser;
 import com.fasterxml.jackson.core.JsonToken;
 import com.fasterxml.jackson.core.StreamReadConstraints;
+import com.fasterxml.jackson.core.json.PackageVersion;
 import coracle.client.errors.InvalidException;
 import coracle.client.internal.concurrent.Durations;
 import java.io.ByteArrayOutputStream;
@@ -26,16 +27,25 @@ public final class Json {
     /** The length of the longest 64-bit integer, with its sign. */
     private static final int LONG_CHARACTERS = 20;
 
-    private static final JsonFactory FACTORY = JsonFactory.builder()
-            .streamReadConstraints(StreamReadConstraints.builder()
-                    .maxStringLength(Integer.MAX_VALUE)
-                    .maxNumberLength(Integer.MAX_VALUE)
-                    .maxNameLength(Integer.MAX_VALUE)
-                    .build())
-            .disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES)
-            .build();
+    private static final JsonFactory FACTORY = unlimitedFactory();
 
     private Json() {}
+
+    /** The server bounds its responses. The application selects Jackson's version, and older ones have fewer limits. */
+    private static JsonFactory unlimitedFactory() {
+        var factory = JsonFactory.builder().disable(JsonFactory.Feature.CANONICALIZE_FIELD_NAMES);
+        int version = PackageVersion.VERSION.getMinorVersion();
+        if (version >= 15) {
+            var limits = StreamReadConstraints.builder()
+                    .maxStringLength(Integer.MAX_VALUE)
+                    .maxNumberLength(Integer.MAX_VALUE);
+            if (version >= 16) {
+                limits.maxNameLength(Integer.MAX_VALUE);
+            }
+            factory.streamReadConstraints(limits.build());
+        }
+        return factory.build();
+    }
 
     /** Parses a JSON object. Returns nothing if the bytes are anything else. */
     public static Optional<Map<String, @Nullable Object>> parseObject(byte[] bytes) {
