@@ -8,7 +8,8 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::io::retry_on_intr;
+use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use crate::http::{HttpClient, TestResponse};
@@ -260,9 +261,16 @@ impl Node {
         }
     }
 
-    /// Pauses the process with `SIGSTOP`.
+    /// Pauses the process with `SIGSTOP`, and waits until all its threads have stopped. On a busy machine, some could
+    /// otherwise still answer a request.
+    ///
+    /// # Panics
+    /// If the process is not running.
     pub fn pause(&self) {
         self.signal(Signal::STOP);
+        let child = Pid::from_child(self.process.as_ref().expect("the process is running"));
+        let options = WaitIdOptions::STOPPED | WaitIdOptions::EXITED | WaitIdOptions::NOWAIT;
+        retry_on_intr(|| waitid(WaitId::Pid(child), options)).expect("the process is a child");
     }
 
     pub fn resume(&self) {
