@@ -49,7 +49,7 @@ class ClosingTest {
         var closing = server.newClient();
         var finish = new CompletableFuture<Void>();
         other.queue("q").configure(new Requests.QueueConfig().singleActive(true));
-        other.queue("q").send(Value.of(new byte[1]));
+        other.queue("q").send("a");
         closing.queue("q").session(closing.session(TTL)).work(1, job -> {
             entered.complete(null);
             finish.join();
@@ -57,7 +57,7 @@ class ClosingTest {
         try {
             result(entered);
             assertThrows(ClosedException.class, closing::close);
-            assertEquals(1, other.api().queuesGet("q").inFlight());
+            assertEquals(1, other.api().queuesGet("q").orElseThrow().inFlight());
         } finally {
             finish.complete(null);
         }
