@@ -17,6 +17,9 @@ pub(crate) const LINGER: Duration = Duration::from_secs(2);
 
 /// Sends a call. If the future is dropped, the call continues until `linger` after its start. If a response arrives by
 /// then, it is passed to `undo`, and the cleanup task that `undo` returns is run. Closing the client has the same effect.
+///
+/// The response to a waiting call can be in transit at any time. Such a call is then repeated with its idempotency key and
+/// almost no wait, which returns that response again.
 pub(crate) async fn send_or_undo(
     client: &Coracle,
     call: ApiCall,
@@ -57,9 +60,14 @@ impl Drop for UndoOnCancel<'_> {
     fn drop(&mut self) {
         let Some((response, undo)) = self.pending.take() else { return };
         let (end, mark) = (self.end, self.client.pending_cleanups.register(self.call));
+        let (client, mut call) = (self.client.clone(), self.call.clone());
         self.runtime.spawn(async move {
             // Even after `end`, this returns a response that has already arrived.
-            let response = tokio::time::timeout_at(end, response).await;
+            let mut response = tokio::time::timeout_at(end, response).await;
+            if response.is_err() && !call.wait.is_zero() {
+                call.shorten_wait(Duration::ZERO);
+                response = tokio::time::timeout(LINGER, client.send_cleanup(call)).await;
+            }
             if let Ok(Ok(response)) = response
                 && let Some(cleanup) = undo(&response)
             {
