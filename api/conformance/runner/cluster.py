@@ -34,7 +34,7 @@ class Cluster:
         self._reserved: list[socket.socket] = []
         self._flags = ["--threads", "1", "--segment-bytes", "4MiB", "--log-level", "warn"]
         self._tls: ssl.SSLContext | None = None
-        count = 3 if kind == "three" else 1
+        count = {"three": 3, "separate": 2}.get(kind, 1)
         self.nodes = [
             Node(f"n{number + 1}", self.reserve_port(), self.reserve_port())
             for number in range(count)
@@ -133,6 +133,9 @@ class Cluster:
         await self._run("cert", "authority", "--dir", ".")
         await self._run("cert", "node", "n1", host, "--dir", ".")
         await self._run("cert", "client", "ann", "--dir", ".")
+        # A certificate that the node does not trust.
+        await self._run("cert", "authority", "--dir", "other")
+        await self._run("cert", "client", "ann", "--dir", "other")
         self._flags += ["--tls-cert", "n1.pem", "--tls-key", "n1.key"]
         self._flags += ["--tls-client-ca", "clients-ca.pem", "--tls-client-auth", "required"]
         self._tls = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)

@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from . import layouts
 from .cluster import Cluster
 from .driver import Command, Driver
 from .faults import Fault, Selector
@@ -68,6 +69,16 @@ class Steps:
     # The driver.
 
     async def do_connect(self, given: Clause, expected: Clause) -> None:
+        await self._outcome(await self._connect(given), expected, DEADLINE)
+
+    async def do_rejects(self, given: Clause, expected: Clause) -> None:
+        command = await self._connect(given)
+        if command.reply and "ok" in command.reply:
+            command = self.driver.send("get", {"key": "a"})
+        conditions = [Field("kind", "~=", "^(invalid|tls)$"), *expected.fields]
+        await self._outcome(command, Clause(["error"], conditions), DEADLINE)
+
+    async def _connect(self, given: Clause) -> Command:
         await self.close()
         arguments = given.arguments()
         settings = {
@@ -79,7 +90,9 @@ class Steps:
         async with self._setup.startups:
             self._driver = await Driver.start(self._setup.driver_command, settings, self._timeline)
             await self.driver.wait_for_hello(2 * DEADLINE)
-            await self._outcome(self.driver.send("connect", arguments), expected, DEADLINE)
+            command = self.driver.send("connect", arguments)
+            await self._timeline.wait(lambda: command.reply, f"{command} to end")
+            return command
 
     async def do_start(self, given: Clause, _: Clause) -> Command:
         copies = given.take("copies", 1)
@@ -286,10 +299,15 @@ class Steps:
 
     async def do_write(self, given: Clause, _: Clause) -> None:
         path, text = given.words
-        draft = Path(f"{path}.new")
-        draft.touch(0o600)
-        draft.write_text(text, encoding="utf-8")
-        draft.replace(path)
+        _replace_file(path, text.encode())
+
+    async def do_save(self, given: Clause, _: Clause) -> None:
+        path, *sources = given.words
+        texts = [Path(source).read_text(encoding="ascii") for source in sources]
+        _replace_file(path, layouts.convert("".join(texts), given.take("as", "plain")))
+
+    async def do_read(self, given: Clause, _: Clause) -> str:
+        return Path(given.words[0]).read_text(encoding="utf-8")
 
     async def _poll(self, attempt: Callable[[], Awaitable[Any]], within: float = DEADLINE) -> Any:
         end, pause = self._timeline.now() + within, 0.05
@@ -301,6 +319,13 @@ class Steps:
                     raise Failure(f"for {within:g} s, {failure}") from None
             await asyncio.sleep(pause)
             pause = min(pause * 1.5, 0.5)
+
+
+def _replace_file(path: str, content: bytes) -> None:
+    draft = Path(f"{path}.new")
+    draft.touch(0o600)
+    draft.write_bytes(content)
+    draft.replace(path)
 
 
 def _selector(given: Clause) -> Selector:
