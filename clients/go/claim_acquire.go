@@ -27,6 +27,8 @@ type bid struct {
 	isNameIgnored bool
 	// releases withdraw the claim, one request per object.
 	releases []*wire.Request
+	// enclosing are the locks whose holders wait for this claim, innermost first.
+	enclosing []*Claim
 }
 
 // claimResponse has the fields that the grants and waits of all recipes share.
@@ -49,6 +51,7 @@ func newBid(o object, busy Code, release string) *bid {
 func (b *bid) acquire(
 	ctx context.Context, request *wire.Request, s *settings, family, name string,
 ) (*Claim, error) {
+	b.enclosing = enclosingLocks(request, s)
 	response, granted, err := b.wait(ctx, request, s)
 	if err != nil {
 		return nil, err
@@ -58,7 +61,7 @@ func (b *bid) acquire(
 		// Without the grant's revision, a missing hold proves nothing.
 		claim.grantedAt = math.MaxInt64
 	}
-	claim.fence.holds = []hold{{family, name, granted.Token}}
+	claim.fence = Fence{[]hold{{family, name, granted.Token}}, claim}
 	if len(granted.Items) > 0 {
 		claim.fence.holds, b.releases = nil, nil
 		for _, item := range granted.Items {
@@ -96,6 +99,7 @@ func (b *bid) wait(ctx context.Context, request *wire.Request, s *settings) (*re
 	for isFirst := true; ; isFirst = false {
 		wait, isLast := steps.next()
 		step := request.Clone()
+		b.declareNesting(step)
 		isTry := isFirst && wait == 0
 		if !isTry {
 			step.Param("keep", true).Param("wait", max(wait, 1))

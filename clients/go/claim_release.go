@@ -32,15 +32,19 @@ func (b *bid) withdraw() *outcome {
 	b.client.tasks.start(func() {
 		err := b.sendReleases()
 		b.closeOwnSession()
-		if !isOutage(err) || b.ownsSession {
+		t := b.client.transport
+		if !t.outlasts(err) || b.ownsSession {
 			finished()
 			result.set(err)
-			return
+		} else {
+			defer finished()
+			result.set(err)
+			for delays := (backoff{}); t.outlasts(err) && sleep(b.session.alive, delays.after(err)); {
+				err = b.sendReleases()
+			}
 		}
-		defer finished()
-		result.set(err)
-		for delays := (backoff{}); isOutage(err) && sleep(b.session.alive, delays.after(err)); {
-			err = b.sendReleases()
+		if !b.ownsSession && isRejection(err) {
+			b.client.log.Warn("coracle: a claim was not released, and lasts as long as its session", "of", b.label, "error", err)
 		}
 	})
 	return result
@@ -57,7 +61,7 @@ func (b *bid) sendReleases() (result error) {
 	}
 	for _, release := range b.releases {
 		_, err := decoded[struct{}](b.client.transport.send(ctx, b.identify(release)))
-		if isOutage(err) && b.session.alive.Err() == nil {
+		if b.client.transport.outlasts(err) && b.session.alive.Err() == nil {
 			return err
 		}
 		if result == nil {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"coracle.invalid/client/api"
-	"coracle.invalid/client/internal/wire"
+	"coracle.invalid/client/internal/credential"
 )
 
 const (
@@ -29,7 +29,7 @@ type Config struct {
 	// Timeout limits each call including its retries, but not a requested wait (CORACLE_TIMEOUT). The default is 30 s.
 	Timeout time.Duration
 
-	// Token is an access token (CORACLE_TOKEN). Set at most one of Token, TokenFile and User.
+	// Token is an access token (CORACLE_TOKEN). It takes precedence over User, and that over TokenFile.
 	Token api.Secret `json:"-"`
 	// TokenFile has an access token, and is read again when the server rejects it (CORACLE_TOKEN_FILE).
 	TokenFile string
@@ -39,7 +39,7 @@ type Config struct {
 	// PasswordFile is read for each login (CORACLE_PASSWORD_FILE).
 	PasswordFile string
 
-	// CAFile has the PEM certificates to trust instead of the system's (CORACLE_CACERT).
+	// CAFile has the PEM or DER certificates to trust instead of the system's (CORACLE_CACERT).
 	CAFile string
 	// CertFile and KeyFile are the client certificate and its key for mTLS (CORACLE_CERT, CORACLE_KEY). They are read
 	// for each new connection, so they can be rotated.
@@ -55,7 +55,6 @@ type Config struct {
 }
 
 // ConfigFromEnv reads the CORACLE_* environment variables that the command line uses. An empty one counts as unset.
-// CORACLE_TOKEN takes precedence over CORACLE_USER, and that over CORACLE_TOKEN_FILE.
 func ConfigFromEnv() (Config, error) {
 	config := Config{
 		Token:        api.Secret(os.Getenv("CORACLE_TOKEN")),
@@ -66,12 +65,7 @@ func ConfigFromEnv() (Config, error) {
 		CertFile:     os.Getenv("CORACLE_CERT"),
 		KeyFile:      os.Getenv("CORACLE_KEY"),
 	}
-	if config.Token != "" {
-		config.User = ""
-	}
-	if config.Token != "" || config.User != "" {
-		config.TokenFile = ""
-	}
+	config.chooseCredentials()
 	for item := range strings.SplitSeq(os.Getenv("CORACLE_URL"), ",") {
 		if item = strings.TrimSpace(item); item != "" {
 			config.URLs = append(config.URLs, item)
@@ -94,23 +88,35 @@ func ConfigFromEnv() (Config, error) {
 	return config, nil
 }
 
+// chooseCredentials removes the credentials over which others take precedence.
+func (c *Config) chooseCredentials() {
+	if c.Token != "" {
+		c.User, c.Password = "", ""
+	}
+	if c.Token != "" || c.User != "" {
+		c.TokenFile = ""
+	}
+}
+
 // validate checks the settings and returns the parsed URLs.
 func (c *Config) validate() ([]*url.URL, error) {
+	c.chooseCredentials()
 	switch {
 	case c.Timeout < 0:
 		return nil, invalid("the timeout is %s: use a positive duration", c.Timeout)
-	case c.Token != "" && c.TokenFile != "", c.User != "" && (c.Token != "" || c.TokenFile != ""):
-		return nil, invalid("several credentials are set: use only one of a token, a token file and a user")
 	case c.Token != "" && strings.TrimSpace(string(c.Token)) == "":
 		return nil, invalid("the token consists only of white space")
-	case !wire.IsPrintable(strings.TrimSpace(string(c.Token))):
-		return nil, invalid("the token contains a line break or another character that is not printable ASCII")
+	case c.Token != "" && !credential.IsToken(strings.TrimSpace(string(c.Token))):
+		return nil, invalid("the token is not one word of ASCII")
 	case c.User != "" && (c.Password == "") == (c.PasswordFile == ""):
 		return nil, invalid("the user %q needs either a password or a password file", c.User)
 	case c.User == "" && c.Password != "":
 		return nil, invalid("a password is set without a user")
 	case c.CertFile == "" && c.KeyFile != "":
-		return nil, invalid("the key file %q is set without a certificate file", c.KeyFile)
+		return nil, invalid("a key file is set without a certificate file")
+	case strings.ContainsAny(strings.Join(c.URLs, ""), "@?#"):
+		// No URL is quoted, because a comma in a password splits it over several.
+		return nil, invalid("a URL has a user, password, query or fragment: remove it, and set credentials separately")
 	}
 	texts := c.URLs
 	if len(texts) == 0 {
@@ -128,10 +134,6 @@ func (c *Config) validate() ([]*url.URL, error) {
 }
 
 func parseEndpoint(text string) (*url.URL, error) {
-	// These URLs are not quoted, because they may contain a secret.
-	if strings.ContainsAny(text, "@?#") {
-		return nil, invalid("a URL has a user, password, query or fragment: remove it, and set credentials separately")
-	}
 	full := strings.TrimSpace(text)
 	if strings.ContainsAny(full, ", ") {
 		return nil, invalid("%q is not one URL: list each separately in Config.URLs, or with commas in CORACLE_URL", text)

@@ -26,12 +26,14 @@ func (h hold) reports(granted hold) bool {
 // the claim is still held.
 type Fence struct {
 	holds []hold
+	// claim is nil if another process holds it.
+	claim *Claim
 }
 
 // NewFence returns the fence for a claim, such as "locks/deploy", that another process holds.
 func NewFence(claim string, token int64) Fence {
 	family, name, _ := strings.Cut(claim, "/")
-	return Fence{[]hold{{family, name, token}}}
+	return Fence{holds: []hold{{family, name, token}}}
 }
 
 // Token returns the fencing token, which is greater than that of every earlier grant. Send it with writes to other

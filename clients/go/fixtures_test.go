@@ -67,12 +67,16 @@ func connectTo(t *testing.T, config coracle.Config) (context.Context, *coracle.C
 
 // intercept returns the URL of a proxy to the node. The handler decides whether to forward each request.
 func intercept(t *testing.T, handle func(w http.ResponseWriter, r *http.Request, forward http.Handler)) string {
+	return interceptServer(t, handle).URL
+}
+
+func interceptServer(t *testing.T, handle func(w http.ResponseWriter, r *http.Request, forward http.Handler)) *httptest.Server {
 	proxy := httputil.NewSingleHostReverseProxy(must(url.Parse(node.URL)))
 	proxy.Transport = &http.Transport{DisableKeepAlives: true}
 	proxy.ErrorHandler = func(http.ResponseWriter, *http.Request, error) { panic(http.ErrAbortHandler) }
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handle(w, r, proxy) }))
 	t.Cleanup(server.Close)
-	return server.URL
+	return server
 }
 
 func must[T any](value T, err error) T {

@@ -145,13 +145,15 @@ func (m *Membership) maintain() {
 		switch {
 		case err == nil || m.active.Err() != nil:
 			delays = backoff{}
-		case isOutage(err) || isSessionGone(err) || isAny(err, ErrSessionLost) ||
-			isRejection(err) && c.transport.credentials.isRenewable():
+		case c.transport.outlasts(err) || isSessionGone(err) || isAny(err, ErrSessionLost):
 			c.log.Warn("coracle: a member cannot join again, and keeps trying", "of", m.label(), "error", err)
 			sleep(m.active, delays.after(err))
 		default:
 			m.end(claimLost(m.label(), err))
 		}
+	}
+	if !isClosed(m.active) {
+		c.log.Warn("coracle: a membership has ended", "of", m.label(), "error", m.Err())
 	}
 	session, _ := m.current()
 	m.left.set(session.Close(c.cleanup))

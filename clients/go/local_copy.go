@@ -54,10 +54,11 @@ func (l *localCopy) Changed() <-chan struct{} {
 	return l.changed
 }
 
-// Done returns a channel that is closed when updates have stopped for good. An outage does not stop them.
+// Done returns a channel that is closed when updates have stopped for good. An outage does not stop them, and neither
+// does a rejection of credentials that can be replaced.
 func (l *localCopy) Done() <-chan struct{} { return l.running.Done() }
 
-// Err returns why updates have stopped, such as a revoked permission, or nil. The last data remains readable.
+// Err returns why updates have stopped, such as a revoked token, or nil. The last data remains readable.
 func (l *localCopy) Err() error { return context.Cause(l.running) }
 
 // Close stops the updates.
@@ -71,6 +72,7 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 		after     int64
 		source    cluster
 		hasLoaded bool
+		isFailing bool
 		mustRead  = true
 	)
 	for {
@@ -94,14 +96,17 @@ func longPoll[T any](ctx context.Context, c *Client, request *wire.Request, miss
 			after, delays = response.revision(), backoff{}
 		case problem != nil && problem.Code == missing:
 			after = member[int64](problem, "revision")
-		case hasLoaded && (isOutage(err) || isAny(err, ErrCompacted, ErrEpochChanged)):
-			mustRead = true
+		case hasLoaded && ctx.Err() == nil && (c.transport.outlasts(err) || isAny(err, ErrCompacted, ErrEpochChanged)):
+			if !isFailing {
+				c.log.Warn("coracle: a local copy cannot be updated, and keeps trying", "of", request.Path, "error", err)
+			}
+			mustRead, isFailing = true, true
 			sleep(ctx, delays.after(err))
 			continue
 		default:
 			return err
 		}
-		hasLoaded, mustRead = true, false
+		hasLoaded, mustRead, isFailing = true, false, false
 		source, _ = c.transport.routes.affinity.current()
 		if !handle(state) {
 			return nil

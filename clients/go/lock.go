@@ -24,10 +24,10 @@ func (l *Lock) Run(ctx context.Context, work func(ctx context.Context, fence Fen
 }
 
 // Acquire waits for the lock. The caller must release the claim. It takes [Wait], [TTL], [InSession], [Shared],
-// [Owner] and [Note].
+// [Within], [Owner] and [Note].
 func (l *Lock) Acquire(ctx context.Context, options ...Option) (*Claim, error) {
 	request := l.write("POST", "/acquire")
-	s := applyOptions(request, options, "Wait TTL InSession Shared Owner Note Fence")
+	s := applyOptions(request, options, "Wait TTL InSession Shared Within Owner Note Fence")
 	return newBid(l.object, ErrLockHeld, "/release").acquire(ctx, request, s, l.family, l.name)
 }
 
@@ -80,13 +80,13 @@ func (l *Locks) Run(ctx context.Context, work func(ctx context.Context, fence Fe
 }
 
 // Acquire waits for all locks. They form one claim, which is lost if any of them is. It takes [Wait], [TTL],
-// [InSession] and [Owner].
+// [InSession], [Within] and [Owner].
 func (l *Locks) Acquire(ctx context.Context, options ...Option) (*Claim, error) {
 	if len(l.items) == 0 {
 		return nil, invalid("the set of locks is empty")
 	}
 	request := wire.Keyed("POST", "/v1/locks").JSON(api.AcquireMany{Items: l.items})
-	s := applyOptions(request, options, "Wait TTL InSession Owner Fence")
+	s := applyOptions(request, options, "Wait TTL InSession Within Owner Fence")
 	b := &bid{client: l.client, busy: ErrLockHeld}
 	for _, item := range l.items {
 		lock := l.client.Lock(item.Name)

@@ -1,6 +1,7 @@
 package coracle
 
 import (
+	"cmp"
 	"context"
 	"maps"
 
@@ -18,21 +19,32 @@ type Mirror struct {
 // Mirror loads the keys under prefix and follows their changes until the mirror or the client is closed.
 func (kv *KV) Mirror(ctx context.Context, prefix string) (*Mirror, error) {
 	m := &Mirror{}
-	err := m.start(ctx, kv.client, "the keys under "+prefix, func(ctx context.Context) error {
-		for update, err := range kv.Watch(ctx, Prefix(prefix)) {
-			if err != nil {
-				return err
-			}
-			if update.Type == UpdateSnapshot || update.Type == UpdateChange {
-				m.update(func() { m.apply(update) })
-			}
-		}
-		return nil
-	})
+	what := "the keys under " + prefix
+	err := m.start(ctx, kv.client, what, func(ctx context.Context) error { return m.follow(ctx, kv, prefix) })
 	if err != nil {
 		return nil, err
 	}
 	return m, nil
+}
+
+// follow watches the keys, and starts over whenever a watch ends with credentials that may still be replaced.
+func (m *Mirror) follow(ctx context.Context, kv *KV, prefix string) error {
+	for isStale := false; ; {
+		for update, err := range kv.Watch(ctx, Prefix(prefix)) {
+			if err != nil && (m.entries == nil || !kv.client.transport.outlasts(err)) {
+				return err
+			}
+			cause := cmp.Or(err, update.Cause)
+			if cause != nil && !isStale {
+				kv.client.log.Warn("coracle: a mirror cannot be updated, and keeps trying", "prefix", prefix, "error", cause)
+			}
+			isStale = cause != nil
+			if update.Type == UpdateSnapshot || update.Type == UpdateChange {
+				m.update(func() { m.apply(update) })
+			}
+		}
+		sleep(ctx, rotationPoll)
+	}
 }
 
 func (m *Mirror) apply(update Update[api.Entry]) {

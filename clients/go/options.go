@@ -196,15 +196,26 @@ func ToQueue(name string) Option { return param("ToQueue", "to", name) }
 // Generation lists only the items of one generation of a barrier queue.
 func Generation(generation int64) Option { return param("Generation", "generation", generation) }
 
+// OnBreak decides what [Queue.BreakGeneration] does with the items: "carry_over", "dead_letter" or "drop". The default
+// is the queue's setting.
+func OnBreak(action string) Option { return param("OnBreak", "items", action) }
+
 // Concurrency sets how many handlers a worker runs at once. The default is 1.
 func Concurrency(handlers int) Option {
 	return setting("Concurrency", func(s *settings) { s.concurrency = handlers })
 }
 
-// Visibility sets how soon the messages of a crashed worker are delivered again. It does not limit how long a handler
-// may run. The default is the setting of the queue or subscription when the worker starts.
+// Visibility sets how soon the messages of a crashed worker are delivered again. To limit how long a handler may
+// run, use [TimeLimit]. The default is the setting of the queue or subscription when the worker starts.
 func Visibility(timeout time.Duration) Option {
 	return setting("Visibility", func(s *settings) { s.visibility = &timeout })
+}
+
+// TimeLimit is the deadline of each handler's context. When it has passed, the worker logs a warning and stops renewing
+// the delivery. An error from the handler then counts as a failure, and if the handler keeps running, the delivery
+// times out. The default, 0, is no limit.
+func TimeLimit(limit time.Duration) Option {
+	return setting("TimeLimit", func(s *settings) { s.timeLimit = limit })
 }
 
 // ShutdownGrace lets running handlers continue for this long after the worker's context is done. The default is 0.

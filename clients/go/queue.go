@@ -59,8 +59,8 @@ func (q *Queue) SendAll(ctx context.Context, messages []Message, options ...Opti
 // delay, until it becomes a dead letter; see also [Permanent]. A handler that fails after the shutdown has canceled it
 // does not count as a failure.
 //
-// It takes [Concurrency], [Visibility], [ShutdownGrace], [Owner] and [InSession], which a queue with a single active
-// consumer needs.
+// It takes [Concurrency], [Visibility], [TimeLimit], [ShutdownGrace], [Owner] and [InSession], which a queue with a
+// single active consumer needs.
 func (q *Queue) Work(ctx context.Context, handle func(ctx context.Context, job *Job) error, options ...Option) error {
 	source := deliverySource[Job]{
 		label:   q.label(),
@@ -115,6 +115,21 @@ func (q *Queue) Messages(ctx context.Context, options ...Option) iter.Seq2[api.Q
 	return pages[api.QueueMessage](ctx, q.client, withOptions(q.read("/messages"), options, accepted))
 }
 
+// DeleteMessage deletes one message.
+func (q *Queue) DeleteMessage(ctx context.Context, id string, options ...Option) error {
+	return q.client.do(ctx, withOptions(q.write("DELETE", "/messages/{id}", id), options, "Fence"))
+}
+
+// Pause stops delivery. The queue still accepts messages.
+func (q *Queue) Pause(ctx context.Context, options ...Option) error {
+	return q.client.do(ctx, withOptions(q.write("POST", "/close"), options, "Fence"))
+}
+
+// Resume continues delivery after [Queue.Pause].
+func (q *Queue) Resume(ctx context.Context, options ...Option) error {
+	return q.client.do(ctx, withOptions(q.write("POST", "/open"), options, "Fence"))
+}
+
 // Redrive moves the queue's dead letters back, and returns their number.
 func (q *Queue) Redrive(ctx context.Context) (int64, error) { return q.count(ctx, "/redrive") }
 
@@ -147,21 +162,33 @@ func (q *Queue) Delete(ctx context.Context) error { return q.client.do(ctx, q.wr
 
 // Signal sends a signal to the filling generation of a barrier queue. A queue with a guard needs the guard's [Fence].
 func (q *Queue) Signal(ctx context.Context, signal string, options ...Option) error {
-	return q.control(ctx, q.write("POST", "/open").Param("signal", signal), options)
+	return q.control(ctx, q.write("POST", "/open").Param("signal", signal), options, "Fence")
 }
 
-// Release releases the filling generation of a barrier queue, regardless of its conditions. See [Queue.Signal].
+// ReleaseGeneration releases the filling generation of a barrier queue, regardless of its conditions. A queue with a
+// guard needs the guard's [Fence].
+func (q *Queue) ReleaseGeneration(ctx context.Context, options ...Option) error {
+	return q.control(ctx, q.write("POST", "/open").Param("now", true), options, "Fence")
+}
+
+// BreakGeneration ends the filling generation of a barrier queue without releasing it. It takes [OnBreak]. A queue with
+// a guard needs the guard's [Fence].
+func (q *Queue) BreakGeneration(ctx context.Context, reason string, options ...Option) error {
+	return q.control(ctx, q.write("POST", "/break").Param("reason", reason), options, "OnBreak Fence")
+}
+
+// Release is an earlier name of [Queue.ReleaseGeneration].
 func (q *Queue) Release(ctx context.Context, options ...Option) error {
-	return q.control(ctx, q.write("POST", "/open").Param("now", true), options)
+	return q.ReleaseGeneration(ctx, options...)
 }
 
-// Break ends the filling generation of a barrier queue without releasing it. See [Queue.Signal].
+// Break is an earlier name of [Queue.BreakGeneration].
 func (q *Queue) Break(ctx context.Context, reason string, options ...Option) error {
-	return q.control(ctx, q.write("POST", "/break").Param("reason", reason), options)
+	return q.BreakGeneration(ctx, reason, options...)
 }
 
-func (q *Queue) control(ctx context.Context, request *wire.Request, options []Option) error {
-	if s := applyOptions(request, options, "Fence"); len(s.fences) > 0 {
+func (q *Queue) control(ctx context.Context, request *wire.Request, options []Option, accepted string) error {
+	if s := applyOptions(request, options, accepted); len(s.fences) > 0 {
 		request.Param("token", s.fences[0].Token())
 	}
 	return q.client.do(ctx, request)

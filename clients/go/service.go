@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"time"
 
 	"coracle.invalid/client/api"
 )
@@ -30,6 +31,14 @@ func (s *Service) Instances(ctx context.Context, options ...Option) ([]api.Insta
 func (s *Service) Configure(ctx context.Context, config api.ServiceConfigRequest) error {
 	return s.client.do(ctx, s.write("PUT", "").JSON(config))
 }
+
+// Drain asks an instance to shut down. It is no longer picked, and is removed after the deadline, which can be 0.
+func (s *Service) Drain(ctx context.Context, id string, deadline time.Duration) error {
+	return s.client.do(ctx, s.write("POST", "/instances/{id}/drain", id).Param("deadline", deadline))
+}
+
+// Delete deletes the service with its settings and instances.
+func (s *Service) Delete(ctx context.Context) error { return s.client.do(ctx, s.write("DELETE", "")) }
 
 // Report records the outcome of a call to an instance. Consecutive errors eject it for all callers for a while.
 func (s *Service) Report(ctx context.Context, id string, succeeded bool) error {

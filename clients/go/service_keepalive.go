@@ -25,6 +25,9 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 			c.tasks.start(func() { r.check.run(r.active, r.renewNow) })
 		}
 		r.keepAlive(lasting, due)
+		if !isClosed(r.active) {
+			c.log.Warn("coracle: a registration has ended", "of", r.label(), "error", r.Err())
+		}
 	}
 	if r.generation == 0 || !isClosed(r.active) {
 		r.removed.set(nil)
@@ -33,6 +36,8 @@ func (r *Registration) run(values context.Context, registered *outcome) {
 	request := r.service.write("DELETE", "/instances/{id}", r.id).Param("generation", r.generation)
 	if _, err = decoded[struct{}](c.transport.send(c.cleanup, request)); isAny(err, ErrInstanceNotFound, ErrInstanceReplaced) {
 		err = nil
+	} else if err != nil {
+		c.log.Warn("coracle: an instance was not deregistered, and expires with its TTL", "of", r.label(), "error", err)
 	}
 	r.removed.set(err)
 }
@@ -80,8 +85,7 @@ func (r *Registration) keepAlive(lasting context.Context, due clock.Instant) {
 		switch {
 		case err == nil || r.active.Err() != nil:
 			delays = backoff{}
-		case isRejection(err) && !c.transport.credentials.isRenewable():
-			c.log.Warn("coracle: a registration has ended", "of", r.label(), "error", err)
+		case isRejection(err) && !c.transport.hasReplaceableCredentials():
 			r.end(claimLost(r.label(), err))
 		default:
 			if delays.failures == 0 {

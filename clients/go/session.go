@@ -176,6 +176,8 @@ func (s *Session) delete() error {
 	_, err := decoded[struct{}](s.client.transport.send(s.client.cleanup, wire.Keyed("DELETE", "/v1/sessions/{id}", s.id)))
 	if isSessionGone(err) {
 		return nil
+	} else if err != nil {
+		s.client.log.Warn("coracle: a session was not closed, and expires with its TTL", "session", s.id, "error", err)
 	}
 	return err
 }

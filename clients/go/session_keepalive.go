@@ -25,8 +25,9 @@ func (s *Session) keepAlive(due clock.Instant) {
 			due, delays = sent.Add(s.ttl/3), backoff{}
 		case isSessionGone(err):
 			s.lose("it expired or another client closed it", err)
-		case isRejection(err) && !s.client.transport.credentials.isRenewable():
+		case isRejection(err) && !s.client.transport.hasReplaceableCredentials():
 			// Nothing can renew the session now, but it is valid until its timer ends it.
+			s.client.log.Warn("coracle: a session is no longer renewed", "session", s.id, "error", err)
 			<-s.alive.Done()
 		case isRejection(err):
 			due = clock.Now().Add(s.ttl / 6)
@@ -40,6 +41,8 @@ func (s *Session) keepAlive(due clock.Instant) {
 	// A session that ran out of time is left to expire, so that its locks do not pass on any sooner than necessary.
 	if isClosed(s.alive) {
 		s.closeOnce()
+	} else {
+		s.client.log.Warn("coracle: a session has ended", "session", s.id, "error", context.Cause(s.alive))
 	}
 }
 
@@ -159,7 +162,9 @@ func (s *Session) pollForChanges(ctx context.Context, seen int64) {
 			}
 			signal(s.renewNow)
 			delay, delays = lossPollDelay, backoff{}
-		case isRejection(failed.err):
+		case isAny(failed.err, ErrPermissionDenied) || isRejection(failed.err) && !s.client.transport.outlasts(failed.err):
+			s.client.log.Warn("coracle: a session cannot be polled, so only its renewals detect a loss",
+				"session", s.id, "error", failed.err)
 			return
 		default:
 			delay = lossPollDelay + delays.after(failed.err)

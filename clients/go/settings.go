@@ -38,6 +38,8 @@ type settings struct {
 	concurrency int
 	visibility  *time.Duration
 	grace       time.Duration
+	timeLimit   time.Duration
+	within      []*Claim
 	linger      time.Duration
 	onGap       func(api.Gap)
 }

@@ -88,7 +88,7 @@ func (c *Client) stream(ctx context.Context, request *wire.Request, heartbeat ti
 			continue
 		}
 		delay := s.delays.after(failed.err)
-		if s.hasConnected && !failed.isRetryable && !isOutage(failed.err) {
+		if s.hasConnected && !failed.isRetryable && !c.transport.mayPass(failed.err) {
 			return failed.final(false)
 		}
 		if !s.hasConnected && (!failed.isRetryable || time.Since(started)+delay > c.transport.timeout ||
@@ -172,7 +172,7 @@ func (s *stream) errorFrame(request *wire.Request, frame *frame) *failure {
 	}
 	failed := problemFailure(problem)
 	// The token expired during the stream. The next connection gets a new one, or fails for good.
-	if problem.Code == ErrUnauthenticated && s.transport.credentials.isRenewable() {
+	if problem.Code == ErrUnauthenticated && s.transport.hasReplaceableCredentials() {
 		failed.isRetryable = true
 	}
 	return failed

@@ -141,4 +141,10 @@ func (b *backoff) next() time.Duration {
 }
 
 // after returns the next delay, which is at least the Retry-After of the response that caused err.
-func (b *backoff) after(err error) time.Duration { return max(b.next(), retryAfter(err)) }
+func (b *backoff) after(err error) time.Duration {
+	delay := b.next()
+	if isRejection(err) {
+		delay = rotationPoll
+	}
+	return max(delay, retryAfter(err))
+}

@@ -21,6 +21,7 @@ const attemptTimeout = 6 * time.Second
 type transport struct {
 	routes        *routes
 	credentials   *credentials
+	rotation      rotation
 	timeout       time.Duration
 	log           *slog.Logger
 	injectHeaders func(context.Context, http.Header)
@@ -32,7 +33,10 @@ type transport struct {
 }
 
 func newTransport(config *Config, endpoints []*url.URL) *transport {
+	isFromFile := config.TokenFile != "" || config.User != "" && config.PasswordFile != "" ||
+		config.Token == "" && config.User == "" && config.CertFile != ""
 	return &transport{
+		rotation:      rotation{isFromFile: isFromFile},
 		routes:        newRoutes(endpoints, newTLSSettings(config), config.Logger),
 		hedges:        make(chan struct{}, maxHedges),
 		credentials:   newCredentials(config),

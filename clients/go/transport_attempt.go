@@ -66,7 +66,6 @@ var errNoResponse = errors.New("no response in time")
 func (t *transport) exchange(
 	ctx context.Context, route *route, request *wire.Request, key string, timeout time.Duration,
 ) (*response, *failure) {
-	started := time.Now()
 	limited, cancel := context.WithTimeoutCause(ctx, timeout+request.Wait, errNoResponse)
 	defer cancel()
 	sent := clock.Now()
@@ -82,9 +81,7 @@ func (t *transport) exchange(
 	if ctx.Err() != nil && failed.isConnection {
 		err := interrupted(ctx, request)
 		err.setUnknown(failed.err.Effect() == EffectUnknown)
-		// Callers whose deadlines are shorter than the attempt's timeout would otherwise stay with a silent node forever.
-		isSilent := errors.Is(ctx.Err(), context.DeadlineExceeded) && time.Since(started) > request.Wait+time.Second/4
-		return nil, &failure{err: err, leavesNode: isSilent}
+		return nil, &failure{err: err}
 	}
 	return nil, failed
 }
@@ -139,7 +136,13 @@ func (t *transport) roundTrip(
 	var connected atomic.Bool
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { connected.Store(false) },
-		GotConn: func(httptrace.GotConnInfo) { connected.Store(true) },
+		GotConn: func(httptrace.GotConnInfo) {
+			connected.Store(true)
+			if request.Wait > 0 {
+				// A healthy node may not respond to this request for a long time.
+				t.routes.contact.isSettled.Store(true)
+			}
+		},
 	})
 	target := route.base + request.Path
 	if request.Query != "" {
@@ -154,10 +157,20 @@ func (t *transport) roundTrip(
 	if expected.header != "" {
 		outgoing.Header[clusterHeader] = []string{expected.header}
 	}
+	t.routes.contact.expect(t.log, t.routes.endpoints)
+	started, responses := time.Now(), route.silence.responses.Load()
 	head, err := pool.RoundTrip(outgoing)
+	// A request that has been waiting was accepted, whatever ends it.
+	if request.Wait > 0 && connected.Load() && time.Since(started) > time.Second {
+		t.rotation.noteAccepted()
+	}
 	if err != nil {
+		if ctx.Err() != nil {
+			route.silence.noteAbandoned(started.Add(request.Wait), responses)
+		}
 		return nil, connectionFailure(ctx, route, request, err, connected.Load())
 	}
+	t.noteResponse(route, request, head.StatusCode)
 	if failed := t.routes.affinity.check(route, request, expected, head); failed != nil {
 		head.Body.Close()
 		return nil, failed
@@ -170,7 +183,23 @@ func (t *transport) roundTrip(
 	if err != nil {
 		return nil, connectionFailure(ctx, route, request, err, true)
 	}
-	return nil, responseFailure(route, request, head, body)
+	failed := responseFailure(route, request, head, body)
+	if token == "" && isRejection(failed.err) && t.routes.tls.hasReplaced(route.certificate.Load()) {
+		// Open connections keep the certificate with which they started.
+		t.routes.reconnect(route)
+		failed.isRetryable = true
+	}
+	return nil, failed
+}
+
+func (t *transport) noteResponse(route *route, request *wire.Request, status int) {
+	route.silence.noteResponse()
+	if status < http.StatusBadGateway || status > http.StatusGatewayTimeout {
+		t.routes.contact.isSettled.Store(true)
+	}
+	if !request.IsAnonymous && (status < http.StatusBadRequest || status == http.StatusNotFound) {
+		t.rotation.noteAccepted()
+	}
 }
 
 func (t *transport) setHeaders(outgoing *http.Request, request *wire.Request, key, token string) {

@@ -2,13 +2,17 @@ package coracle
 
 import (
 	"context"
-	"os"
 	"strings"
 	"sync/atomic"
+	"time"
 
 	"coracle.invalid/client/api"
+	"coracle.invalid/client/internal/credential"
 	"coracle.invalid/client/internal/wire"
 )
+
+// loginPause is how long a password that is no longer valid is not sent again. Wrong passwords throttle a user's logins.
+const loginPause = 30 * time.Second
 
 // credentials are the source of the client's bearer tokens. Secrets are behind pointers, which fmt does not follow.
 type credentials struct {
@@ -17,6 +21,14 @@ type credentials struct {
 	current                       atomic.Pointer[string]
 	// refreshing is a lock that can be abandoned. It makes concurrent calls share one login.
 	refreshing chan struct{}
+	// rejected is the last login, if it was rejected. Like password, it is guarded by refreshing.
+	rejected *rejectedLogin
+}
+
+type rejectedLogin struct {
+	password api.Secret
+	at       time.Time
+	problem  ProblemError
 }
 
 // newCredentials returns nil for an anonymous client.
@@ -28,7 +40,7 @@ func newCredentials(config *Config) *credentials {
 		tokenFile:    config.TokenFile,
 		user:         config.User,
 		passwordFile: config.PasswordFile,
-		password:     &config.Password,
+		password:     api.Ptr(config.Password),
 		refreshing:   make(chan struct{}, 1),
 	}
 	c.current.Store(api.Ptr(strings.TrimSpace(string(config.Token))))
@@ -56,29 +68,30 @@ func (t *transport) token(ctx context.Context, route *route, rejected string) (s
 	if c.user != "" {
 		return t.logIn(ctx, route)
 	}
-	token, failed := readSecret("token", c.tokenFile)
-	if token = strings.TrimSpace(token); failed == nil && (token == "" || !wire.IsPrintable(token)) {
-		failed = &failure{err: invalid("the token file %q must have one token and nothing else", c.tokenFile)}
-	}
-	if failed != nil && rejected != "" {
+	token, err := credential.ReadToken(c.tokenFile)
+	if err != nil && rejected != "" {
 		// The file may be in the middle of a rotation. The server's rejection is the more useful error.
 		return rejected, nil
+	} else if err != nil {
+		return "", unusableFile(err)
 	}
-	if failed == nil {
-		c.current.Store(&token)
-	}
-	return token, failed
+	c.current.Store(&token)
+	return token, nil
 }
 
 func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) {
 	c := t.credentials
-	password := *c.password
 	if c.passwordFile != "" {
-		text, failed := readSecret("password", c.passwordFile)
-		if failed != nil {
-			return "", failed
+		// The previous password stays in use if the file is being replaced, or was a pipe.
+		if text, err := credential.ReadPassword(c.passwordFile); err == nil {
+			*c.password = api.Secret(text)
+		} else if *c.password == "" {
+			return "", unusableFile(err)
 		}
-		password = api.Secret(text)
+	}
+	password := *c.password
+	if last := c.rejected; last != nil && last.password == password && time.Since(last.at) < loginPause {
+		return "", &failure{err: api.Ptr(last.problem)}
 	}
 	request := wire.New("POST", "/v1/auth/login").Anonymous().JSON(api.Login{User: c.user, Password: password})
 	if request.Err != nil {
@@ -91,6 +104,9 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 	if failed != nil {
 		// The call that needed the login has not been sent.
 		failed.err.setUnknown(false)
+		if problem, ok := failed.err.(*ProblemError); ok && problem.Code == ErrUnauthenticated && t.rotation.wasAccepted.Load() {
+			c.rejected = &rejectedLogin{password, time.Now(), *problem}
+		}
 		return "", failed
 	}
 	login, err := decoded[api.LoggedIn](response, nil)
@@ -101,15 +117,6 @@ func (t *transport) logIn(ctx context.Context, route *route) (string, *failure) 
 	return string(login.Token), nil
 }
 
-// readSecret returns a file's text without a byte-order mark and a final line break.
-func readSecret(kind, path string) (string, *failure) {
-	content, err := os.ReadFile(path)
-	if err != nil {
-		return "", &failure{err: &InvalidError{newBase(ErrInvalid, err, "the %s file cannot be read", kind)}}
-	}
-	secret := strings.TrimRight(strings.TrimPrefix(string(content), "\ufeff"), "\r\n")
-	if secret == "" {
-		return "", &failure{err: invalid("the %s file %q is empty", kind, path)}
-	}
-	return secret, nil
+func unusableFile(err error) *failure {
+	return &failure{err: &InvalidError{newBase(ErrInvalid, err, "the credentials cannot be loaded")}}
 }

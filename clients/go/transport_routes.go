@@ -2,6 +2,7 @@ package coracle
 
 import (
 	"context"
+	"crypto/tls"
 	"log/slog"
 	"net"
 	"net/http"
@@ -19,6 +20,9 @@ type route struct {
 	base          string
 	// connections is nil until the first request, and while the TLS files cannot be loaded.
 	connections atomic.Pointer[http.Transport]
+	// certificate is the client certificate with which the connections started, if any.
+	certificate atomic.Pointer[tls.Certificate]
+	silence     silence
 	routes      *routes
 }
 
@@ -27,6 +31,7 @@ type routes struct {
 	endpoints []*url.URL
 	tls       *tlsSettings
 	affinity  affinity
+	contact   firstContact
 	active    atomic.Pointer[route]
 
 	mu sync.Mutex
@@ -41,7 +46,13 @@ func newRoutes(endpoints []*url.URL, tls *tlsSettings, log *slog.Logger) *routes
 	return r
 }
 
-func (r *routes) current() *route { return r.active.Load() }
+// current returns the route for the next request.
+func (r *routes) current() *route {
+	if route := r.active.Load(); route.silence.isTooLong() {
+		r.failOver(route)
+	}
+	return r.active.Load()
+}
 
 // following returns a new route to the endpoint after that of previous.
 func (r *routes) following(previous *route) *route {
@@ -52,6 +63,11 @@ func (r *routes) following(previous *route) *route {
 // failOver leaves a route. Several calls that fail on the same route move the client only once.
 func (r *routes) failOver(failed *route) { r.replace(failed, r.following(failed)) }
 
+// reconnect replaces a route's connections, and stays with its endpoint.
+func (r *routes) reconnect(old *route) {
+	r.replace(old, &route{number: old.number, index: old.index, base: old.base, routes: r})
+}
+
 func (r *routes) replace(old, next *route) {
 	r.active.CompareAndSwap(old, next)
 	r.discard(old)
@@ -59,7 +75,7 @@ func (r *routes) replace(old, next *route) {
 
 // discard closes a route's connections as they become idle, unless it is the current one.
 func (r *routes) discard(old *route) {
-	if pool := old.connections.Load(); pool != nil && old != r.current() {
+	if pool := old.connections.Load(); pool != nil && old != r.active.Load() {
 		pool.CloseIdleConnections()
 	}
 }
@@ -79,10 +95,12 @@ func (r *route) pool() (*http.Transport, error) {
 	}
 	pool.Protocols.SetHTTP1(true)
 	if r.routes.endpoints[r.index].Scheme == "https" {
-		var err error
-		if pool.TLSClientConfig, err = r.routes.tls.load(); err != nil {
+		config, certificate, err := r.routes.tls.load()
+		if err != nil {
 			return nil, err
 		}
+		pool.TLSClientConfig = config
+		r.certificate.CompareAndSwap(nil, certificate)
 	}
 	r.connections.CompareAndSwap(nil, pool)
 	return r.connections.Load(), nil
@@ -119,8 +137,9 @@ func (r *routes) dial(ctx context.Context, network, address string) (net.Conn, e
 }
 
 func (r *routes) close() {
+	r.contact.isSettled.Store(true)
 	// This also cancels dials that no request is waiting for.
-	if pool := r.current().connections.Load(); pool != nil {
+	if pool := r.active.Load().connections.Load(); pool != nil {
 		pool.CloseIdleConnections()
 	}
 	r.mu.Lock()

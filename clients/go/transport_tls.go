@@ -1,63 +1,88 @@
 package coracle
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"net"
-	"os"
 	"strings"
-	"sync/atomic"
+	"sync"
+
+	"coracle.invalid/client/internal/credential"
 )
 
-// tlsSettings loads the TLS configuration from its files.
+// tlsSettings loads the TLS configuration from its files. While they are unusable, their last contents stay in use.
 type tlsSettings struct {
-	base                      *tls.Config
-	caFile, certFile, keyFile string
-	// certificate is the last one that could be loaded. It is used while the files are being replaced.
-	certificate atomic.Pointer[tls.Certificate]
+	base *tls.Config
+
+	mu                        sync.Mutex
+	caFile, certFile, keyFile *credential.File
+	roots                     *x509.CertPool
+	certificate               *tls.Certificate
 }
 
 func newTLSSettings(config *Config) *tlsSettings {
-	return &tlsSettings{
+	s := &tlsSettings{
 		base:     cmp.Or(config.TLS, &tls.Config{}).Clone(),
-		caFile:   config.CAFile,
-		certFile: config.CertFile,
-		keyFile:  cmp.Or(config.KeyFile, config.CertFile),
+		caFile:   &credential.File{Path: config.CAFile},
+		certFile: &credential.File{Path: config.CertFile},
+		keyFile:  &credential.File{Path: config.KeyFile},
 	}
+	if config.KeyFile == "" || config.KeyFile == config.CertFile {
+		s.keyFile = s.certFile
+	}
+	return s
 }
 
-func (s *tlsSettings) load() (*tls.Config, error) {
-	config := s.base.Clone()
+// load returns the configuration for new connections, and the client certificate that is current.
+func (s *tlsSettings) load() (config *tls.Config, certificate *tls.Certificate, err error) {
+	config = s.base.Clone()
 	config.NextProtos = nil
-	if s.caFile != "" {
-		certificates, err := os.ReadFile(s.caFile)
-		if err != nil {
-			return nil, err
-		}
-		config.RootCAs = cmp.Or(config.RootCAs, x509.NewCertPool()).Clone()
-		if !config.RootCAs.AppendCertsFromPEM(certificates) {
-			return nil, fmt.Errorf("the CA file %q has no PEM certificate", s.caFile)
+	if s.caFile.Path != "" {
+		if config.RootCAs, err = s.rootCAs(); err != nil {
+			return nil, nil, err
 		}
 	}
-	if s.certFile != "" {
-		if _, err := s.clientCertificate(nil); err != nil {
-			return nil, err
-		}
+	if s.certFile.Path != "" {
 		config.GetClientCertificate = s.clientCertificate
+		certificate, err = s.clientCertificate(nil)
 	}
-	return config, nil
+	return config, certificate, err
+}
+
+func (s *tlsSettings) rootCAs() (*x509.CertPool, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if certificates, err := credential.ReadCAs(s.caFile); err == nil {
+		s.roots = cmp.Or(s.base.RootCAs, x509.NewCertPool()).Clone()
+		for _, certificate := range certificates {
+			s.roots.AddCert(certificate)
+		}
+	} else if s.roots == nil {
+		return nil, err
+	}
+	return s.roots, nil
 }
 
 func (s *tlsSettings) clientCertificate(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-	certificate, err := tls.LoadX509KeyPair(s.certFile, s.keyFile)
-	if err == nil {
-		s.certificate.Store(&certificate)
-	} else if s.certificate.Load() == nil {
-		return nil, fmt.Errorf("certificate %q with key %q: %w", s.certFile, s.keyFile, err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if certificate, err := credential.ReadIdentity(s.certFile, s.keyFile); err == nil {
+		s.certificate = certificate
+	} else if s.certificate == nil {
+		return nil, err
 	}
-	return s.certificate.Load(), nil
+	return s.certificate, nil
+}
+
+// hasReplaced reports whether the files now have another client certificate than old, which may be nil.
+func (s *tlsSettings) hasReplaced(old *tls.Certificate) bool {
+	if old == nil {
+		return false
+	}
+	current, err := s.clientCertificate(nil)
+	return err == nil && !bytes.Equal(current.Certificate[0], old.Certificate[0])
 }
 
 // tlsAdvice returns what to do about a rejected handshake, or "" if err is not one.

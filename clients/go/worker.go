@@ -38,6 +38,15 @@ type permanentError struct{ error }
 
 func (e permanentError) Unwrap() error { return e.error }
 
+// timeLimitError is the cause of the context of a handler that has exceeded its [TimeLimit].
+type timeLimitError time.Duration
+
+func (e timeLimitError) Error() string {
+	return fmt.Sprintf("the handler exceeded its time limit of %s", time.Duration(e))
+}
+
+func (timeLimitError) Unwrap() error { return context.DeadlineExceeded }
+
 // delivered is what a worker needs to know about a message.
 type delivered struct {
 	receipt    string
@@ -76,7 +85,7 @@ func work[M any](
 	options []Option, moreOptions string,
 ) error {
 	check := source.request("/receive")
-	s := parseOptions(check, options, "Concurrency Visibility ShutdownGrace"+moreOptions)
+	s := parseOptions(check, options, "Concurrency Visibility TimeLimit ShutdownGrace"+moreOptions)
 	switch {
 	case check.Err != nil:
 		return invalid("%v", check.Err)
@@ -84,6 +93,8 @@ func work[M any](
 		return invalid("the handler for %s is nil", source.label)
 	case s.concurrency < 1:
 		return invalid("a worker needs a concurrency of at least 1, not %d", s.concurrency)
+	case s.timeLimit < 0:
+		return invalid("a worker needs a time limit of at least 0, not %s", s.timeLimit)
 	case s.visibility != nil && *s.visibility < time.Second:
 		return invalid("a worker needs a visibility of at least 1s, not %s", *s.visibility)
 	}
@@ -131,8 +142,9 @@ func (w *worker[M]) receiveAll() error {
 		case err == nil:
 			delays = backoff{}
 			continue
-		case !isOutage(err) && !isAny(err, ErrTooManyInFlight, ErrTooManyWaiters, ErrQuotaExceeded, ErrDiskFull,
+		case !w.client.transport.mayPass(err) && !isAny(err, ErrTooManyInFlight, ErrTooManyWaiters, ErrQuotaExceeded, ErrDiskFull,
 			ErrEpochChanged, ErrReplyForgotten, ErrIdempotencyKeyExpired, ErrNotConsumer):
+			w.client.log.Warn("coracle: a worker has stopped", "from", w.label, "error", err)
 			return err
 		}
 		w.client.log.Warn("coracle: a worker cannot receive, and keeps trying", "from", w.label, "error", err)
@@ -177,7 +189,9 @@ func (w *worker[M]) receive(limit int) error {
 		// The response may have been in transit. The same key without the wait returns its messages, which are requeued.
 		ctx, cancel := context.WithTimeout(w.client.cleanup, recoveryTimeout)
 		defer cancel()
-		response, err = w.client.transport.sendWithKey(ctx, request.WithWait(0), &key)
+		if response, err = w.client.transport.sendWithKey(ctx, request.WithWait(0), &key); isOutage(err) || ctx.Err() != nil {
+			w.client.log.Warn("coracle: any messages of a canceled receive are left to time out", "from", w.label, "error", err)
+		}
 	}
 	received, err := decoded[batch[M]](response, err)
 	if err != nil {
@@ -235,8 +249,10 @@ func (w *worker[M]) process(message *M, lease *lease) {
 	}
 	ctx, cancel := either(w.handling, lease.valid)
 	defer cancel()
+	ctx, endLimit := w.limitTime(ctx, lease)
 	err := errors.New("the handler called runtime.Goexit")
 	defer func() {
+		overrun := endLimit()
 		if value := recover(); value != nil {
 			err = fmt.Errorf("panic: %v", value)
 			w.client.log.Error("coracle: a handler panicked", "from", w.label, "error", err, "stack", string(debug.Stack()))
@@ -247,11 +263,37 @@ func (w *worker[M]) process(message *M, lease *lease) {
 		case lease.valid.Err() != nil:
 			// The server counts the timeout itself.
 			settlement = nil
+		case overrun != nil:
+			settlement = w.requeueFailed(lease, fmt.Errorf("%w: %w", overrun, err))
 		case !w.isCuttingOff():
 			settlement = w.requeueFailed(lease, err)
 		}
 	}()
 	err = w.handle(ctx, message)
+}
+
+// limitTime applies the [TimeLimit] to one handler. When the handler has returned, end reports whether it was exceeded.
+func (w *worker[M]) limitTime(ctx context.Context, lease *lease) (_ context.Context, end func() error) {
+	if w.timeLimit == 0 {
+		return ctx, func() error { return nil }
+	}
+	deadline, overrun := time.Now().Add(w.timeLimit), timeLimitError(w.timeLimit)
+	report := sync.OnceFunc(func() {
+		lease.isAbandoned.Store(true)
+		w.client.log.Warn("coracle: a handler has exceeded its time limit", "from", w.label, "limit", w.timeLimit)
+	})
+	timer := time.AfterFunc(w.timeLimit, report)
+	ctx, cancel := context.WithDeadlineCause(ctx, deadline, overrun)
+	return ctx, func() error {
+		timer.Stop()
+		cancel()
+		// A handler can notice its deadline before either timer has fired.
+		if time.Now().Before(deadline) {
+			return nil
+		}
+		report()
+		return overrun
+	}
 }
 
 // isCuttingOff reports whether the shutdown is interrupting handlers. A handler can notice that through another context
@@ -291,7 +333,7 @@ func (w *worker[M]) settle(lease *lease, request *wire.Request) {
 		if err == nil || errors.Is(err, ErrReceiptStale) {
 			return
 		}
-		if !isOutage(err) || lease.valid.Err() != nil || !sleep(ctx, delays.after(err)) {
+		if !w.client.transport.mayPass(err) || lease.valid.Err() != nil || !sleep(ctx, delays.after(err)) {
 			w.client.log.Warn("coracle: a message was not settled, and may be delivered again", "from", w.label, "error", err)
 			return
 		}

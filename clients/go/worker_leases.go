@@ -6,6 +6,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"coracle.invalid/client/api"
@@ -21,6 +22,8 @@ type lease struct {
 	end        context.CancelCauseFunc
 	validUntil clock.Instant
 	expiry     *clock.Timer
+	// isAbandoned stops the renewals. The delivery lasts until validUntil.
+	isAbandoned atomic.Bool
 }
 
 func newLease(d delivered, validUntil clock.Instant) *lease {
@@ -62,21 +65,24 @@ func (l *leases) keepAlive(ctx context.Context) {
 		open := slices.Collect(maps.Keys(l.open))
 		l.mu.Unlock()
 		var failed error
-		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).isLost), maxBatch) {
+		for batch := range slices.Chunk(slices.DeleteFunc(open, (*lease).needsNoRenewal), maxBatch) {
 			response, err := l.client.transport.renew(ctx, l.renewal(batch), l.visibility)
 			if err := l.apply(batch, response, err); err != nil {
 				failed = err
 			}
 		}
-		if failed == nil {
+		if failed == nil || ctx.Err() != nil {
 			delays = backoff{}
-		} else if !isRejection(failed) {
-			due = clock.Now().Add(max(min(delays.next(), l.visibility/12), retryAfter(failed)))
+			continue
 		}
+		if delays.failures == 0 {
+			l.client.log.Warn("coracle: "+l.label+" cannot be renewed, and is retried", "error", failed)
+		}
+		due = clock.Now().Add(max(min(delays.after(failed), l.visibility/12), retryAfter(failed)))
 	}
 }
 
-func (l *lease) isLost() bool { return l.valid.Err() != nil }
+func (l *lease) needsNoRenewal() bool { return l.valid.Err() != nil || l.isAbandoned.Load() }
 
 func (l *leases) renewal(batch []*lease) *wire.Request {
 	receipts := make([]string, len(batch))

@@ -16,6 +16,11 @@ import (
 func (d *driver) execute(ctx context.Context, c *command) (result object, err error) {
 	result = object{}
 	value, options := coracle.Value{Bytes: c.Value, ContentType: c.ContentType}, d.options(c)
+	if c.Deadline != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, milliseconds(c.Deadline))
+		defer cancel()
+	}
 	switch c.Op {
 	case "connect":
 		if d.config, err = coracle.ConfigFromEnv(); err == nil {
@@ -93,16 +98,20 @@ func (d *driver) execute(ctx context.Context, c *command) (result object, err er
 		d.command(c.Target).health.Store(c)
 	case "deregister":
 		err = handle[*coracle.Registration](d, c.Target).Deregister(ctx)
-	case "pick":
+	case "pick", "picks":
 		resolver, err := cached(d, "service "+c.Service, func() (*coracle.Resolver, error) {
 			return d.client.Service(c.Service).Resolver(ctx)
 		})
 		if err != nil {
 			return nil, err
 		}
-		result["instance"] = nil
-		if instance, found := resolver.Pick(); found {
-			result["instance"] = instance.ID
+		counts := map[string]int{}
+		result["instance"], result["counts"] = nil, counts
+		for range max(c.Count, 1) {
+			if instance, found := resolver.Pick(); found {
+				result["instance"] = instance.ID
+				counts[instance.ID]++
+			}
 		}
 	case "mirror":
 		mirror, err := cached(d, "prefix "+c.Prefix, func() (*coracle.Mirror, error) {
@@ -133,6 +142,8 @@ func (d *driver) options(c *command) (options []coracle.Option) {
 	add(c.TTL != nil, func() coracle.Option { return coracle.TTL(milliseconds(c.TTL)) })
 	add(c.Wait != nil, func() coracle.Option { return coracle.Wait(milliseconds(c.Wait)) })
 	add(c.Visibility != nil, func() coracle.Option { return coracle.Visibility(milliseconds(c.Visibility)) })
+	add(c.TimeLimit != nil, func() coracle.Option { return coracle.TimeLimit(milliseconds(c.TimeLimit)) })
+	add(c.Within != nil, func() coracle.Option { return coracle.Within(handle[*coracle.Claim](d, *c.Within).Fence()) })
 	add(c.Heartbeat != nil, func() coracle.Option { return coracle.Heartbeat(milliseconds(c.Heartbeat)) })
 	add(c.After != nil, func() coracle.Option { return coracle.After(*c.After) })
 	add(c.IfMatch != nil, func() coracle.Option { return coracle.IfRevision(*c.IfMatch) })

@@ -19,8 +19,8 @@ type object = map[string]any
 
 // command has the fields of all commands, and the handles that later commands refer to.
 type command struct {
-	ID, Target, Job, Concurrency, Port, Weight int
-	Fence, Session                             *int
+	ID, Target, Job, Concurrency, Port, Weight, Count int
+	Fence, Session, Within                            *int
 
 	Op, Key, Prefix, Name, Kind, Queue, Topic, Subscription string
 	Service, Instance, Status, Note, Result, Traceparent    string
@@ -36,6 +36,8 @@ type command struct {
 	Wait       *int64 `json:"wait_ms"`
 	Visibility *int64 `json:"visibility_ms"`
 	Heartbeat  *int64 `json:"heartbeat_ms"`
+	Deadline   *int64 `json:"deadline_ms"`
+	TimeLimit  *int64 `json:"time_limit_ms"`
 	Check      *int64 `json:"check_ms"`
 
 	IgnoreCancel bool `json:"ignore_cancel"`
