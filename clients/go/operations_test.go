@@ -35,12 +35,10 @@ func TestAMessageCanBeDeleted(t *testing.T) {
 	equal(t, must(queue.Get(ctx)).Ready, 1)
 }
 
-func TestAServiceCanBeDrainedAndDeleted(t *testing.T) {
+func TestAnInstanceCanBeDrained(t *testing.T) {
 	ctx, client := connect(t)
-	service := client.Service("drained-and-deleted")
+	service := client.Service("drained-by-handle")
 	registration := must(service.Register(ctx, coracle.Instance{Address: "a"}))
 	expect(t, service.Drain(ctx, registration.ID(), patience))
 	equal(t, must(service.Instances(ctx))[0].Status, api.InstanceStatusDraining)
-	expect(t, service.Delete(ctx))
-	equal(t, len(must(service.Instances(ctx))), 0)
 }

@@ -37,9 +37,6 @@ func (s *Service) Drain(ctx context.Context, id string, deadline time.Duration) 
 	return s.client.do(ctx, s.write("POST", "/instances/{id}/drain", id).Param("deadline", deadline))
 }
 
-// Delete deletes the service with its settings and instances.
-func (s *Service) Delete(ctx context.Context) error { return s.client.do(ctx, s.write("DELETE", "")) }
-
 // Report records the outcome of a call to an instance. Consecutive errors eject it for all callers for a while.
 func (s *Service) Report(ctx context.Context, id string, succeeded bool) error {
 	result := "error"
