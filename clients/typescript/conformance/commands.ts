@@ -43,6 +43,10 @@ export interface Command {
   ttl_ms?: number;
   visibility_ms?: number;
   heartbeat_ms?: number;
+  deadline_ms?: number;
+  time_limit_ms?: number;
+  within?: number;
+  count: number;
 }
 
 function valueOf(command: Command): Value {
@@ -103,8 +107,9 @@ export class Commands {
     return this.#client.kv.put(command.key, valueOf(command), options);
   }
 
-  async get({ key }: Command): Promise<object> {
-    const entry = await this.#client.kv.get(key);
+  async get({ key, deadline_ms }: Command): Promise<object> {
+    const signal = deadline_ms === undefined ? undefined : AbortSignal.timeout(deadline_ms);
+    const entry = await this.#client.kv.get(key, { signal });
     return { found: entry !== undefined, revision: entry?.mod_revision, ...encode(entry?.value) };
   }
 
@@ -140,8 +145,9 @@ export class Commands {
       await this.#finished(`${id}/0`, command.ignore_cancel ? undefined : held.signal);
     };
     if (kind === 'semaphore') return this.#client.semaphore(name).run(block, { ...options, limit: 1 });
+    const within = command.within === undefined ? undefined : lookUp(this.#claims, command.within);
     return kind === 'lock'
-      ? this.#client.lock(name).run(block, options)
+      ? this.#client.lock(name).run(block, { ...options, within })
       : this.#client.election(name).run(block, options);
   }
 
@@ -157,7 +163,8 @@ export class Commands {
     return this.#client.queue(command.queue ?? '').send(valueOf(command), { headers: command.headers });
   }
 
-  work({ id, queue, topic, subscription, concurrency, visibility_ms, ignore_cancel }: Command): Promise<void> {
+  work(command: Command): Promise<void> {
+    const { id, queue, topic, subscription, concurrency, visibility_ms, time_limit_ms, ignore_cancel } = command;
     const source =
       queue === undefined ? this.#client.topic(topic).subscription(subscription) : this.#client.queue(queue);
     let calls = 0;
@@ -170,7 +177,8 @@ export class Commands {
       signal?.throwIfAborted();
     };
     const gracePeriod = ignore_cancel ? 0 : undefined;
-    return source.work(handler, { concurrency, gracePeriod, visibility: visibility_ms, signal: this.#signalFor(id) });
+    const options = { concurrency, gracePeriod, visibility: visibility_ms, timeLimit: time_limit_ms };
+    return source.work(handler, { ...options, signal: this.#signalFor(id) });
   }
 
   async register({ id, service, instance, port, ttl_ms, check_ms }: Command): Promise<void> {
@@ -207,6 +215,16 @@ export class Commands {
   async pick({ service }: Command): Promise<object> {
     const resolver = await cached(this.#resolvers, service, () => this.#client.service(service).resolver());
     return { instance: resolver.pick()?.id ?? null };
+  }
+
+  async picks({ service, count }: Command): Promise<object> {
+    const resolver = await cached(this.#resolvers, service, () => this.#client.service(service).resolver());
+    const counts: Record<string, number> = {};
+    for (let i = 0; i < count; i++) {
+      const id = resolver.pick()?.id ?? '';
+      counts[id] = (counts[id] ?? 0) + 1;
+    }
+    return { counts };
   }
 
   async watch({ id, prefix, heartbeat_ms, after }: Command): Promise<void> {

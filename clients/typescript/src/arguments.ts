@@ -47,6 +47,11 @@ export function isRecord(value: unknown): value is Record<string, unknown> {
   return Object.prototype.toString.call(value) === '[object Object]';
 }
 
+/** Unlike `instanceof`, this recognizes a `Buffer` inside a sandbox such as Jest's. */
+export function isBytes(value: unknown): value is Uint8Array {
+  return value instanceof Uint8Array || Object.prototype.toString.call(value) === '[object Uint8Array]';
+}
+
 /** Rejects unknown options. A misspelled `fence` or `wait` would otherwise be ignored silently. */
 export function checkOptions<T extends object>(options: T, known: readonly (keyof T & string)[]): void {
   if (!isRecord(options)) throw invalid('the options', 'a plain object', options);

@@ -5,9 +5,10 @@ import { callable, checkOptions, invalid, text } from './arguments.js';
 import { timeLimit } from './duration.js';
 import type { Duration } from './duration.js';
 import { InvalidError } from './errors.js';
+import { isPemData } from './transport/credential-files.js';
 import { parseEndpoints } from './transport/url.js';
 
-/** Certificates and keys in PEM format, as text or as the path of a file. Only Node supports them. */
+/** Certificates and keys, as PEM text or as the path of a PEM or DER file. Only Node supports them. */
 export interface TlsOptions {
   /** The CA certificates to trust instead of Node's. */
   ca?: string | undefined;
@@ -26,7 +27,7 @@ export interface TlsOptions {
 export interface ClientOptions {
   /** The nodes' URLs. Default: `CORACLE_URL`, else `http://127.0.0.1:7070` or a web page's origin. */
   url?: string | readonly string[] | undefined;
-  /** An access token. Default: `CORACLE_TOKEN`. */
+  /** An access token. The first of `token`, `user` and `tokenFile` is used. Default: `CORACLE_TOKEN`. */
   token?: string | undefined;
   /** A file with an access token. It is read again after a 401. Default: `CORACLE_TOKEN_FILE`. */
   tokenFile?: string | undefined;
@@ -107,26 +108,25 @@ function resolveAuth(options: ClientOptions, variable: Variables): AuthSettings 
   let { token, tokenFile, user, passwordFile } = options;
   const { password } = options;
   if (AUTH.every((name) => options[name] === undefined)) {
-    // As on the command line, the first variable that is set wins.
     token = variable('TOKEN');
     if (token === undefined) user = variable('USER');
     if ((token ?? user) === undefined) tokenFile = variable('TOKEN_FILE');
   }
-  if ([token, tokenFile, user].filter(Boolean).length > 1) {
-    throw new InvalidError('set only one of the options token, tokenFile and user');
-  }
+  // As on the command line, the first of token, user and token file wins.
+  if (token !== undefined) return { token: checkToken(token) };
+  if (user !== undefined) tokenFile = undefined;
   if (user !== undefined && password === undefined) passwordFile ??= variable('PASSWORD_FILE');
   if ([password, passwordFile].filter(Boolean).length !== (user === undefined ? 0 : 1)) {
     throw new InvalidError('a login needs user, and either password or passwordFile (CORACLE_PASSWORD_FILE)');
   }
   if (user !== undefined) text(user, 'user');
-  return { token: token && checkToken(token, 'the token'), tokenFile, user, password, passwordFile };
+  return { tokenFile, user, password, passwordFile };
 }
 
 /** Returns the token without surrounding whitespace. The error does not show it. */
-export function checkToken(token: string, what: string): string {
+function checkToken(token: string): string {
   if (/^[!-~]+$/.test(token.trim())) return token.trim();
-  throw new InvalidError(`${what} is empty, or contains spaces or characters other than printable ASCII`);
+  throw new InvalidError('the token is empty, or is not one word of ASCII');
 }
 
 function resolveTls(options: TlsOptions, variable: Variables): TlsOptions {
@@ -138,8 +138,8 @@ function resolveTls(options: TlsOptions, variable: Variables): TlsOptions {
     if (tls[name]?.includes('-----BEGIN') === false) {
       throw new InvalidError(`tls.${name} must be PEM text: for a path, use tls.${name}File`);
     }
-    if (tls[`${name}File`]?.includes('-----BEGIN')) {
-      throw new InvalidError(`tls.${name}File must be a path: for PEM text, use tls.${name}`);
+    if (isPemData(tls[`${name}File`] ?? '')) {
+      throw new InvalidError(`tls.${name}File must be a file name, but got PEM data: use tls.${name}`);
     }
   }
   if (!tls.ca) tls.caFile ??= variable('CACERT');

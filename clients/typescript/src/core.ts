@@ -9,11 +9,13 @@ import { resolveSettings } from './config.js';
 import type { ClientOptions, Settings } from './config.js';
 import { formatDuration, timeLimit } from './duration.js';
 import type { Duration } from './duration.js';
-import { ClosedError, ProtocolError } from './errors.js';
+import { ClosedError, ProtocolError, isProblem, messageOf } from './errors.js';
 import { ifHeld } from './fence.js';
 import type { FencingToken } from './fence.js';
+import { warn } from './log.js';
 import { LocalKeepAlive } from './session/keep-alive.js';
 import type { KeepAlive } from './session/keep-alive.js';
+import { Turns } from './queue/turns.js';
 import type { Call, Reply } from './transport/call.js';
 import { Transport } from './transport/transport.js';
 import { withQuery } from './transport/url.js';
@@ -58,6 +60,8 @@ function headerValue(value: unknown, what: string): string {
 export class Core {
   readonly transport: Transport;
   readonly endpoints: readonly string[];
+  /** Starts the handlers of all workers, because they share one event loop. */
+  readonly turns: Turns;
   /** The releases in progress, by claimed object. A new claim waits for them. */
   readonly releases = new Map<string, Promise<unknown>>();
   readonly #settings: Settings;
@@ -75,6 +79,7 @@ export class Core {
     this.#usesThread = options.keepAlive === 'thread';
     this.#traceparent = options.traceparent;
     this.transport = new Transport(this.#settings);
+    this.turns = new Turns(this.transport);
     this.endpoints = this.#settings.endpoints;
   }
 
@@ -151,10 +156,18 @@ export class Core {
     } while (cursor !== undefined);
   }
 
-  /** Sends a call that gives something back. It continues while the client closes. */
-  cleanUp<T>(call: Call, signals: Signals = [], timeout?: number): Promise<Reply<T>> {
+  /** Sends a call that gives something back. It continues while the client closes, and logs if it gives up. */
+  cleanUp<T>(call: Call): Promise<Reply<T>> {
     const background = this.prepare({ ...call, background: true }, {});
-    return this.track(this.transport.send<T>(background, [this.transport.closed, ...signals], timeout));
+    const sent = this.track(this.transport.send<T>(background, [this.transport.closed]));
+    sent.catch((error: unknown) => {
+      const isGone = isProblem(error) && [404, 409, 410].includes(error.status);
+      if (isGone || error instanceof ClosedError) return;
+      warn(
+        `${call.method} ${call.target.replace(/\?.*/, '')} failed, so the cleanup is left to a timeout: ${messageOf(error)}`,
+      );
+    });
+    return sent;
   }
 
   /** Makes `close` wait for `task`, and marks its rejection as handled. */
@@ -169,20 +182,23 @@ export class Core {
   async keepAlive(signal: AbortSignal | undefined): Promise<KeepAlive> {
     throwIfAborted([this.closing, signal]);
     this.#keepAlive ??= this.#usesThread
-      ? platform.startKeepAliveThread(this.#settings)
+      ? platform.startKeepAliveThread(this.#settings, this.transport)
       : Promise.resolve(new LocalKeepAlive(this.transport));
     return this.#usesThread ? abortable(this.#keepAlive, [this.closing, signal]) : this.#keepAlive;
   }
 
   close(limit: number): Promise<void> {
-    return (this.#closed ??= this.#shutDown(now() + limit));
+    return (this.#closed ??= this.#shutDown(limit));
   }
 
-  async #shutDown(end: number): Promise<void> {
+  async #shutDown(limit: number): Promise<void> {
+    const end = now() + limit;
     this.#closer.abort(new ClosedError('the client is closed'));
     while (this.#tasks.size > 0 && now() < end) {
       await settlesWithin(Promise.allSettled(this.#tasks), end - now());
     }
+    if (this.#tasks.size > 0 && limit > 0)
+      warn('closing the client has timed out, so what it holds expires with its TTL');
     this.transport.close();
     const keepAlive = await this.#keepAlive?.catch(() => undefined);
     await keepAlive?.close();

@@ -156,18 +156,25 @@ export function isPermanent(error: unknown): boolean {
   return !(error instanceof UnreachableError || error instanceof ProtocolError);
 }
 
-/** Returns the loss if `error` is a rejection that ends a registration or membership for good. */
+export function isUnauthenticated(error: unknown): boolean {
+  return isProblem(error) && error.status === 401;
+}
+
+/** Returns the loss if `error` ends a registration or membership for good. A 401 does not: credentials get replaced. */
 export function rejectionLoss(error: unknown): Loss | undefined {
-  if (!isProblem(error) || !isPermanent(error)) return undefined;
-  const detail = error.message;
-  if (error.status === 401) return { reason: 'unauthenticated', detail };
-  return { reason: error.status === 403 ? 'forbidden' : 'revoked', detail };
+  if (!isProblem(error) || !isPermanent(error) || error.status === 401) return undefined;
+  return { reason: error.status === 403 ? 'forbidden' : 'revoked', detail: error.message };
+}
+
+/** Unlike `instanceof`, this recognizes Node's own errors inside a sandbox such as Jest's. */
+export function isError(value: unknown): value is Error {
+  return value instanceof Error || Object.prototype.toString.call(value) === '[object Error]';
 }
 
 export function messageOf(error: unknown): string {
   try {
     // Some libraries replace the message of an error with an object.
-    const message: unknown = error instanceof Error ? error.message || error.name : error;
+    const message: unknown = isError(error) ? error.message || error.name : error;
     return String(message);
   } catch {
     return 'an error that cannot be converted to text';

@@ -1,10 +1,11 @@
 /** The lifecycle of a local copy of cluster state that a background loop keeps current: a mirror or a resolver. */
 
-import { abortable, onAbort, throwIfAborted } from './abort.js';
+import { abortable, isAborted, onAbort, throwIfAborted } from './abort.js';
 import { checkOptions } from './arguments.js';
 import { inForeground, sleep } from './clock.js';
 import type { CallOptions, Core } from './core.js';
-import { ClosedError } from './errors.js';
+import { ClosedError, isUnauthenticated, messageOf } from './errors.js';
+import { warn } from './log.js';
 import { Backoff } from './transport/backoff.js';
 
 export abstract class LocalCopy implements AsyncDisposable {
@@ -16,6 +17,12 @@ export abstract class LocalCopy implements AsyncDisposable {
   #woken: Promise<void> | undefined;
   #loop: Promise<void> | undefined;
   readonly #closer = new AbortController();
+  readonly #name: string;
+
+  /** `name` identifies the copy in warnings. @internal */
+  constructor(name: string) {
+    this.#name = name;
+  }
 
   /** The revision of the cluster that the copy reflects. */
   get revision(): number {
@@ -110,12 +117,19 @@ export abstract class LocalCopy implements AsyncDisposable {
       try {
         await this.follow(signal);
       } catch (error) {
+        const isRejected = isUnauthenticated(error);
+        if (isRejected && this.#version > 0 && !isUnauthenticated(this.#error)) {
+          warn(`${this.#name} is out of date until its credentials are accepted: ${messageOf(error)}`);
+        }
         if (!this.#error) backoff.reset();
         this.#error = error as Error;
-        if (this.#version === 0 || core.transport.isFinal(error)) break;
+        if (this.#version === 0 || (!isRejected && core.transport.isFinal(error))) break;
         // After an abort, the next round ends with the matching error.
         await sleep(backoff.next(), [core.closing, signal], true).catch(() => undefined);
       }
+    }
+    if (this.#version > 0 && !isAborted([core.closing, signal])) {
+      warn(`${this.#name} has stopped: ${messageOf(this.#error)}`);
     }
     this.#hasEnded = true;
     this.#wake?.();

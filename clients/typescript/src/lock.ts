@@ -5,6 +5,7 @@ import { jsonBody } from './body.js';
 import { acquire, run } from './claim/acquire.js';
 import type { Block, ClaimTarget } from './claim/acquire.js';
 import { Held } from './claim/held.js';
+import { Nesting } from './claim/nesting.js';
 import { CLAIM } from './claim/request.js';
 import type { ClaimOptions } from './claim/request.js';
 import { WRITE } from './core.js';
@@ -22,6 +23,11 @@ export interface LockOptions extends ClaimOptions {
   owner?: string | undefined;
   /** A free-form description of this claim. */
   note?: string | undefined;
+  /**
+   * The lock whose block waits for this acquire. It and its own enclosing locks then count for deadlock detection, so
+   * a cycle fails with `would_deadlock`. Omit it in a task that the block does not await.
+   */
+  within?: Held | undefined;
 }
 
 export type LocksOptions = Omit<LockOptions, 'note'>;
@@ -29,8 +35,15 @@ export type LocksOptions = Omit<LockOptions, 'note'>;
 /** A lock's name, optionally with its own mode. */
 export type LockName = string | { readonly name: string; readonly mode: 'exclusive' | 'shared' };
 
-function lockTarget(core: Core, names: readonly string[], call: Call, options: ClaimOptions): ClaimTarget<Held> {
-  return { family: 'locks', names, call, create: (request, grant) => new Held(core, request, grant, options.session) };
+function lockTarget(core: Core, names: readonly string[], call: Call, options: LockOptions): ClaimTarget<Held> {
+  const nesting = new Nesting(options.within);
+  return {
+    family: 'locks',
+    names,
+    call,
+    headers: ({ lease }) => nesting.headers(lease.id),
+    create: (request, grant) => nesting.add(new Held(core, request, grant, options.session), request.lease.id),
+  };
 }
 
 /** A lock. It is not reentrant: a second claim waits for the first, also within one process. */
@@ -56,7 +69,7 @@ export class Lock {
 
   /** Acquires the lock, or rejects with a `NotAcquiredError`. Release it with `await using` or `release()`. */
   async acquire(options: LockOptions = {}): Promise<Held> {
-    checkOptions(options, [...CLAIM, 'mode', 'owner', 'note']);
+    checkOptions(options, [...CLAIM, 'mode', 'owner', 'note', 'within']);
     const { mode, owner, note } = options;
     const call: Call = { method: 'POST', target: withQuery(`${this.#path}/acquire`, { mode, owner, note }) };
     return acquire(this.#core, lockTarget(this.#core, [this.name], call, options), options);
@@ -109,7 +122,7 @@ export class Locks {
 
   /** Like {@link Lock.acquire}. */
   async acquire(options: LocksOptions = {}): Promise<Held> {
-    checkOptions(options, [...CLAIM, 'mode', 'owner']);
+    checkOptions(options, [...CLAIM, 'mode', 'owner', 'within']);
     const items = this.#items.map((item) => ({ mode: options.mode, ...item }));
     const target = withQuery('/v1/locks', { owner: options.owner });
     const call: Call = { method: 'POST', target, ...jsonBody({ items }) };

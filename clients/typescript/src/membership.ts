@@ -1,6 +1,6 @@
 /** Keeps a member in a group, and follows its share of the slots. */
 
-import { abortable, onAbort, throwIfAborted } from './abort.js';
+import { abortable, isAborted, onAbort, throwIfAborted } from './abort.js';
 import { checkOptions, integer } from './arguments.js';
 import { valueBody } from './body.js';
 import { ClaimRequest, WAIT_STEP } from './claim/request.js';
@@ -8,9 +8,18 @@ import { inForeground, settlesWithin, sleep } from './clock.js';
 import { CALL, CLEANUP_GRACE } from './core.js';
 import type { CallOptions, Core } from './core.js';
 import type { Duration } from './duration.js';
-import { ClaimLostError, InvalidError, UnreachableError, isProblem, rejectionLoss } from './errors.js';
+import {
+  ClaimLostError,
+  InvalidError,
+  UnreachableError,
+  isProblem,
+  isUnauthenticated,
+  messageOf,
+  rejectionLoss,
+} from './errors.js';
 import type { Loss } from './errors.js';
 import type * as api from './generated/types.js';
+import { warn } from './log.js';
 import { CLIENT_CLOSED } from './session/lease.js';
 import { isSameName } from './session/names.js';
 import { reasonOf } from './session/session.js';
@@ -131,7 +140,8 @@ export class Membership implements AsyncDisposable {
         }
       } catch (error) {
         throwIfAborted([this.#core.closing, options.signal]);
-        if (error instanceof InvalidError || rejectionLoss(error)) throw error;
+        const isRejected = isUnauthenticated(error) ? this.#core.transport.isFinal(error) : rejectionLoss(error);
+        if (error instanceof InvalidError || isRejected) throw error;
         after = undefined;
         if (this.isJoined)
           await sleep(Math.min(backoff.next(), this.#request?.lease.remaining() ?? 0), [options.signal]);
@@ -197,6 +207,7 @@ export class Membership implements AsyncDisposable {
 
   async #rejoin(): Promise<void> {
     this.#request = undefined;
+    let hasWarned = false;
     for (const backoff = new Backoff(); !this.signal.aborted;) {
       try {
         await this.#join({ signal: this.signal });
@@ -204,14 +215,22 @@ export class Membership implements AsyncDisposable {
       } catch (error) {
         const loss = rejectionLoss(error);
         if (loss) void this.#end(loss);
+        if (!hasWarned && !isAborted([this.signal])) warn(`${this.#claim} has not rejoined yet: ${messageOf(error)}`);
+        hasWarned = true;
         await sleep(backoff.next(), [this.signal], true).catch(() => undefined);
       }
     }
   }
 
+  get #claim(): string {
+    return `groups/${this.#group}/${this.id}`;
+  }
+
   #end(loss: Loss): Promise<void> {
+    const isRequested = loss === LEFT || loss === CLIENT_CLOSED;
+    if (!isRequested && !this.signal.aborted) warn(`${this.#claim} is no longer a member: ${loss.detail}`);
     this.#stopListening?.();
-    this.#ender.abort(new ClaimLostError(`groups/${this.#group}/${this.id}`, loss));
+    this.#ender.abort(new ClaimLostError(this.#claim, loss));
     const lease = this.#request?.lease;
     this.#request = undefined;
     return (this.#left ??= lease?.close() ?? Promise.resolve());

@@ -21,7 +21,7 @@ export class Mirror extends LocalCopy implements Iterable<[string, Value]> {
 
   /** @internal */
   constructor(core: Core, target: string, options: StreamOptions) {
-    super();
+    super(`the mirror of ${target}`);
     this.#core = core;
     this.#target = target;
     this.#options = options;

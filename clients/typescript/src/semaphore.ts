@@ -7,6 +7,7 @@ import type { Block, ClaimTarget } from './claim/acquire.js';
 import { Held } from './claim/held.js';
 import { CLAIM } from './claim/request.js';
 import type { ClaimOptions } from './claim/request.js';
+import { WRITE } from './core.js';
 import type { Core, ReadOptions, WriteOptions } from './core.js';
 import type * as api from './generated/types.js';
 import { segment, withQuery } from './transport/url.js';
@@ -65,8 +66,9 @@ export class Semaphore {
   }
 
   /** Ends every hold, and removes the limit once there are no waiters. */
-  delete(options: WriteOptions = {}): Promise<api.PermitsBroken> {
-    return this.#core.write({ method: 'DELETE', target: this.#path }, options);
+  async delete(options: WriteOptions & { reason?: string | undefined } = {}): Promise<api.PermitsBroken> {
+    checkOptions(options, [...WRITE, 'reason']);
+    return this.#core.fetch({ method: 'DELETE', target: withQuery(this.#path, { reason: options.reason }) }, options);
   }
 
   watch(options: WatchOptions = {}): Watch<api.Semaphore> {

@@ -153,7 +153,8 @@ export async function* follow<U>(
     } else {
       failure = outcome;
       // Once a stream has worked, only the cluster can end it. It may still count the old connection to a limit.
-      const isPassing = hasConnected && (!failure.problem || failure.problem.code === 'limit_reached');
+      const isRotating = failure.problem?.status === 401 && transport.rejections.mayPass;
+      const isPassing = isRotating || (hasConnected && (!failure.problem || failure.problem.code === 'limit_reached'));
       const isMisconfigured = failure.type === 'tls' && failures >= transport.endpointCount;
       isFinal = !isPassing && (failure.action === 'stop' || isMisconfigured);
     }

@@ -1,3 +1,4 @@
+/// <reference lib="es2022" preserve="true" />
 /// <reference lib="esnext.disposable" preserve="true" />
 
 /** Starts a real Coracle node for tests. It works with any test runner, and only in Node. */

@@ -138,6 +138,11 @@ export class Topic {
     return this.#core.fetch(call, options);
   }
 
+  /** Returns one retained message by its sequence number. */
+  async message(seq: number, options: ReadOptions = {}): Promise<TopicMessage> {
+    return this.#core.read(`${this.#path}/messages/${integer(seq, 'seq', 1)}?format=json`, options);
+  }
+
   /**
    * Streams messages, each once and in order, across disconnects. By default it starts with new messages, or
    * with all current values of a topic that has `max_per_key`. It connects on the first read.
@@ -150,6 +155,12 @@ export class Topic {
   /** Returns a durable subscription, which stores its position and redelivers what is not acknowledged. */
   subscription(name: string): Subscription {
     return new Subscription(this.#core, this.name, name);
+  }
+
+  /** Lists the durable subscriptions, with their positions and lag. */
+  subscriptions(options: ReadOptions = {}): AsyncGenerator<api.Subscription, void> {
+    checkOptions(options, READ);
+    return this.#core.pages(`${this.#path}/subscriptions`, options);
   }
 
   /** Replaces the retention settings. With `merge`, those that are omitted stay as they are. */

@@ -1,7 +1,7 @@
 /** Transactions: conditions and operations that are applied atomically. */
 
 import { platform } from '#platform';
-import { callable, checkOptions, integer, invalid, text } from './arguments.js';
+import { callable, checkOptions, integer, invalid, isBytes, text } from './arguments.js';
 import { jsonBody } from './body.js';
 import { WRITE } from './core.js';
 import type { Core } from './core.js';
@@ -23,7 +23,7 @@ import type { ValueInput } from './value.js';
 export type Comparison = 'equal' | 'not_equal' | 'less' | 'greater';
 
 function keyField(key: Key, name: 'key' | 'prefix' = 'key'): Record<string, string> {
-  return key instanceof Uint8Array ? { [`${name}_base64`]: platform.toBase64(key) } : { [name]: text(key, name) };
+  return isBytes(key) ? { [`${name}_base64`]: platform.toBase64(key) } : { [name]: text(key, name) };
 }
 
 /** The operations of one branch. Each adds one item to the result's `results`, in order. */
@@ -77,7 +77,7 @@ export class Operations {
   ack(delivery: Delivery): this {
     if (!(delivery instanceof Delivery)) throw invalid('the delivery', 'one from receive or work', delivery);
     this.deliveries.push(delivery);
-    return this.#add({ op: 'ack', ...delivery.origin, receipt: delivery.receipt });
+    return this.#add({ op: 'ack', ...delivery.state.origin, receipt: delivery.receipt });
   }
 
   #add(operation: object): this {
@@ -148,7 +148,9 @@ export class Txn extends Operations {
     const body = jsonBody({ if: this.#conditions, then: this.operations, else: this.#otherwise.operations });
     const result = this.#core.fetch<api.TxnResult>({ method: 'POST', target, ...body }, options);
     const settle = (branch: Operations, when: boolean): Promise<void>[] =>
-      branch.deliveries.map((delivery) => delivery.settleWith(result.then(({ succeeded }) => succeeded === when)));
+      branch.deliveries.map((delivery) =>
+        delivery.state.settleWith(result.then(({ succeeded }) => succeeded === when)),
+      );
     await Promise.all([result, ...settle(this, true), ...settle(this.#otherwise, false)]);
     return result;
   }

@@ -1,7 +1,7 @@
 /** Stored values: exact bytes with a content type. */
 
 import { platform } from '#platform';
-import { invalid, text } from './arguments.js';
+import { invalid, isBytes, text } from './arguments.js';
 import { InvalidError, ProtocolError, messageOf } from './errors.js';
 import type { Effect } from './errors.js';
 
@@ -19,7 +19,7 @@ export class Value {
 
   constructor(content: string | Uint8Array, contentType?: string) {
     if (typeof content === 'string') this.bytes = encoder.encode(text(content, 'a text value'));
-    else if (content instanceof Uint8Array) this.bytes = content;
+    else if (isBytes(content)) this.bytes = content;
     else throw invalid('a value', 'a string, a Uint8Array or a Value, such as Value.json(object)', content);
     this.contentType = contentType ?? (typeof content === 'string' ? TEXT : 'application/octet-stream');
     if (contentType !== undefined && !/^[ -~]+$/.test(text(contentType, 'the content type'))) {
@@ -48,6 +48,16 @@ export class Value {
       return JSON.parse(source.replace(/^\uFEFF/, ''));
     } catch {
       throw new InvalidError(`the value of type ${this.contentType} is not JSON: read it as text or bytes`);
+    }
+  }
+
+  /** Makes `JSON.stringify` show the value as `text`, or as `base64` if it is not UTF-8. */
+  toJSON(): { contentType: string; text?: string; base64?: string } {
+    const { contentType } = this;
+    try {
+      return { contentType, text: this.text() };
+    } catch {
+      return { contentType, base64: platform.toBase64(this.bytes) };
     }
   }
 

@@ -69,7 +69,6 @@ test('settings are validated, and errors show no secrets', () => {
     { url: 'http://host?token=secret' },
     { url: [] },
     { token: 'secret\nsecret' },
-    { token: 'secret', user: 'ann', password: 'secret' },
     { user: 'ann' },
     { password: 'secret' },
     { tls: { key: 'secret' } },

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ClaimLostError, NotAcquiredError, Value, authority } from 'coracle-client';
-import { collect, connect, until } from './setup.js';
+import { collect, connect, proxy, until } from './setup.js';
 
 const wait = '1m';
 
@@ -199,4 +199,63 @@ test('a broken lock stops renewing only its own session', async (t) => {
   await assert.rejects(c.lock('broken-sibling').acquire(), { name: 'NotAcquiredError' });
   await assert.rejects(own.release(), { reason: 'revoked' });
   await c.lock('broken-sibling').acquire({ wait: '1m' });
+});
+
+test('locks: within names the enclosing locks that are still held', async (t) => {
+  const headers = [];
+  const url = await proxy(t, (request, step) => {
+    if (step === 'request' && request.url.includes('/v1/locks?')) headers.push(request.headers['coracle-within']);
+  });
+  const c = connect(t, { url });
+  const outer = await c.lock('outer').acquire();
+  const inner = await c.lock('inner').acquire({ within: outer });
+  const nest = (within) => c.locks(['n1', 'n2']).run(() => undefined, { within });
+  await nest(inner);
+  await outer.release();
+  await nest(inner);
+  await c.lock('block').run(() => nest(undefined));
+  assert.deepEqual(headers, [`${outer.session.id}, ${inner.session.id}`, inner.session.id, undefined]);
+  await assert.rejects(nest({}), /within must be a held lock/);
+  await c.close();
+});
+
+test('a claim can be transferred, and stays held if that is rejected', async (t) => {
+  const c = connect(t);
+  for (const [recipe, options] of [[c.lock('moved')], [c.semaphore('moved'), { limit: 1 }], [c.election('moved')]]) {
+    const [session, gone] = [await c.session(), await c.session()];
+    await gone.close();
+    let successor;
+    await recipe.run(async (held) => {
+      await assert.rejects(held.transfer(gone.id), { name: 'ProblemError' });
+      held.check();
+      successor = recipe.run(({ token }) => token > held.token, { ...options, session, wait: '1m' });
+      await until(async () => JSON.stringify(await recipe.show()).includes(session.id));
+      await held.transfer(session.id);
+      assert.throws(held.check, { reason: 'released' });
+    }, options);
+    assert.ok(await successor);
+  }
+});
+
+test('single messages, subscriptions and services can be read and deleted', async (t) => {
+  const c = connect(t);
+  const queue = c.queue('single');
+  const { id } = await queue.send('x');
+  assert.match(JSON.stringify(await queue.message(id)), /"text":"x"/);
+  assert.equal((await queue.deleteMessage(id)).deleted, 1);
+  await queue.configure({ kind: 'barrier', barrier: { size: 2 } });
+  await queue.send('x');
+  await queue.breakGeneration({ items: 'drop' });
+  await until(async () => (await queue.show()).length === 0);
+
+  const topic = c.topic('single');
+  await topic.subscription('s').configure();
+  await topic.publish(Uint8Array.of(255));
+  assert.equal((await topic.message(1)).value.toJSON().base64, '/w==');
+  assert.equal((await topic.subscriptions().next()).value.name, 's');
+
+  await c.service('single').configure({});
+  assert.equal((await c.service('single').delete()).deleted, 1);
+  await c.semaphore('single').setLimit(1);
+  await c.semaphore('single').delete({ reason: 'unused' });
 });

@@ -44,21 +44,31 @@ export async function serve(t, handler) {
   return `http://127.0.0.1:${listener.address().port}`;
 }
 
-/** Forwards requests to the node. It awaits `onStep` before forwarding each request and each response. */
-export function proxy(t, onStep) {
-  return serve(t, async (request, response) => {
-    const body = Buffer.concat(await request.toArray());
-    await onStep(request, 'request');
-    const { method, headers } = request;
-    const upstream = http.request(server.url + request.url, { method, headers, agent: false }).end(body);
-    t.after(() => upstream.destroy());
-    upstream.on('error', () => response.destroy());
-    upstream.on('response', async (message) => {
-      message.on('error', () => response.destroy());
-      await onStep(request, 'response');
-      message.pipe(response.writeHead(message.statusCode, message.headers));
-    });
+/** Forwards a request to a node. It awaits `onStep` before forwarding the request and the response. */
+export async function forward(t, request, response, { to = server.url, onStep } = {}) {
+  const body = Buffer.concat(await request.toArray());
+  await onStep?.(request, 'request');
+  const { method, headers } = request;
+  const upstream = http.request(to + request.url, { method, headers, agent: false }).end(body);
+  t.after(() => upstream.destroy());
+  upstream.on('error', () => response.destroy());
+  upstream.on('response', async (message) => {
+    message.on('error', () => response.destroy());
+    await onStep?.(request, 'response');
+    message.pipe(response.writeHead(message.statusCode, message.headers));
   });
+}
+
+/** Starts a proxy for the node, and returns its URL. */
+export function proxy(t, onStep) {
+  return serve(t, (request, response) => forward(t, request, response, { onStep }));
+}
+
+/** Returns a list that collects the warnings until the test ends. */
+export function warnings(t) {
+  const logged = [];
+  t.mock.method(console, 'warn', (line) => logged.push(line));
+  return logged;
 }
 
 /** Runs a module in a new process, with a `coracle` client, and returns its output once it has ended by itself. */

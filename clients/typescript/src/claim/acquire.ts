@@ -22,6 +22,8 @@ export interface ClaimTarget<H extends Held> {
   readonly names: readonly string[];
   /** The request for the claim, without its session and wait. */
   readonly call: Call;
+  /** Returns headers that can change between the steps of a wait. */
+  readonly headers?: (request: ClaimRequest) => Call['headers'];
   create(request: ClaimRequest, grant: Grant): H;
 }
 
@@ -74,7 +76,11 @@ async function waitForGrant(
   const end = now() + wait;
   const path = withQuery(call.target, { keep: wait > 0 || undefined });
   for (;;) {
-    const reply = await request.send<Response | undefined>({ ...call, target: path, wait: waitStep(end) }, options);
+    const headers = { ...call.headers, ...target.headers?.(request) };
+    const reply = await request.send<Response | undefined>(
+      { ...call, target: path, headers, wait: waitStep(end) },
+      options,
+    );
     if (reply.status !== 202) {
       const token = reply.data?.token ?? reply.data?.items?.[0]?.token;
       if (typeof token !== 'number') throw new ProtocolError('the grant has no fencing token', 'unknown');

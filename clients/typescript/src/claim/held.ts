@@ -1,16 +1,25 @@
 /** A granted claim: a lock, semaphore permits or leadership. */
 
 import { abortable, onAbort } from '../abort.js';
-import { checkOptions } from '../arguments.js';
+import { checkOptions, text } from '../arguments.js';
 import { inForeground, settlesWithin } from '../clock.js';
-import { CLEANUP_GRACE } from '../core.js';
+import { CALL, CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
-import { ClaimLostError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
+import {
+  ClaimLostError,
+  CoracleError,
+  InvalidError,
+  SessionLostError,
+  UnreachableError,
+  isError,
+  isProblem,
+} from '../errors.js';
 import type { Loss } from '../errors.js';
 import type { FencingToken } from '../fence.js';
 import { EXPIRED, SESSION_GONE, holdKey } from '../session/lease.js';
 import { isSameName, normalizeName } from '../session/names.js';
 import { Session, reasonOf } from '../session/session.js';
+import { segment, withQuery } from '../transport/url.js';
 import type { ClaimRequest } from './request.js';
 
 export interface Grant {
@@ -41,6 +50,8 @@ export class Held implements AsyncDisposable {
   readonly #grant: Grant;
   /** Whether the caller has the session, and may have attached more to it. */
   #isSessionShared = false;
+  /** A renewal that overtakes the response to a transfer must not take it for a loss. */
+  #isTransferring = false;
   #loss: Loss | undefined;
   #error: ClaimLostError | undefined;
   #controller: AbortController | undefined;
@@ -104,6 +115,35 @@ export class Held implements AsyncDisposable {
     await abortable(this.#released, [options.signal], 'unknown');
   }
 
+  /**
+   * Passes the claim to the session with the ID `to`, and ends it here. If the cluster rejects that, the claim stays
+   * held. After an error with an unknown effect, it is released.
+   */
+  async transfer(to: string, options: CallOptions = {}): Promise<void> {
+    checkOptions(options, CALL);
+    const { family, names, token } = this.#grant;
+    if (names.length > 1) throw new InvalidError('locks that were acquired together cannot be transferred');
+    this.check();
+    const { lease } = this.#request;
+    const path = `/v1/${family}/${segment(names[0] ?? '')}/transfer`;
+    const target = withQuery(path, { session: lease.id, token, to: text(to, 'the session ID') });
+    this.#isTransferring = true;
+    try {
+      await this.#core.send({ method: 'POST', target }, options);
+    } catch (error) {
+      this.#isTransferring = false;
+      if (error instanceof CoracleError && error.effect === 'unknown') {
+        // The new holder may have started. This claim's block must learn that, but may still be running.
+        this.#end(REVOKED);
+        if (!this.#block) await settlesWithin(this.release(), CLEANUP_GRACE);
+      }
+      throw error;
+    }
+    this.#end(RELEASED);
+    if (this.#block) lease.blocks.delete(this.#block);
+    await (this.#released ??= this.#request.finish());
+  }
+
   [Symbol.asyncDispose](): Promise<void> {
     return this.release();
   }
@@ -130,7 +170,7 @@ export class Held implements AsyncDisposable {
       const loss = this.#error;
       await settlesWithin(this.release(), CLEANUP_GRACE * 2);
       // An API that the signal has aborted throws its own error, with the loss as the cause.
-      throw loss && error instanceof Error && error.cause === loss ? loss : error;
+      throw loss && isError(error) && error.cause === loss ? loss : error;
     } finally {
       stopListening();
     }
@@ -164,7 +204,7 @@ export class Held implements AsyncDisposable {
   readonly #observe = (): void => {
     const { loss, holdings } = this.#request.lease;
     if (loss) this.#end(loss);
-    if (!holdings) return;
+    if (!holdings || this.#isTransferring) return;
     const { family, names, token, revision } = this.#grant;
     for (const name of names) {
       const reported = holdings.lost.find(

@@ -11,6 +11,7 @@ import { milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { InvalidError, ProblemError, SessionLostError, UnreachableError, isProblem } from '../errors.js';
 import type { Loss } from '../errors.js';
+import { warn } from '../log.js';
 import { EXPIRED, Lease, SESSION_GONE } from '../session/lease.js';
 import { leaseOf } from '../session/session.js';
 import type { Session } from '../session/session.js';
@@ -157,7 +158,12 @@ export class ClaimRequest {
       try {
         return await transport.send(call, signals);
       } catch (error) {
-        const isDecided = isProblem(error) && error.status < 500 && error.retry !== 'same_request';
+        // After a 401, the session lives on only if the credentials are replaced, and the release then succeeds too.
+        const isDecided =
+          isProblem(error) && error.status < 500 && error.status !== 401 && error.retry !== 'same_request';
+        if (isDecided && error.status === 403 && !this.#ownsSession) {
+          warn(`a release was refused, so the claim lasts until session ${this.lease.id} ends: ${error.message}`);
+        }
         if (this.#ownsSession || isDecided || isAborted(signals)) throw error;
       }
       await sleep(backoff.next(), signals, true);

@@ -1,31 +1,97 @@
 /** Loads certificates for Node's TLS, and explains its errors. */
 
+import { Buffer } from 'node:buffer';
 import { createSecureContext } from 'node:tls';
 import type { SecureContext } from 'node:tls';
 import type { TlsOptions } from '../config.js';
 import { TlsError, messageOf } from '../errors.js';
-import type { Platform } from './platform.js';
+import { warn } from '../log.js';
+import type { CredentialFiles } from '../transport/credential-files.js';
+import { certificates, privateKey } from './node-pem.js';
+import { NodePool } from './node-pool.js';
+import type { Connector, Pool } from './platform.js';
 
-/** Reads the files each time, so that new connections after a failover use renewed certificates. */
-export function secureContext(tls: TlsOptions, files: Pick<Platform, 'readFile'>): SecureContext {
-  const read = (path: string | undefined, what: string): string | undefined => {
-    if (path === undefined) return undefined;
-    const pem = files.readFile(path, what);
-    if (!pem.includes('-----BEGIN')) throw new TlsError(`${what} ${path} is not in PEM format`);
-    return pem;
-  };
-  const ca = tls.ca ?? read(tls.caFile, 'the CA file');
-  const cert = tls.cert ?? read(tls.certFile, 'the certificate file');
-  const key = tls.key ?? read(tls.keyFile, 'the key file') ?? cert;
+interface Source {
+  /** Names the file or option in errors. */
+  readonly name: string;
+  readonly bytes: Uint8Array;
+}
+
+type Sources = readonly [ca: Source | undefined, cert: Source | undefined, key: Source | undefined];
+
+function convert(source: Source | undefined, what: string, parse: typeof certificates): string | undefined {
   try {
-    return createSecureContext({ ca, cert, key });
+    return source && parse(source.bytes, (reason) => warn(`${source.name} is used only in part: ${reason}`));
+  } catch (error) {
+    throw new TlsError(`cannot use ${what} in ${source?.name ?? ''}: ${messageOf(error)}`);
+  }
+}
+
+function secureContext(sources: Sources): SecureContext {
+  const ca = convert(sources[0], 'the CA certificate', certificates);
+  const cert = convert(sources[1], 'the client certificate', certificates);
+  const key = convert(sources[2] ?? sources[1], 'the private key', privateKey);
+  try {
+    // As with the CLI, the trusted certificate can be an intermediate CA or the server's own.
+    return createSecureContext({ ca, cert, key, allowPartialTrustChain: ca !== undefined });
   } catch (error) {
     throw new TlsError(`the client certificate or its key cannot be used: ${messageOf(error)}`);
   }
 }
 
+export class NodeConnector implements Connector {
+  version = 0;
+  readonly #tls: TlsOptions;
+  readonly #files: CredentialFiles;
+  #loaded: { readonly sources: Sources; readonly context: SecureContext } | undefined;
+  #problem: string | undefined;
+
+  constructor(tls: TlsOptions, files: CredentialFiles) {
+    this.#tls = tls;
+    this.#files = files;
+  }
+
+  /** Reads the files each time, so that new connections after a failover use renewed certificates. */
+  createPool(endpoint: string): Pool {
+    const url = new URL(endpoint);
+    if (url.protocol !== 'https:') return new NodePool(url, undefined);
+    this.reload();
+    if (!this.#loaded) {
+      const sources = this.#read();
+      this.#loaded = { sources, context: secureContext(sources) };
+    }
+    return new NodePool(url, this.#loaded.context);
+  }
+
+  reload(): void {
+    if (!this.#loaded) return;
+    const old = this.#loaded.sources;
+    try {
+      const sources = this.#read();
+      const isSame = (source: Source | undefined, at: number): boolean =>
+        !source || Buffer.compare(source.bytes, old[at]?.bytes ?? source.bytes) === 0;
+      if (sources.every(isSame)) return;
+      this.#loaded = { sources, context: secureContext(sources) };
+      this.#problem = undefined;
+      this.version++;
+    } catch (error) {
+      if (messageOf(error) !== this.#problem) warn(`the earlier TLS files stay in use: ${messageOf(error)}`);
+      this.#problem = messageOf(error);
+    }
+  }
+
+  #read(): Sources {
+    const read = (option: 'ca' | 'cert' | 'key', what: string): Source | undefined => {
+      const [text, path] = [this.#tls[option], this.#tls[`${option}File`]];
+      if (text !== undefined) return { name: `tls.${option}`, bytes: Buffer.from(text) };
+      return path === undefined ? undefined : { name: path, bytes: this.#files.tls(path, what) };
+    };
+    return [read('ca', 'the CA file'), read('cert', 'the certificate file'), read('key', 'the key file')];
+  }
+}
+
 export function tlsAdvice(error: unknown): string | undefined {
-  const code = error instanceof Error && 'code' in error ? String(error.code) : '';
+  const code = String((error as { code?: unknown } | undefined)?.code);
   if (code === 'ERR_TLS_CERT_ALTNAME_INVALID') return "use a host name that is in the server's certificate";
   if (/^ERR_SSL_.*ALERT/.test(code)) {
     return 'set tls.certFile and tls.keyFile (CORACLE_CERT, CORACLE_KEY) to a certificate that the server accepts';

@@ -1,13 +1,36 @@
 /** The platform for Node. */
 
 import { Buffer } from 'node:buffer';
-import { readFileSync } from 'node:fs';
+import cluster from 'node:cluster';
+import { closeSync, existsSync, fstatSync, openSync, readSync } from 'node:fs';
 import { uptime } from 'node:os';
 import process from 'node:process';
-import { InvalidError, messageOf } from '../errors.js';
-import { NodePool } from './node-pool.js';
-import { secureContext, tlsAdvice } from './node-tls.js';
-import type { Platform } from './platform.js';
+import { setImmediate } from 'node:timers/promises';
+import { getSystemErrorMap } from 'node:util';
+import { NodeConnector, tlsAdvice } from './node-tls.js';
+import type { FileContents, Platform } from './platform.js';
+
+function readFile(path: string, limit: number): FileContents {
+  let file: number | undefined;
+  try {
+    file = openSync(path, 'r');
+    const parts = [];
+    for (let length = 0; length < limit;) {
+      const part = Buffer.alloc(16 * 1024);
+      const count = readSync(file, part);
+      if (count === 0) break;
+      parts.push(part.subarray(0, count));
+      length += count;
+    }
+    return { bytes: Buffer.concat(parts), isRegular: fstatSync(file).isFile() };
+  } catch (error) {
+    // Node's own message contains the path.
+    const problem = getSystemErrorMap().get((error as { errno?: number }).errno ?? 0);
+    return { problem: problem?.join(': ') ?? 'it is not a valid file name', exists: existsSync(path) };
+  } finally {
+    if (file !== undefined) closeSync(file);
+  }
+}
 
 export const platform: Platform = {
   env: process.env,
@@ -27,27 +50,19 @@ export const platform: Platform = {
     timer.unref();
   },
 
-  readFile(path, what) {
-    try {
-      return readFileSync(path, 'utf8').replace(/^\uFEFF/, '');
-    } catch (error) {
-      throw new InvalidError(`cannot read ${what}: ${messageOf(error)}`);
-    }
-  },
+  nextTurn: () => setImmediate(),
+  portSharer: () => (cluster.isWorker ? String(process.pid) : undefined),
+  readFile,
 
   toBase64: (bytes) => Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length).toString('base64'),
   // The copy keeps `bytes.buffer` from exposing the rest of Node's shared buffer pool.
   fromBase64: (text) => new Uint8Array(Buffer.from(text, 'base64')),
 
-  createPool(endpoint, tls) {
-    const url = new URL(endpoint);
-    return new NodePool(url, url.protocol === 'https:' ? secureContext(tls, platform) : undefined);
-  },
-
+  createConnector: (tls, files) => new NodeConnector(tls, files),
   tlsAdvice,
 
-  async startKeepAliveThread(settings) {
+  async startKeepAliveThread(settings, transport) {
     const { KeepAliveThread } = await import('../session/thread.js');
-    return KeepAliveThread.start(settings);
+    return KeepAliveThread.start(settings, transport);
   },
 };

@@ -2,6 +2,8 @@
 
 import type { Settings, TlsOptions } from '../config.js';
 import type { KeepAlive } from '../session/keep-alive.js';
+import type { CredentialFiles } from '../transport/credential-files.js';
+import type { Transport } from '../transport/transport.js';
 
 export interface HttpRequest {
   readonly method: string;
@@ -38,17 +40,35 @@ export interface Pool {
   retire(): void;
 }
 
+/** Opens the connections of one client, with its TLS settings. */
+export interface Connector {
+  /** Increases when the TLS files have changed. A pool keeps the contents that it was created with. */
+  readonly version: number;
+  createPool(endpoint: string): Pool;
+  /** Reads the TLS files again. If they are unusable, the old contents stay. */
+  reload(): void;
+}
+
+/** A file's contents, or why it cannot be read. `problem` does not contain the path. */
+export type FileContents =
+  { readonly bytes: Uint8Array; readonly isRegular: boolean } | { readonly problem: string; readonly exists: boolean };
+
 export interface Platform {
   readonly env: Readonly<Record<string, string | undefined>>;
   defaultUrl(): string;
   /** Returns milliseconds on a clock that counts suspended time and cannot be set, if there is one. */
   bootTime(): number | undefined;
   unref(timer: ReturnType<typeof setTimeout>): void;
-  readFile(path: string, what: string): string;
+  /** Resolves once the event loop has handled the IO that is ready. */
+  nextTurn(): Promise<void>;
+  /** Returns an ID of this process if others can listen on the same port. */
+  portSharer(): string | undefined;
+  /** Reads at most about `limit` bytes. */
+  readFile(path: string, limit: number): FileContents;
   toBase64(bytes: Uint8Array): string;
   fromBase64(text: string): Uint8Array;
-  createPool(endpoint: string, tls: TlsOptions): Pool;
+  createConnector(tls: TlsOptions, files: CredentialFiles): Connector;
   /** Returns advice if `error` is a TLS failure that will recur until the settings change. */
   tlsAdvice(error: unknown): string | undefined;
-  startKeepAliveThread(settings: Settings): Promise<KeepAlive>;
+  startKeepAliveThread(settings: Settings, transport: Transport): Promise<KeepAlive>;
 }

@@ -1,7 +1,7 @@
 /** The platform for browsers and other runtimes with `fetch`. The runtime manages connections and TLS. */
 
 import { InvalidError } from '../errors.js';
-import type { Exchange, HttpRequest, HttpResponse, Platform } from './platform.js';
+import type { Exchange, HttpRequest, HttpResponse, Platform, Pool } from './platform.js';
 
 function needsNode(what: string): InvalidError {
   return new InvalidError(`${what} is supported only in Node`);
@@ -21,6 +21,21 @@ async function receive(url: string, request: HttpRequest, signal: AbortSignal): 
   return { ...head, body: new Uint8Array(await response.arrayBuffer()) };
 }
 
+function createPool(endpoint: string): Pool {
+  return {
+    send(request): Exchange {
+      const controller = new AbortController();
+      return {
+        response: receive(endpoint + request.target, request, controller.signal),
+        // `fetch` does not reveal how far a failed request got.
+        maybeSent: () => true,
+        cancel: controller.abort.bind(controller, undefined),
+      };
+    },
+    retire: () => undefined,
+  };
+}
+
 export const platform: Platform = {
   env: {},
   defaultUrl: () => (globalThis as { location?: { origin: string } }).location?.origin ?? 'http://127.0.0.1:7070',
@@ -31,28 +46,21 @@ export const platform: Platform = {
     (timer as { unref?: () => void }).unref?.();
   },
 
-  readFile(_path, what) {
-    throw needsNode(`reading ${what}`);
-  },
+  nextTurn: () => new Promise((resolve) => setTimeout(resolve)),
+  portSharer: () => undefined,
+  readFile: () => ({ problem: 'files are supported only in Node', exists: false }),
 
   toBase64: (bytes) => btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join('')),
   fromBase64: (text) => Uint8Array.from(atob(text), (character) => character.charCodeAt(0)),
 
-  createPool(endpoint, tls) {
-    if (Object.values(tls).some(Boolean)) throw needsNode('the tls option');
-    return {
-      send(request): Exchange {
-        const controller = new AbortController();
-        return {
-          response: receive(endpoint + request.target, request, controller.signal),
-          // `fetch` does not reveal how far a failed request got.
-          maybeSent: () => true,
-          cancel: controller.abort.bind(controller, undefined),
-        };
-      },
-      retire: () => undefined,
-    };
-  },
+  createConnector: (tls) => ({
+    version: 0,
+    createPool(endpoint) {
+      if (Object.values(tls).some(Boolean)) throw needsNode('the tls option');
+      return createPool(endpoint);
+    },
+    reload: () => undefined,
+  }),
 
   tlsAdvice: () => undefined,
   startKeepAliveThread: () => Promise.reject(needsNode('keepAlive: "thread"')),

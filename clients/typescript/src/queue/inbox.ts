@@ -11,12 +11,15 @@ import { formatDuration, milliseconds, parseDuration } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { CoracleError, ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
+import { warn } from '../log.js';
 import type { KeepAlive } from '../session/keep-alive.js';
 import { header, respondedAt } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 import { Delivery } from './delivery.js';
-import type { Message, Origin } from './delivery.js';
+import type { Message } from './delivery.js';
+import { DeliveryState } from './delivery-state.js';
+import type { Origin } from './delivery-state.js';
 import { DeliveryRenewals, renewalCall } from './renewals.js';
 
 export interface InboxOptions extends CallOptions {
@@ -56,6 +59,9 @@ interface Received<M> {
 export const RECEIVE_STEP = 20_000;
 const SETTINGS_LIFETIME = 60_000;
 
+/** Requeues the deliveries that the application can no longer reach, such as the rest of a batch after an exception. */
+const abandoned = new FinalizationRegistry<DeliveryState>((state) => void state.abandon());
+
 export class Inbox<M extends Message> {
   readonly core: Core;
   readonly #path: string;
@@ -70,11 +76,11 @@ export class Inbox<M extends Message> {
   }
 
   /** Returns the settings of the queue or subscription, or the defaults if it has none that may be read. */
-  async settings(options: CallOptions): Promise<InboxSettings> {
+  async settings(options: CallOptions, background = false): Promise<InboxSettings> {
     if (this.#settings && now() - this.#settings.readAt < SETTINGS_LIFETIME) return this.#settings;
     type Source = Partial<api.QueueConfig> & { config?: api.QueueConfig };
     const source = await this.core
-      .fetch<Source>({ method: 'GET', target: this.#path }, options)
+      .fetch<Source>({ method: 'GET', target: this.#path, background }, options)
       .catch((error: unknown): Source => {
         if (isProblem(error, 'queue_not_found', 'permission_denied')) return {};
         throw error;
@@ -94,6 +100,7 @@ export class Inbox<M extends Message> {
     const end = waitEnd(options);
     for (;;) {
       const deliveries = await this.send(await this.prepare(waitStep(end, RECEIVE_STEP), options), options);
+      for (const delivery of deliveries) abandoned.register(delivery, delivery.state);
       if (deliveries.length > 0 || now() >= end) return deliveries;
     }
   }
@@ -162,12 +169,12 @@ export class Inbox<M extends Message> {
     const { receipt } = item;
     const until = deadlines.get(receipt ?? '') ?? -Infinity;
     if (receipt === undefined || until <= now()) return undefined;
-    const delivery = new Delivery(this.core, this.#path, this.#origin, item, receipt);
+    const state = new DeliveryState(this.core, this.#path, this.#origin, receipt);
     this.#renewals = this.#renewals.filter((renewals) => renewals.size > 0);
     let renewals = this.#renewals.find((candidate) => candidate.accepts(visibility));
     if (!renewals) this.#renewals.push((renewals = new DeliveryRenewals(keepAlive, this.#path, visibility)));
-    renewals.add(delivery, until);
-    return delivery;
+    renewals.add(state, until);
+    return new Delivery(state, item);
   }
 
   /** Requeues what a receive took. If its response was in transit, a replay with the same key reveals it. */
@@ -180,6 +187,6 @@ export class Inbox<M extends Message> {
   }
 
   readonly #warnOfGap = ({ from, to }: api.Gap): void => {
-    console.warn(`coracle: ${this.#path} missed the messages after ${from} up to ${to}, which retention has removed`);
+    warn(`${this.#path} missed the messages after ${from} up to ${to}, which retention has removed`);
   };
 }

@@ -207,6 +207,16 @@ export class Queue {
     return this.#core.pages(withQuery(`${this.#path}/messages`, query), options);
   }
 
+  /** Returns one message without receiving it. */
+  async message(id: string, options: ReadOptions = {}): Promise<api.QueueMessage> {
+    return this.#core.read(`${this.#path}/messages/${segment(id, 'id')}`, options);
+  }
+
+  /** Deletes one message. */
+  async deleteMessage(id: string, options: WriteOptions = {}): Promise<api.Deleted> {
+    return this.#core.write({ method: 'DELETE', target: `${this.#path}/messages/${segment(id, 'id')}` }, options);
+  }
+
   /** Replaces all settings. Those that are omitted return to their defaults. */
   async configure(settings: api.QueueConfigRequest, options: WriteOptions = {}): Promise<api.Queue> {
     const queue = await this.#core.write<api.Queue>(
@@ -241,6 +251,7 @@ export class Queue {
     return this.#post('close', options, [], () => ({}));
   }
 
+  /** Resumes delivery. */
   resume(options: WriteOptions = {}): Promise<api.QueueControlled> {
     return this.#post('open', options, [], () => ({}));
   }
@@ -255,9 +266,15 @@ export class Queue {
     return this.#post('open', options, ['token'], ({ token }) => ({ now: true, token }));
   }
 
-  /** Ends a barrier queue's filling generation without releasing it. */
-  breakGeneration(options: GuardOptions & { reason?: string } = {}): Promise<api.QueueControlled> {
-    return this.#post('break', options, ['token', 'reason'], ({ token, reason }) => ({ token, reason }));
+  /** Ends a barrier queue's filling generation without releasing it. `items` decides what becomes of its items. */
+  breakGeneration(
+    options: GuardOptions & { reason?: string; items?: 'carry_over' | 'dead_letter' | 'drop' } = {},
+  ): Promise<api.QueueControlled> {
+    return this.#post('break', options, ['token', 'reason', 'items'], ({ token, reason, items }) => ({
+      token,
+      reason,
+      items,
+    }));
   }
 
   /** Returns the settings and message counts. */

@@ -7,8 +7,8 @@ import type { SettledMany } from '../generated/types.js';
 import type { KeepAlive, Renewal, RenewalResult } from '../session/keep-alive.js';
 import { Validity } from '../session/validity.js';
 import type { Call } from '../transport/call.js';
-import { STALE } from './delivery.js';
-import type { Delivery } from './delivery.js';
+import { STALE } from './delivery-state.js';
+import type { DeliveryState } from './delivery-state.js';
 
 /** The most receipts that the server accepts in one request, and the most messages in one receive. */
 export const MAX_BATCH = 100;
@@ -22,7 +22,7 @@ export class DeliveryRenewals {
   readonly #keepAlive: KeepAlive;
   readonly #path: string;
   readonly #visibility: number;
-  readonly #deliveries = new Map<string, Delivery>();
+  readonly #deliveries = new Map<string, DeliveryState>();
   #renewal: Renewal | undefined;
 
   constructor(keepAlive: KeepAlive, path: string, visibility: number) {
@@ -40,12 +40,12 @@ export class DeliveryRenewals {
   }
 
   /** Renews a delivery, which is valid `until` a time on the client's clock, until it ends. */
-  add(delivery: Delivery, until: number): void {
+  add(delivery: DeliveryState, until: number): void {
     const { receipt } = delivery;
-    const validity = new Validity(this.#keepAlive, this.#visibility, until, delivery.end.bind(delivery));
+    const validity = new Validity(this.#keepAlive, this.#visibility, until, delivery.lose.bind(delivery));
     const stop = (): void => {
       validity.stop();
-      this.#deliveries.delete(receipt);
+      if (!this.#deliveries.delete(receipt)) return;
       if (this.size > 0) {
         this.#renewal?.update(this.#call());
       } else {
@@ -70,7 +70,7 @@ export class DeliveryRenewals {
         const delivery = this.#deliveries.get(item.receipt);
         const until = outcome.sent + (parseDuration(item.valid_for) ?? this.#visibility);
         if (item.ok) delivery?.renewal?.validity.extend(until, received);
-        else delivery?.end(STALE);
+        else delivery?.lose(STALE);
       }
       return;
     }
@@ -78,7 +78,7 @@ export class DeliveryRenewals {
     const isStale = outcome.problem?.code === 'receipt_stale' || outcome.problem?.status === 404;
     for (const receipt of (JSON.parse(call.body as string) as { receipts: string[] }).receipts) {
       const delivery = this.#deliveries.get(receipt);
-      if (isStale) delivery?.end(STALE);
+      if (isStale) delivery?.lose(STALE);
       else delivery?.renewal?.validity.noteFailure(outcome);
     }
   };

@@ -2,12 +2,13 @@
 
 import { abortable, isAborted, throwIfAborted } from '../abort.js';
 import { callable, checkOptions, integer } from '../arguments.js';
-import { inForeground, settlesWithin, sleep } from '../clock.js';
+import { Alarm, inForeground, now, settlesWithin, sleep } from '../clock.js';
 import { CALL } from '../core.js';
-import { milliseconds } from '../duration.js';
+import { milliseconds, timeLimit } from '../duration.js';
 import type { Duration } from '../duration.js';
 import { UnreachableError, isProblem, messageOf } from '../errors.js';
 import type { Loss } from '../errors.js';
+import { warn } from '../log.js';
 import { Backoff } from '../transport/backoff.js';
 import type { Delivery, Message } from './delivery.js';
 import { RECEIVE_STEP } from './inbox.js';
@@ -24,6 +25,11 @@ export interface WorkOptions<M extends Message> extends InboxOptions {
   concurrency?: number | undefined;
   /** How long a shutdown waits for handlers, before it aborts their signals. Default: 10 s. */
   gracePeriod?: Duration | undefined;
+  /**
+   * How long one handler may run. Then its signal aborts and its delivery is no longer renewed, which counts as a
+   * failure. A handler that keeps running still occupies its slot. Default: no limit.
+   */
+  timeLimit?: Duration | undefined;
   /** Called for each error that the worker survives, with the job if there is one. Default: `console.error`. */
   onError?: ((error: unknown, job: Delivery<M> | undefined) => void) | undefined;
 }
@@ -41,7 +47,16 @@ export async function work<M extends Message>(
   handler: Handler<M>,
   options: WorkOptions<M>,
 ): Promise<void> {
-  checkOptions(options, [...CALL, 'visibility', 'owner', 'onGap', 'concurrency', 'gracePeriod', 'onError']);
+  checkOptions(options, [
+    ...CALL,
+    'visibility',
+    'owner',
+    'onGap',
+    'concurrency',
+    'gracePeriod',
+    'timeLimit',
+    'onError',
+  ]);
   callable(handler, 'the handler');
   for (const name of ['onError', 'onGap'] as const) if (options[name] !== undefined) callable(options[name], name);
   await inForeground(new Worker(inbox, handler, options).run());
@@ -51,6 +66,7 @@ class Worker<M extends Message> {
   readonly #inbox: Inbox<M>;
   readonly #handler: Handler<M>;
   readonly #options: WorkOptions<M>;
+  readonly #timeLimit: number;
   readonly #running = new Map<Delivery<M>, Promise<void>>();
   #onFreeSlot: (() => void) | undefined;
 
@@ -58,6 +74,7 @@ class Worker<M extends Message> {
     this.#inbox = inbox;
     this.#handler = handler;
     this.#options = options;
+    this.#timeLimit = timeLimit(options.timeLimit ?? Infinity, 'timeLimit');
   }
 
   async run(): Promise<void> {
@@ -71,7 +88,7 @@ class Worker<M extends Message> {
     } finally {
       const finished = Promise.all(this.#running.values());
       await settlesWithin(abortable(finished, [this.#inbox.core.closing]), grace);
-      for (const job of this.#running.keys()) job.interrupt(SHUTDOWN);
+      for (const job of this.#running.keys()) job.state.interrupt(SHUTDOWN);
       await settlesWithin(finished, STOP_TIMEOUT);
     }
   }
@@ -92,7 +109,7 @@ class Worker<M extends Message> {
         const jobs = await this.#inbox.send(receive, this.#options);
         receive = undefined;
         backoff.reset();
-        for (const job of jobs) this.#running.set(job, job.handleWith(this.#process(job)));
+        for (const job of jobs) this.#running.set(job, job.state.handleWith(this.#process(job)));
       } catch (error) {
         if (isAborted(signals) || this.#inbox.core.transport.isFinal(error)) throw error;
         // After an outage, the same request recovers the messages of a response that was lost.
@@ -105,33 +122,47 @@ class Worker<M extends Message> {
   }
 
   async #process(job: Delivery<M>): Promise<void> {
-    // The job must be listed as running before its handler can end.
-    await Promise.resolve();
+    const { state } = job;
+    const { core } = this.#inbox;
+    const limit = new Alarm(() => this.#exceed(job));
     try {
+      await core.turns.take();
+      if (this.#options.signal?.aborted) state.interrupt(SHUTDOWN);
+      job.check();
+      if (this.#timeLimit < Infinity) limit.set(now() + this.#timeLimit);
       try {
-        job.check();
         await this.#handler(job);
       } catch (error) {
-        if (!job.isSettled) job.check();
+        limit.clear();
+        if (!state.isSettled) job.check();
         this.#report(error, job);
-        if (!job.isSettled) await this.#requeue(job, error);
+        if (!state.isSettled) await this.#requeue(job, error, job.signal);
       }
-      if (job.isSettled) return;
+      limit.clear();
+      if (state.isSettled) return;
       // A handler that has seen its abort may have returned early, so its message must not be acknowledged.
-      if (job.cutShortBy) job.check();
+      if (state.mayHaveStoppedEarly) job.check();
       await job.ack();
     } catch (error) {
-      const isShutdown = (error as Partial<Loss>).reason === 'closed' || this.#inbox.core.closing.aborted;
-      if (isShutdown) await job.giveBack(SHUTDOWN);
+      const isShutdown = (error as Partial<Loss>).reason === 'closed' || core.closing.aborted;
+      if (isShutdown && !state.isOverdue) await state.giveBack(SHUTDOWN);
       else this.#report(error, job);
+      if (state.isOverdue) await this.#requeue(job, error).catch((failure: unknown) => this.#report(failure, job));
     } finally {
       this.#running.delete(job);
       this.#onFreeSlot?.();
     }
   }
 
-  async #requeue(job: Delivery<M>, error: unknown): Promise<void> {
-    const settings = await this.#inbox.settings({ signal: job.signal }).catch(() => undefined);
+  #exceed({ state }: Delivery<M>): void {
+    if (state.isSettled) return;
+    const detail = `its handler exceeded the time limit of ${this.#timeLimit} ms`;
+    warn(`a message of ${state.source} is no longer renewed: ${detail}`);
+    state.exceed({ reason: 'timeout', detail });
+  }
+
+  async #requeue(job: Delivery<M>, error: unknown, signal?: AbortSignal): Promise<void> {
+    const settings = await this.#inbox.settings({ signal }, true).catch(() => undefined);
     // Without a delay, a message that keeps failing would use up all its deliveries at once.
     const delay = settings?.hasRetry ? undefined : Math.min(1000 * 2 ** (job.attempt - 1), 60_000);
     await job.nack({ reason: messageOf(error), delay });

@@ -1,5 +1,6 @@
 /** Keeps a service instance registered, and registers it again if the registry loses it. */
 
+import { platform } from '#platform';
 import { abortable, onAbort } from '../abort.js';
 import { checkOptions, integer, text } from '../arguments.js';
 import { jsonBody } from '../body.js';
@@ -9,14 +10,16 @@ import { CALL, CLEANUP_GRACE } from '../core.js';
 import type { CallOptions, Core } from '../core.js';
 import { formatDuration, milliseconds } from '../duration.js';
 import type { Duration } from '../duration.js';
-import { ClaimLostError, ProtocolError, UnreachableError, isProblem, rejectionLoss } from '../errors.js';
+import { ClaimLostError, ProtocolError, UnreachableError, isProblem, messageOf, rejectionLoss } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
+import { warn } from '../log.js';
 import { isRejection } from '../session/keep-alive.js';
 import type { KeepAlive, Renewal, RenewalResult } from '../session/keep-alive.js';
 import { CLIENT_CLOSED, SESSION_GONE } from '../session/lease.js';
 import { reasonOf } from '../session/session.js';
 import { Backoff } from '../transport/backoff.js';
+import { header } from '../transport/call.js';
 import type { Call, Failure } from '../transport/call.js';
 import { segment, withQuery } from '../transport/url.js';
 import { HealthCheck, overridesCheck, toNote } from './health.js';
@@ -25,7 +28,10 @@ import type { HealthCheckOptions } from './health.js';
 export interface RegisterOptions extends api.Registration, HealthCheckOptions, CallOptions {
   /** The host name or IP address that callers use. */
   address: string;
-  /** Registering an existing ID replaces that instance. Default: `address:port`. */
+  /**
+   * Registering an existing ID replaces that instance. Default: `address:port`, followed by `-PID` in a worker of
+   * `node:cluster`. Other processes that share a port need their own IDs.
+   */
   id?: string | undefined;
   /** How long the instance stays healthy after this process stops renewing it. Default: 15 s. */
   ttl?: Duration | undefined;
@@ -50,6 +56,12 @@ const HEALTH = ['status', 'note', 'unverified'] as const;
 const CHECK = ['check', 'checkInterval', 'checkTimeout'] as const;
 const DEREGISTERED: Loss = { reason: 'released', detail: 'this process deregistered it' };
 
+function defaultId({ address, port }: RegisterOptions): string {
+  const id = port === undefined ? address : `${address}:${integer(port, 'port')}`;
+  const sharer = platform.portSharer();
+  return sharer === undefined ? id : `${id}-${sharer}`;
+}
+
 export class Registration implements AsyncDisposable {
   readonly id: string;
   readonly #core: Core;
@@ -65,7 +77,9 @@ export class Registration implements AsyncDisposable {
   #generation: number | undefined;
   #state: RegistrationState = 'suspended';
   #isDraining = false;
+  /** It is `undefined` while the instance registers again, which may already have replaced `#generation`. */
   #renewal: Renewal | undefined;
+  #isUnauthenticated = false;
   #registering: Promise<unknown> | undefined;
   #deregistered: Promise<void> | undefined;
   #stopListening: (() => void) | undefined;
@@ -78,7 +92,11 @@ export class Registration implements AsyncDisposable {
     try {
       // The request outlives an abort, because only its response has the generation to deregister.
       await inForeground(
-        abortable(registration.#register(keepAlive, options), [core.closing, options.signal], 'unknown'),
+        abortable(
+          registration.#register(keepAlive, registration.#registerCall(options), options),
+          [core.closing, options.signal],
+          'unknown',
+        ),
       );
       void registration.#check?.run(registration.signal, () => {
         registration.#correct();
@@ -92,8 +110,8 @@ export class Registration implements AsyncDisposable {
 
   private constructor(core: Core, service: string, options: RegisterOptions) {
     checkOptions(options, [...CALL, ...INSTANCE, ...HEALTH, ...CHECK, 'id', 'ttl']);
-    const address = text(options.address, 'address');
-    this.id = options.id ?? (options.port === undefined ? address : `${address}:${integer(options.port, 'port')}`);
+    text(options.address, 'address');
+    this.id = options.id ?? defaultId(options);
     this.#core = core;
     this.#claim = `services/${service}/${this.id}`;
     this.#path = `/v1/services/${segment(service)}/instances/${segment(this.id, 'id')}`;
@@ -137,19 +155,20 @@ export class Registration implements AsyncDisposable {
       this.signal.throwIfAborted();
       const generation = this.#generation;
       try {
-        await this.#core.send(this.#renewalCall(changes.status ? this.#withCheck(changes) : changes), options);
-        const { status, note, weight = this.#instance.weight } = changes;
-        const unverified = status === 'passing' || status === 'warning' ? undefined : this.#instance.unverified;
-        this.#instance = { ...this.#instance, ...(status && { status, note }), weight, unverified };
-        return;
+        if (this.#renewal) {
+          await this.#core.send(this.#renewalCall(changes.status ? this.#withCheck(changes) : changes), options);
+          const { status, note, weight = this.#instance.weight } = changes;
+          const unverified = status === 'passing' || status === 'warning' ? undefined : this.#instance.unverified;
+          this.#instance = { ...this.#instance, ...(status && { status, note }), weight, unverified };
+          return;
+        }
       } catch (error) {
-        const isOutdated = isProblem(error, 'instance_not_found', 'instance_replaced', ...SESSION_GONE);
-        if (!isOutdated) throw error;
-        if (now() >= deadline) throw new UnreachableError(`${this.#claim} could not be registered again in time`);
+        if (!isProblem(error, 'instance_not_found', 'instance_replaced', ...SESSION_GONE)) throw error;
         // A renewal finds out whether to register again, and this update then follows.
         if (generation === this.#generation) this.#renewal?.update(this.#renewalCall(), 0);
-        await sleep(backoff.next(100), [this.#core.closing, options.signal]);
       }
+      if (now() >= deadline) throw new UnreachableError(`${this.#claim} could not be registered again in time`);
+      await sleep(backoff.next(100), [this.#core.closing, options.signal]);
     }
   }
 
@@ -174,17 +193,26 @@ export class Registration implements AsyncDisposable {
     return this.close();
   }
 
-  #register(keepAlive: KeepAlive, options: CallOptions = {}): Promise<void> {
+  #registerCall(options: CallOptions = {}): Call {
     const target = withQuery(this.#path, { ttl: formatDuration(this.#ttl, 'ttl') });
     const body = { ...this.#withCheck(this.#instance), ...(this.#check && { unverified: !this.#check.hasSucceeded }) };
-    const call = this.#core.prepare({ method: 'PUT', target, background: true, ...jsonBody(body) }, options);
-    const timeout = this.#core.timeoutOf(options);
-    const registered = this.#core.cleanUp<Partial<api.Instance> | undefined>(call, [], timeout).then((reply) => {
+    return this.#core.prepare({ method: 'PUT', target, background: true, ...jsonBody(body) }, options);
+  }
+
+  #register(keepAlive: KeepAlive, call: Call, options: CallOptions = {}): Promise<void> {
+    const { transport } = this.#core;
+    const sent = transport.send<Partial<api.Instance> | undefined>(
+      call,
+      [transport.closed],
+      this.#core.timeoutOf(options),
+    );
+    const registered = this.#core.track(sent).then((reply) => {
       this.#generation = reply.data?.generation;
       if (this.#generation === undefined) throw new ProtocolError('the instance has no generation', 'unknown');
       if (this.signal.aborted) return;
       [this.#state, this.#isDraining] = ['registered', false];
-      const delay = reply.sent + this.#ttl / 3 - now();
+      // A replayed registration can be of any age.
+      const delay = header(reply, 'idempotency-replayed') === 'true' ? 0 : reply.sent + this.#ttl / 3 - now();
       this.#renewal = keepAlive.start(this.#renewalCall(), this.#ttl, delay, (result) => {
         this.#onRenewal(keepAlive, result);
       });
@@ -200,7 +228,7 @@ export class Registration implements AsyncDisposable {
 
   /** Brings the cluster's status in line with the health check, in the background. */
   #correct(): void {
-    if (this.#check && this.#runningUpdates === 0) this.#correcting ??= this.#sendHealth(this.#check);
+    if (this.#check && this.#renewal && this.#runningUpdates === 0) this.#correcting ??= this.#sendHealth(this.#check);
   }
 
   async #sendHealth(check: HealthCheck): Promise<void> {
@@ -231,13 +259,19 @@ export class Registration implements AsyncDisposable {
     if (outcome.ok) {
       // Only registering again cancels a drain, but a response from before the drain can arrive after it.
       const renewed = outcome.data as Partial<api.InstanceRenewed> | undefined;
+      this.#isUnauthenticated = false;
       this.#isDraining ||= renewed?.leaves !== undefined;
       this.#state = this.#isDraining ? 'draining' : 'registered';
       if (this.#check?.contradicts(renewed?.status)) this.#correct();
       return;
     }
     this.#state = 'suspended';
-    if (!isRejection(outcome)) return;
+    const status = outcome.problem?.status;
+    if (status === 401 && !this.#isUnauthenticated) {
+      this.#isUnauthenticated = true;
+      warn(`${this.#claim} is not renewed until its credentials are accepted: ${outcome.detail}`);
+    }
+    if (status !== 403 && !isRejection(outcome)) return;
     this.#renewal?.stop();
     this.#renewal = undefined;
     const loss = this.#finalLoss(outcome);
@@ -247,7 +281,6 @@ export class Registration implements AsyncDisposable {
 
   /** Returns why a rejected renewal ends the registration, or `undefined` if the registry has only lost it. */
   #finalLoss({ problem, detail }: Failure): Loss | undefined {
-    if (problem?.status === 401) return { reason: 'unauthenticated', detail };
     if (problem?.status === 403) return { reason: 'forbidden', detail };
     if (problem?.code === 'instance_replaced') return { reason: 'revoked', detail: 'another process replaced it' };
     const ended = this.#isDraining ? 'drained' : problem?.['ended'];
@@ -257,19 +290,28 @@ export class Registration implements AsyncDisposable {
   }
 
   async #registerAgain(keepAlive: KeepAlive): Promise<void> {
+    let call: Call | undefined;
+    let hasWarned = false;
     for (const backoff = new Backoff(); !this.signal.aborted;) {
       try {
-        await this.#register(keepAlive);
+        await this.#register(keepAlive, (call ??= this.#registerCall()));
         return;
       } catch (error) {
+        // Under a new idempotency key, a late first request could replace the registration of its own retry.
+        if (isProblem(error) && [409, 410, 422].includes(error.status)) call = undefined;
         const loss = rejectionLoss(error);
         if (loss) this.#end(loss);
+        if (!hasWarned && this.state !== 'ended')
+          warn(`${this.#claim} is not registered again yet: ${messageOf(error)}`);
+        hasWarned = true;
         await sleep(backoff.next(), [this.signal], true).catch(() => undefined);
       }
     }
   }
 
   #end(loss: Loss): void {
+    const isRequested = loss === DEREGISTERED || loss === CLIENT_CLOSED;
+    if (!isRequested && !this.signal.aborted) warn(`${this.#claim} is no longer registered: ${loss.detail}`);
     this.#renewal?.stop();
     this.#stopListening?.();
     this.#ender.abort(new ClaimLostError(this.#claim, loss));

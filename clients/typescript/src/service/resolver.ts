@@ -7,12 +7,13 @@ import type { CallOptions, Core } from '../core.js';
 import { ProtocolError, isProblem } from '../errors.js';
 import type * as api from '../generated/types.js';
 import { LocalCopy } from '../local-copy.js';
+import { warn } from '../log.js';
 import { revisionOf } from '../transport/call.js';
 import type { Call } from '../transport/call.js';
 import { withQuery } from '../transport/url.js';
 
 export interface LocalPickOptions {
-  /** Default: `round_robin`. `weighted` picks at random in proportion to the weights. */
+  /** Default: the service's `strategy` setting, else `round_robin`. `weighted` picks at random in proportion to the weights. */
   strategy?: 'round_robin' | 'random' | 'weighted' | undefined;
   /** Prefers this zone, and uses the others if it has no instance. */
   zone?: string | undefined;
@@ -20,21 +21,27 @@ export interface LocalPickOptions {
   exclude?: readonly string[] | undefined;
 }
 
+const STRATEGIES = ['round_robin', 'random', 'weighted'] as const;
+
 /** The least time between two polls. It combines the changes of a busy service. */
 const POLL_INTERVAL = 100;
 
 /** The healthy instances of a service. The copy outlasts an outage of the cluster. */
 export class Resolver extends LocalCopy {
   readonly #core: Core;
+  readonly #name: string;
   readonly #target: string;
   readonly #options: CallOptions;
   #instances: readonly api.Instance[] = [];
   #isDegraded = false;
+  #strategy: LocalPickOptions['strategy'];
+  #hasWarned = false;
   #turn = Math.floor(Math.random() * 2 ** 16);
 
   /** @internal */
-  constructor(core: Core, target: string, options: CallOptions) {
-    super();
+  constructor(core: Core, name: string, target: string, options: CallOptions) {
+    super(`the resolver of services/${name}`);
+    this.#name = name;
     this.#core = core;
     this.#target = target;
     this.#options = options;
@@ -53,12 +60,14 @@ export class Resolver extends LocalCopy {
   /** Returns an instance to call, or `undefined` if there is none. It sends no request. */
   pick(options: LocalPickOptions = {}): api.Instance | undefined {
     checkOptions(options, ['strategy', 'zone', 'exclude']);
-    const { strategy = 'round_robin', zone } = options;
+    const { strategy = this.#strategy, zone } = options;
     const exclude = list(options.exclude ?? [], 'exclude');
     const usable = this.instances.filter(({ id, weight }) => weight > 0 && !exclude.includes(id));
     const nearby = zone === undefined ? [] : usable.filter((instance) => instance.zone === zone);
     const candidates = nearby.length > 0 ? nearby : usable;
+    if (strategy === undefined) this.#warnOfWeights(candidates);
     switch (strategy) {
+      case undefined:
       case 'round_robin':
         return candidates[this.#turn++ % candidates.length];
       case 'random':
@@ -72,6 +81,15 @@ export class Resolver extends LocalCopy {
     }
   }
 
+  #warnOfWeights(candidates: readonly api.Instance[]): void {
+    if (this.#hasWarned || candidates.every(({ weight }) => weight === candidates[0]?.weight)) return;
+    this.#hasWarned = true;
+    warn(
+      `the instances of services/${this.#name} have unequal weights, which the default strategy round_robin ignores: ` +
+        "set the service's strategy to weighted, or pass a strategy to pick",
+    );
+  }
+
   /** Long-polls the list, because a watch of an older server ignores `protect`. @internal */
   protected override async follow(signal: AbortSignal): Promise<void> {
     for (let after: number | undefined; ;) {
@@ -82,6 +100,10 @@ export class Resolver extends LocalCopy {
         const reply = await this.#core.send<api.ServiceInstances | undefined>(call, { ...this.#options, signal });
         if (reply.data && !Array.isArray(reply.data.items)) throw new ProtocolError('the service has no items');
         if (reply.data) [this.#instances, this.#isDegraded] = [reply.data.items, reply.data.degraded];
+        if (reply.data)
+          this.#strategy = STRATEGIES.find(
+            (known) => known === (reply.data?.config as { strategy?: string } | undefined)?.strategy,
+          );
         after = revisionOf(reply) ?? reply.data?.revision ?? after;
         this.updated(after ?? 0, reply.data !== undefined);
       } catch (error) {

@@ -21,7 +21,7 @@ export interface InstanceFilter {
 }
 
 export interface PickOptions extends InstanceFilter, ReadOptions, Omit<LocalPickOptions, 'strategy'> {
-  /** Default: `round_robin`. */
+  /** Default: the service's `strategy` setting, else `round_robin`. */
   strategy?: 'round_robin' | 'random' | 'weighted' | 'least' | 'sticky' | undefined;
   /** With the `sticky` strategy, the same key selects the same instance. */
   key?: string | undefined;
@@ -67,7 +67,7 @@ export class Service {
   async resolver(options: InstanceFilter & CallOptions = {}): Promise<Resolver> {
     checkOptions(options, [...CALL, ...FILTER]);
     const target = withQuery(this.#path, { healthy: true, ...filterQuery(options) });
-    return new Resolver(this.#core, target, options).start(this.#core, options.signal);
+    return new Resolver(this.#core, this.name, target, options).start(this.#core, options.signal);
   }
 
   /** Asks the cluster for one instance, or fails with `no_healthy_instance`. A {@link resolver} needs no request. */
@@ -96,6 +96,11 @@ export class Service {
   async report(id: string, result: 'ok' | 'error', options: WriteOptions = {}): Promise<api.Instance> {
     const target = withQuery(`${this.#path}/instances/${segment(id, 'id')}/report`, { result });
     return this.#core.write({ method: 'POST', target }, options);
+  }
+
+  /** Deletes the service with its settings and all its instances. */
+  delete(options: WriteOptions = {}): Promise<api.Deleted> {
+    return this.#core.write({ method: 'DELETE', target: this.#path }, options);
   }
 
   /** Replaces the settings. With `merge`, those that are omitted stay as they are. */

@@ -96,9 +96,9 @@ class RenewalLoop implements Renewal {
   }
 }
 
-/** Returns whether the cluster has refused a renewal, so that repeating it unchanged is pointless. */
+/** Returns whether what was renewed is gone. After a 401 or 403 it is not, and the credentials may be replaced. */
 export function isRejection({ problem, action }: Failure): boolean {
-  return action === 'stop' && problem !== undefined && [401, 403, 404, 409, 410].includes(problem.status);
+  return action === 'stop' && problem !== undefined && [404, 409, 410].includes(problem.status);
 }
 
 /** Renews on the current thread. */

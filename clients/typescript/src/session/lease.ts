@@ -5,9 +5,10 @@ import { jsonBody } from '../body.js';
 import { now, sleep } from '../clock.js';
 import type { CallOptions, Core } from '../core.js';
 import { parseDuration } from '../duration.js';
-import { ProtocolError, SessionLostError, isProblem } from '../errors.js';
+import { ProtocolError, SessionLostError, isProblem, isUnauthenticated, messageOf } from '../errors.js';
 import type { Loss } from '../errors.js';
 import type * as api from '../generated/types.js';
+import { warn } from '../log.js';
 import { Backoff } from '../transport/backoff.js';
 import { revisionOf } from '../transport/call.js';
 import type { Call, Reply } from '../transport/call.js';
@@ -121,8 +122,9 @@ export class Lease {
     this.#watchers++;
     if (!this.#isPolling && !this.loss) {
       this.#isPolling = true;
-      // If the poll is refused, renewals still find every loss.
-      this.#poll().catch(() => undefined);
+      this.#poll().catch((error: unknown) => {
+        if (!this.loss) warn(`only renewals now detect the losses of session ${this.id}: ${messageOf(error)}`);
+      });
     }
     return () => this.#watchers--;
   }
@@ -136,7 +138,7 @@ export class Lease {
       if (this.blocks.size > 0)
         await abortable(Promise.allSettled(this.blocks), [this.#core.transport.closed]).catch(() => undefined);
       if (this.blocks.size > 0) {
-        console.warn(`coracle: the client is closed under a running block, so session ${this.id} ends with its TTL`);
+        warn(`the client is closed under a running block, so session ${this.id} ends with its TTL`);
         return;
       }
       try {
@@ -152,6 +154,8 @@ export class Lease {
   end(loss: Loss): void {
     if (this.loss) return;
     this.loss = loss;
+    if (loss.reason === 'revoked') warn(`session ${this.id} is no longer renewed, because its claim was revoked`);
+    else if (loss.reason !== 'closed') warn(`session ${this.id} is lost: ${loss.detail}`);
     this.#validity.stop();
     this.#renewal.stop();
     this.#stopListening();
@@ -202,7 +206,7 @@ export class Lease {
         if (pause > 0) await sleep(pause, signals, true);
       } catch (error) {
         if (isProblem(error, ...SESSION_GONE)) this.#renewal.update(this.#renewalCall(), 0);
-        else if (this.#core.transport.isFinal(error)) throw error;
+        else if (!isUnauthenticated(error) && this.#core.transport.isFinal(error)) throw error;
         await sleep(backoff.next(POLL_DELAY), signals, true);
       }
     }

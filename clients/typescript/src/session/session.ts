@@ -7,6 +7,7 @@ import type { CallOptions, Core } from '../core.js';
 import { inForeground, settlesWithin } from '../clock.js';
 import type { Duration } from '../duration.js';
 import type { SessionLostError } from '../errors.js';
+import { warn } from '../log.js';
 import { Lease } from './lease.js';
 
 export interface SessionOptions extends CallOptions {
@@ -118,7 +119,7 @@ export class Session implements AsyncDisposable {
       blocks.size > 0 &&
       !(await abortable(settlesWithin(Promise.allSettled(blocks), BLOCK_GRACE), [options.signal], 'unknown'))
     ) {
-      console.warn(`coracle: session ${this.id} ends with its running block, or with its TTL`);
+      warn(`session ${this.id} ends with its running block, or with its TTL`);
     } else if (wasLost) await settlesWithin(closed, CLEANUP_GRACE);
     else await inForeground(abortable(closed, [options.signal], 'unknown'));
   }

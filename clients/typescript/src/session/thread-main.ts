@@ -7,15 +7,21 @@ import type { Renewal } from './keep-alive.js';
 import { stamp } from './thread-protocol.js';
 import type { Command, Report, ThreadData } from './thread-protocol.js';
 
-const { settings, port } = workerData as ThreadData;
-const keepAlive = new LocalKeepAlive(new Transport(settings));
+const { settings, pipes, port } = workerData as ThreadData;
+const transport = new Transport(settings, pipes);
+const keepAlive = new LocalKeepAlive(transport);
 const renewals = new Map<number, Renewal>();
 
+transport.affinity.share((sighting) => port.postMessage({ type: 'cluster', sighting } satisfies Report));
 port.on('message', (command: Command) => {
+  if (command.type === 'cluster') {
+    transport.affinity.adopt(command.sighting, true);
+    return;
+  }
   const { id } = command;
   if (command.type === 'start') {
     const renewal = keepAlive.start(command.call, command.ttl, command.delay, (result) => {
-      port.postMessage({ id, result, stamp: stamp() } satisfies Report);
+      port.postMessage({ type: 'renewal', id, result, stamp: stamp() } satisfies Report);
     });
     renewals.set(id, renewal);
   } else if (command.type === 'update') {

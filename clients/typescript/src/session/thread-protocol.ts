@@ -3,20 +3,33 @@
 import { hrtime } from 'node:process';
 import type { MessagePort } from 'node:worker_threads';
 import type { Settings } from '../config.js';
+import type { Sighting } from '../transport/affinity.js';
 import type { Call } from '../transport/call.js';
+import type { Pipes } from '../transport/credential-files.js';
 import type { RenewalResult } from './keep-alive.js';
 
 export interface ThreadData {
   readonly settings: Settings;
+  readonly pipes: Pipes;
   readonly port: MessagePort;
 }
 
+/** Both threads send this, so that they stay with the same cluster. */
+export interface ClusterReport {
+  readonly type: 'cluster';
+  readonly sighting: Sighting;
+}
+
 export type Command =
+  | ClusterReport
   | { readonly type: 'start'; readonly id: number; readonly call: Call; readonly ttl: number; readonly delay: number }
   | { readonly type: 'update'; readonly id: number; readonly call: Call; readonly delay: number | undefined }
   | { readonly type: 'stop'; readonly id: number };
 
-export interface Report {
+export type Report = ClusterReport | RenewalReport;
+
+interface RenewalReport {
+  readonly type: 'renewal';
   readonly id: number;
   readonly result: RenewalResult;
   readonly stamp: Stamp;

@@ -6,7 +6,9 @@ import type { MessagePort } from 'node:worker_threads';
 import { now } from '../clock.js';
 import type { Settings } from '../config.js';
 import { InvalidError, messageOf } from '../errors.js';
+import type { Affinity } from '../transport/affinity.js';
 import type { Call } from '../transport/call.js';
+import type { Transport } from '../transport/transport.js';
 import type { KeepAlive, Renewal, RenewalListener } from './keep-alive.js';
 import { elapsedSince } from './thread-protocol.js';
 import type { Command, Report, ThreadData } from './thread-protocol.js';
@@ -15,20 +17,21 @@ export class KeepAliveThread implements KeepAlive {
   readonly isOnEventLoop = false;
   readonly #worker: Worker;
   readonly #port: MessagePort;
+  readonly #affinity: Affinity;
   readonly #listeners = new Map<number, RenewalListener>();
   #lastId = 0;
 
-  static async start(settings: Settings): Promise<KeepAliveThread> {
+  static async start(settings: Settings, transport: Transport): Promise<KeepAliveThread> {
     const { port1, port2 } = new MessageChannel();
     try {
       const worker = new Worker(new URL('./thread-main.js', import.meta.url), {
-        workerData: { settings, port: port2 } satisfies ThreadData,
+        workerData: { settings, pipes: transport.files.pipes(settings), port: port2 } satisfies ThreadData,
         transferList: [port2],
         // Flags such as --input-type would fail in the thread, and preloaded modules do not belong there.
         execArgv: [],
       });
       await once(worker, 'message');
-      return new KeepAliveThread(worker, port1);
+      return new KeepAliveThread(worker, port1, transport.affinity);
     } catch (cause) {
       port1.close();
       const advice = 'a bundler must leave coracle-client external';
@@ -36,9 +39,11 @@ export class KeepAliveThread implements KeepAlive {
     }
   }
 
-  private constructor(worker: Worker, port: MessagePort) {
+  private constructor(worker: Worker, port: MessagePort, affinity: Affinity) {
     this.#worker = worker;
     this.#port = port;
+    this.#affinity = affinity;
+    affinity.share((sighting) => this.#post({ type: 'cluster', sighting }));
     port.on('message', (report: Report) => {
       this.#deliver(report);
     });
@@ -79,7 +84,12 @@ export class KeepAliveThread implements KeepAlive {
   }
 
   /** Translates the result's times from the thread's clock to this one. */
-  #deliver({ id, result, stamp }: Report): void {
+  #deliver(report: Report): void {
+    if (report.type === 'cluster') {
+      this.#affinity.adopt(report.sighting, false);
+      return;
+    }
+    const { id, result, stamp } = report;
     const received = now() - elapsedSince(stamp);
     const { outcome } = result;
     const local = outcome.ok ? { ...outcome, sent: outcome.sent + received - result.received } : outcome;

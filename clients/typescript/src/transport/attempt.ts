@@ -7,7 +7,8 @@ import { MAX_DELAY, now } from '../clock.js';
 import { CoracleError, TlsError, messageOf } from '../errors.js';
 import type { Effect } from '../errors.js';
 import type { Exchange, HttpRequest, HttpResponse } from '../platform/platform.js';
-import { kindOf } from './call.js';
+import { CLUSTER_HEADER, areDifferentClusters, describeConflict } from './affinity.js';
+import { header, kindOf } from './call.js';
 import type { Call, Failure, Reply } from './call.js';
 import type { Route } from './endpoints.js';
 import { classify } from './response.js';
@@ -26,9 +27,10 @@ export interface Attempt {
   readonly signals: Signals;
 }
 
-function toRequest(call: Call, token: string | undefined): HttpRequest {
+function toRequest(call: Call, token: string | undefined, cluster: string | undefined): HttpRequest {
   const headers: Record<string, string> = { 'coracle-values': 'base64', ...call.headers };
   if (token !== undefined) headers['authorization'] = `Bearer ${token}`;
+  if (cluster !== undefined) headers[CLUSTER_HEADER] = cluster;
   if (call.key !== undefined) headers['idempotency-key'] = call.key;
   const target = call.wait ? withQuery(call.target, { wait: `${Math.ceil(call.wait)}ms` }) : call.target;
   const { method, body, stream = false, background = false } = call;
@@ -38,7 +40,7 @@ function toRequest(call: Call, token: string | undefined): HttpRequest {
 function networkFailure(error: unknown, endpoint: string, effect: Effect): Failure {
   const advice = platform.tlsAdvice(error);
   // `fetch` and connections to several addresses wrap the error that has the details.
-  const inner: unknown = error instanceof AggregateError ? error.errors[0] : (error as Error).cause;
+  const inner: unknown = (error as Partial<AggregateError>).errors?.[0] ?? (error as Error).cause;
   const message = messageOf(inner ?? error).trim();
   // OpenSSL surrounds its reason with codes and source locations.
   const cause = /SSL routines:[^:]*:([^:]+)/.exec(message)?.[1] ?? message;
@@ -53,14 +55,29 @@ function networkFailure(error: unknown, endpoint: string, effect: Effect): Failu
   return { ok: false, type: 'unreachable', detail, effect, action: 'fail_over' };
 }
 
+/** Returns a failure if a response to a request for the `expected` cluster must not be used. */
+function checkCluster(response: HttpResponse, route: Route, expected: string | undefined): Failure | undefined {
+  const seen = header(response, CLUSTER_HEADER);
+  // Proxies and older servers do not name a cluster.
+  if (!seen) return undefined;
+  const isChosen = route.network.affinity.observe(route, seen);
+  const wasRejected = response.status === 410 && expected !== undefined && areDifferentClusters(expected, seen);
+  if (isChosen && !wasRejected) return undefined;
+  const detail = isChosen ? `${route.endpoint} now belongs to another cluster` : describeConflict(route.endpoint, seen);
+  const effect = wasRejected ? 'none' : 'unknown';
+  return { ok: false, type: 'unreachable', detail, effect, action: isChosen ? 'repeat' : 'fail_over' };
+}
+
 /** Resolves with the outcome. Rejects only if a signal aborts. */
 export function sendOnce(call: Call, token: string | undefined, attempt: Attempt): Promise<Reply | Failure> {
   const { route, timeout, signals } = attempt;
   if (isAborted(signals)) return Promise.reject(abortError(signals));
   const sent = now();
+  const { affinity, contact } = route.network;
+  const cluster = affinity.header;
   let exchange: Exchange;
   try {
-    exchange = route.pool.send(toRequest(call, token));
+    exchange = route.pool.send(toRequest(call, token, cluster));
   } catch (error) {
     const type = error instanceof TlsError ? 'tls' : 'invalid';
     const detail = error instanceof CoracleError ? error.message : `cannot send the request: ${messageOf(error)}`;
@@ -71,21 +88,30 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
   const cancel = (): void => {
     exchange.cancel();
   };
+  // A renewal is never a client's first call, although it is the first of the keep-alive thread.
+  const isFirst = !contact.isMade && call.kind !== 'renewal';
+  const onFirstEnd = isFirst ? contact.begin(() => Boolean(call.wait) && exchange.maybeSent()) : undefined;
 
   return new Promise((resolve, reject) => {
+    let hasFinished = false;
     const finish = (outcome: Reply | Failure | CoracleError): void => {
+      hasFinished = true;
+      onFirstEnd?.(outcome instanceof CoracleError || outcome.ok ? undefined : outcome.detail);
       clearTimeout(timer);
       stopListening();
       if (outcome instanceof CoracleError) reject(outcome);
       else resolve(outcome);
     };
     const onTimeout = (): void => {
+      if (hasFinished) return;
       const detail = `${route.endpoint} did not respond within ${Math.round(timeout)} ms`;
       finish({ ok: false, type: 'unreachable', detail, effect: effect(), action: 'fail_over' });
       cancel();
     };
     const onResponse = (response: HttpResponse): void => {
-      const outcome = classify(response, call, route.endpoint, sent);
+      route.responses++;
+      const outcome = checkCluster(response, route, cluster) ?? classify(response, call, route.endpoint, sent);
+      if (!contact.isMade && (outcome.ok || outcome.problem)) contact.succeed();
       if (!outcome.ok) {
         finish(isRead ? { ...outcome, effect: 'none' } : outcome);
         if (response.chunks) cancel();
@@ -93,14 +119,15 @@ export function sendOnce(call: Call, token: string | undefined, attempt: Attempt
         finish(response.chunks ? { ...outcome, data: { chunks: response.chunks, cancel } } : outcome);
       }
     };
-    const timer = setTimeout(onTimeout, Math.min(timeout, MAX_DELAY));
+    // After the event loop was blocked, timers fire before the responses that have arrived meanwhile are read.
+    const timer = setTimeout(() => void platform.nextTurn().then(onTimeout), Math.min(timeout, MAX_DELAY));
     if (call.background) platform.unref(timer);
     const stopListening = onAbort(signals, () => {
       finish(abortError(signals, effect()));
       cancel();
     });
     exchange.response.then(onResponse, (error: unknown) => {
-      finish(networkFailure(error, route.endpoint, effect()));
+      if (!hasFinished) finish(networkFailure(error, route.endpoint, effect()));
     });
   });
 }

@@ -1,25 +1,37 @@
 /** Provides the bearer token: a fixed one, one from a file, or one from a login. */
 
-import { platform } from '#platform';
 import { now } from '../clock.js';
-import { checkToken } from '../config.js';
 import type { AuthSettings } from '../config.js';
 import { parseDuration } from '../duration.js';
 import { messageOf } from '../errors.js';
 import type { LoggedIn } from '../generated/types.js';
 import type { Call, Failure, Reply } from './call.js';
+import type { CredentialFiles } from './credential-files.js';
 
-type Send = (call: Call) => Promise<Reply | Failure>;
+export interface Login {
+  /** Calls share a login only on the same route, so that a frozen node does not hold up those that have left it. */
+  readonly route: object;
+  readonly isBackground: boolean;
+  send(call: Call): Promise<Reply | Failure>;
+}
+
+/** Wrong passwords throttle the user's logins, so background work does not repeat one for this long. */
+const REJECTED_PASSWORD_PAUSE = 30_000;
 
 export class Credentials {
   readonly #settings: AuthSettings;
+  readonly #files: CredentialFiles;
   #token: string | undefined;
   #renewAt = Infinity;
-  #pending: Promise<string | Failure> | undefined;
+  #pending: { readonly route: object; readonly token: Promise<string | Failure> } | undefined;
+  #password: string | undefined;
+  #rejected: { readonly password: string | undefined; readonly until: number; readonly failure: Failure } | undefined;
 
-  constructor(settings: AuthSettings) {
+  constructor(settings: AuthSettings, files: CredentialFiles) {
     this.#settings = settings;
+    this.#files = files;
     this.#token = settings.token;
+    this.#password = settings.password;
   }
 
   /** Whether a token that was rejected can be replaced. */
@@ -33,37 +45,48 @@ export class Credentials {
   }
 
   /** Obtains the first token, or a replacement for the `rejected` one. Concurrent calls share one login. */
-  renew(send: Send, rejected?: string): Promise<string | Failure> {
+  renew(login: Login, rejected?: string): Promise<string | Failure> {
     const token = this.token;
     if (token !== undefined && token !== rejected) return Promise.resolve(token);
-    this.#pending ??= this.#obtain(send).finally(() => (this.#pending = undefined));
-    return this.#pending;
+    if (this.#pending?.route !== login.route) {
+      const obtained = this.#obtain(login).finally(() => {
+        if (this.#pending?.token === obtained) this.#pending = undefined;
+      });
+      this.#pending = { route: login.route, token: obtained };
+    }
+    return this.#pending.token;
   }
 
-  async #obtain(send: Send): Promise<string | Failure> {
-    const { tokenFile, user, password, passwordFile } = this.#settings;
-    let secret = password;
+  async #obtain(login: Login): Promise<string | Failure> {
+    const { tokenFile, user, passwordFile } = this.#settings;
     try {
-      if (tokenFile !== undefined) {
-        const content = platform.readFile(tokenFile, 'the token file');
-        return (this.#token = checkToken(content, `the token file ${tokenFile}`));
-      }
-      if (passwordFile !== undefined) {
-        secret = platform.readFile(passwordFile, 'the password file').replace(/[\r\n]+$/, '');
-      }
+      if (tokenFile !== undefined) return (this.#token = this.#files.token(tokenFile));
+      if (passwordFile !== undefined) this.#password = this.#files.password(passwordFile);
     } catch (error) {
-      return { ok: false, type: 'invalid', detail: messageOf(error), effect: 'none', action: 'stop' };
+      // A file that is being replaced can be missing or empty for a moment, so the earlier password stays.
+      if (this.#password === undefined) {
+        return { ok: false, type: 'invalid', detail: messageOf(error), effect: 'none', action: 'stop' };
+      }
     }
-    const outcome = await send({
+    const [password, rejected] = [this.#password, this.#rejected];
+    if (login.isBackground && rejected && rejected.password === password && now() < rejected.until)
+      return rejected.failure;
+    const outcome = await login.send({
       method: 'POST',
       target: '/v1/auth/login',
       headers: { 'content-type': 'application/json' },
-      body: JSON.stringify({ user, password: secret }),
+      body: JSON.stringify({ user, password }),
       // The call that needs this login has not been sent, so a failure has no effect on it.
       kind: 'read',
       background: true,
     });
-    if (!outcome.ok) return outcome;
+    if (!outcome.ok) {
+      if (outcome.problem?.status === 401) {
+        this.#rejected = { password, until: now() + REJECTED_PASSWORD_PAUSE, failure: outcome };
+      }
+      return outcome;
+    }
+    this.#rejected = undefined;
     const { token, valid_for } = outcome.data as Partial<LoggedIn>;
     if (typeof token !== 'string' || !/^[!-~]+$/.test(token)) {
       const detail = 'the login response contains no token';

@@ -1,20 +1,28 @@
 /** Sends calls to the cluster, with authentication, failover, retries and a deadline. */
 
-import { abortError, abortable } from '../abort.js';
+import { platform } from '#platform';
+import { abortError, abortable, isAborted } from '../abort.js';
 import type { Signals } from '../abort.js';
-import { inForeground, now, sleep } from '../clock.js';
+import { inForeground, now, settlesWithin, sleep } from '../clock.js';
 import type { Settings } from '../config.js';
-import { ClosedError, CoracleError, TlsError, isPermanent } from '../errors.js';
+import { ClosedError, CoracleError, TlsError, isPermanent, isUnauthenticated } from '../errors.js';
 import type { Effect } from '../errors.js';
+import { Affinity } from './affinity.js';
 import { sendOnce } from './attempt.js';
 import type { Attempt } from './attempt.js';
 import { Backoff } from './backoff.js';
 import { kindOf, toError } from './call.js';
 import type { Call, Failure, Reply } from './call.js';
+import { CredentialFiles } from './credential-files.js';
+import type { Pipes } from './credential-files.js';
 import { Credentials } from './credentials.js';
 import { Endpoints } from './endpoints.js';
+import type { Network } from './endpoints.js';
+import { FirstContact } from './first-contact.js';
 import { IdempotencyKeys } from './idempotency.js';
+import { Rejections } from './rejections.js';
 import { settlesEarlierAttempts } from './response.js';
+import { RetriedWait } from './retried-wait.js';
 
 /** The `Retry-After` of one node's proxy says nothing about the next node, so it delays a failover only this long. */
 const MAX_FAILOVER_DELAY = 1000;
@@ -26,19 +34,30 @@ export class Transport {
   readonly attemptTimeout: number;
   /** How many renewals are being sent to a second node. */
   hedges = 0;
-  #hasConnected = false;
+  readonly affinity: Affinity;
+  readonly files: CredentialFiles;
+  readonly rejections: Rejections;
+  readonly #network: Network;
+  /** The background attempts that the server answers at once, such as renewals and acknowledgements. */
+  readonly #urgent = new Set<Promise<unknown>>();
   readonly #credentials: Credentials;
   readonly #keys = new IdempotencyKeys();
   readonly #closer = new AbortController();
   /** Aborts when the transport is closed. Every caller includes it, or a signal that aborts earlier. */
   readonly closed: AbortSignal = this.#closer.signal;
 
-  constructor(settings: Settings) {
-    this.endpoints = new Endpoints(settings);
+  constructor(settings: Settings, pipes?: Pipes) {
+    const urls = settings.endpoints;
+    this.affinity = new Affinity(urls.length);
+    this.files = new CredentialFiles(pipes);
+    this.rejections = new Rejections(settings);
+    const connector = platform.createConnector(settings.tls, this.files);
+    this.#network = { urls, connector, affinity: this.affinity, contact: new FirstContact(urls, this.closed) };
+    this.endpoints = new Endpoints(this.#network);
     this.endpointCount = settings.endpoints.length;
     this.timeout = settings.timeout;
     this.attemptTimeout = settings.attemptTimeout;
-    this.#credentials = new Credentials(settings.auth);
+    this.#credentials = new Credentials(settings.auth, this.files);
   }
 
   /** Sends a call until it has a final outcome, or `timeout` has passed on top of its `wait`. */
@@ -49,6 +68,7 @@ export class Transport {
     const waitEnd = now() + (call.wait ?? 0);
     const end = waitEnd + timeout;
     const backoff = new Backoff();
+    const retriedWait = call.wait ? new RetriedWait(waitEnd) : undefined;
     let effect: Effect = 'none';
     let previous: Failure | undefined;
     let tlsFailures = 0;
@@ -67,12 +87,19 @@ export class Transport {
           call.key = this.#keys.next();
           continue;
         }
+        const exact = retriedWait?.fallBack(next, outcome);
+        if (exact) {
+          next = exact;
+          continue;
+        }
         if (outcome.action === 'stop' && settlesEarlierAttempts(outcome)) effect = outcome.effect;
         else if (outcome.effect === 'unknown') effect = 'unknown';
 
         tlsFailures = outcome.type === 'tls' ? tlsFailures + 1 : 0;
         const isUnsafe = kind === 'once' && effect === 'unknown';
-        if (outcome.action === 'stop' || isUnsafe || tlsFailures >= this.endpointCount) {
+        // An acknowledgement or release that gave up during a rotation would repeat work, or leave a lock held.
+        const awaitsCredentials = call.background && problem?.status === 401 && this.rejections.mayPass;
+        if ((outcome.action === 'stop' && !awaitsCredentials) || isUnsafe || tlsFailures >= this.endpointCount) {
           throw toError(outcome, effect);
         }
         const delay = backoff.next(outcome.retryAfter);
@@ -83,8 +110,7 @@ export class Transport {
         }
         previous = outcome;
         await sleep(delay, signals, call.background);
-        // A change is repeated exactly, because older servers reject its key if `wait` differs.
-        if (kind === 'read' && call.wait) next = { ...call, wait: Math.max(waitEnd - now(), 1) };
+        if (retriedWait) next = retriedWait.shorten(next);
       }
     } catch (error) {
       const isAbort = error instanceof ClosedError || (error as Error).name === 'AbortError';
@@ -94,23 +120,67 @@ export class Transport {
 
   /** Makes one authenticated attempt, and fails over if its outcome calls for that. Rejects only on an abort. */
   async attempt(call: Call, attempt: Attempt): Promise<Reply | Failure> {
-    const outcome = await (this.#credentials.isRenewable
+    const { route } = attempt;
+    const [started, responses, tlsVersion] = [now(), route.responses, this.#network.connector.version];
+    const wasAborted = isAborted(attempt.signals);
+    const sending = this.#credentials.isRenewable
       ? this.#sendWithRenewableToken(call, attempt)
-      : sendOnce(call, this.#credentials.token, attempt));
-    if (outcome.ok || outcome.problem) this.#hasConnected = true;
-    if (outcome.ok) return outcome;
-    // A response that is not from Coracle ends this call, but the next call has the other nodes to try.
-    if (outcome.action === 'fail_over' || outcome.type === 'protocol') this.endpoints.failOver(attempt.route);
-    const isProxyDown = outcome.action === 'fail_over' && !outcome.problem && this.endpointCount > 1;
-    return isProxyDown ? { ...outcome, retryAfter: Math.min(outcome.retryAfter ?? 0, MAX_FAILOVER_DELAY) } : outcome;
+      : sendOnce(call, this.#credentials.token, attempt);
+    const isUrgent = call.background && !call.wait;
+    if (isUrgent) this.#urgent.add(sending);
+    let outcome;
+    try {
+      outcome = await sending;
+    } catch (error) {
+      if (!call.wait && !wasAborted && route.abandon(started, responses)) this.endpoints.failOver(route);
+      throw error;
+    } finally {
+      if (isUrgent) this.#urgent.delete(sending);
+    }
+    if (!outcome.ok && this.#hasNewTlsFiles(outcome, tlsVersion)) {
+      return { ...outcome, type: outcome.problem ? 'problem' : 'unreachable', action: 'repeat' };
+    }
+    this.rejections.record(call, outcome, started);
+    return outcome.ok ? outcome : this.#onFailure(outcome, attempt);
   }
 
   /** Returns whether `error` ends a background loop. Once the TLS settings have worked, a TLS failure is an outage. */
   isFinal(error: unknown): boolean {
-    return error instanceof TlsError ? !this.#hasConnected : isPermanent(error);
+    if (isUnauthenticated(error)) return !this.rejections.mayPass;
+    return error instanceof TlsError ? !this.#network.contact.isMade : isPermanent(error);
+  }
+
+  /** Lets the renewals that are due, and the acknowledgements, finish. It takes at most about `limit` milliseconds. */
+  async catchUp(limit: number): Promise<void> {
+    const end = now() + limit;
+    // Overdue timers fire before this one.
+    await sleep(1, []);
+    while (this.#urgent.size > 0 && now() < end) {
+      await settlesWithin(Promise.allSettled(this.#urgent), end - now());
+      await platform.nextTurn();
+    }
+  }
+
+  /** Reloads the TLS files if `failure` may be due to them. Returns whether they are newer than `version`. */
+  #hasNewTlsFiles(failure: Failure, version: number): boolean {
+    if (failure.type !== 'tls' && failure.problem?.status !== 401) return false;
+    this.#network.connector.reload();
+    return this.#network.connector.version !== version;
+  }
+
+  #onFailure(failure: Failure, { route }: Attempt): Failure {
+    // A response that is not from Coracle ends this call, but the next call has the other nodes to try.
+    if (failure.action === 'fail_over' || failure.type === 'protocol') this.endpoints.failOver(route);
+    if (failure.action !== 'fail_over' || failure.problem) return failure;
+    // The last attempt of a call may be at another endpoint than the one that is avoided.
+    const { conflict = '' } = this.affinity;
+    const detail = failure.detail.includes(conflict) ? failure.detail : `${failure.detail}; ${conflict}`;
+    const maxDelay = this.endpointCount > 1 ? MAX_FAILOVER_DELAY : Infinity;
+    return { ...failure, detail, retryAfter: Math.min(failure.retryAfter ?? 0, maxDelay) };
   }
 
   async #sendWithRenewableToken(call: Call, attempt: Attempt): Promise<Reply | Failure> {
+    const waitEnd = call.wait ? now() + call.wait : 0;
     const token = this.#credentials.token ?? (await this.#renewToken(call, attempt));
     if (typeof token !== 'string') return token;
     const first = await sendOnce(call, token, attempt);
@@ -122,7 +192,11 @@ export class Transport {
       const replacement = await this.#renewToken(call, attempt, token);
       if (replacement === token) return first;
       if (typeof replacement !== 'string') return replacement.action === 'stop' ? first : { ...replacement, effect };
-      const second = await sendOnce(call, replacement, attempt);
+      let second = await sendOnce(call.wait ? new RetriedWait(waitEnd).shorten(call) : call, replacement, attempt);
+      // An older server rejects the idempotency key if the wait differs.
+      if (call.wait && !second.ok && second.problem?.code === 'idempotency_key_reused') {
+        second = await sendOnce(call, replacement, attempt);
+      }
       return second.ok || effect === 'none' || settlesEarlierAttempts(second) ? second : { ...second, effect };
     } catch (error) {
       throw error instanceof CoracleError && effect === 'unknown' ? abortError(attempt.signals, effect) : error;
@@ -132,7 +206,8 @@ export class Transport {
   #renewToken(call: Call, { route, timeout, signals }: Attempt, rejected?: string): Promise<string | Failure> {
     // Other calls may share this login, so this call's signals end only its own wait.
     const login = { route, timeout: Math.min(timeout, this.attemptTimeout), signals: [this.closed] };
-    const token = this.#credentials.renew((request) => sendOnce(request, undefined, login), rejected);
+    const send = (request: Call): Promise<Reply | Failure> => sendOnce(request, undefined, login);
+    const token = this.#credentials.renew({ route, isBackground: call.background ?? false, send }, rejected);
     return call.background ? abortable(token, signals) : inForeground(abortable(token, signals));
   }
 

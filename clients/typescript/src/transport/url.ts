@@ -1,6 +1,6 @@
 /** Validates endpoints, and encodes names, keys and parameters so that user text stays text in a URL. */
 
-import { describe, invalid, text } from '../arguments.js';
+import { describe, invalid, isBytes, text } from '../arguments.js';
 import { InvalidError } from '../errors.js';
 
 type Scalar = string | number | boolean | Uint8Array;
@@ -14,7 +14,7 @@ const encoder = new TextEncoder();
 export function encode(value: string | Uint8Array, what: string): string {
   if (typeof value === 'string' && UNRESERVED.test(value)) return value;
   let encoded = '';
-  for (const byte of value instanceof Uint8Array ? value : encoder.encode(text(value, what))) {
+  for (const byte of isBytes(value) ? value : encoder.encode(text(value, what))) {
     const character = String.fromCharCode(byte);
     encoded += UNRESERVED.test(character) ? character : `%${byte.toString(16).toUpperCase().padStart(2, '0')}`;
   }

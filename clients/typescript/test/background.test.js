@@ -1,0 +1,86 @@
+// What background work does and logs when no caller is waiting for it.
+
+import assert from 'node:assert/strict';
+import { test } from 'node:test';
+import { setFlagsFromString } from 'node:v8';
+import { runInNewContext } from 'node:vm';
+import { connect, forward, serve, until, warnings } from './setup.js';
+
+setFlagsFromString('--expose-gc');
+const collectGarbage = runInNewContext('gc');
+
+test('the deliveries that a program has dropped are requeued without a failure', async (t) => {
+  const logged = warnings(t);
+  const queue = connect(t).queue('dropped');
+  await queue.configure({ max_deliveries: 1, visibility: '1h' });
+  await queue.sendAll(Array.from({ length: 5 }, () => ({ value: 'x' })));
+  const keepFirst = async () => (await queue.receive({ max: 5 }))[0];
+  const kept = await keepFirst();
+  await until(() => (collectGarbage(), logged.length === 4));
+  const { ready, in_flight, dead } = await queue.show();
+  assert.deepEqual([ready, in_flight, dead], [4, 1, 0]);
+  assert.match(logged[0], /queues\/dropped was requeued/);
+  await kept.ack();
+});
+
+test('a shutdown requeues the messages whose handlers have not started', async (t) => {
+  const queue = connect(t).queue('unstarted');
+  await queue.configure({ max_deliveries: 1 });
+  await queue.sendAll(Array.from({ length: 4 }, () => ({ value: 'x' })));
+  const shutdown = new AbortController();
+  await queue.work(() => shutdown.abort(), { concurrency: 4, signal: shutdown.signal });
+  const { ready, length, dead } = await queue.show();
+  assert.deepEqual([ready, length, dead], [3, 3, 0]);
+});
+
+test("a subscription's handler that returns without noticing its time limit is acknowledged", async (t) => {
+  const logged = warnings(t);
+  const topic = connect(t).topic('slow');
+  const subscription = topic.subscription('s');
+  await subscription.configure({ visibility: '1h' });
+  await topic.publish('x');
+  const shutdown = new AbortController();
+  const errors = [];
+  const handler = () => until(() => logged.length > 0).then(() => shutdown.abort());
+  await subscription.work(handler, { timeLimit: 1, signal: shutdown.signal, onError: (error) => errors.push(error) });
+  assert.match(logged[0], /time limit/);
+  assert.deepEqual([errors, await subscription.receive()], [[], []]);
+});
+
+test('a registration, a membership, a session and a resolver log why they end', async (t) => {
+  const logged = warnings(t);
+  let isForbidden = false;
+  const url = await serve(t, (request, response) => {
+    if (!isForbidden || request.method !== 'GET' || !request.url.includes('/services/'))
+      return forward(t, request, response);
+    response.writeHead(403).end('{"code":"permission_denied","retry":"never"}');
+  });
+  const c = connect(t, { url });
+  await c.service('ends').register({ id: 'i', address: '127.0.0.1', ttl: '3s' });
+  await c.service('ends').resolver();
+  await c.group('ends').join('m');
+  const { id } = await c.session('3s');
+  isForbidden = true;
+  await c.api.servicesInstancesDelete({ name: 'ends', id: 'i' });
+  await c.group('ends').remove('m');
+  await c.api.sessionsDelete({ id });
+  const expected = [
+    'services/ends/i is no longer',
+    'services/ends has stopped',
+    'groups/ends/m is no',
+    `${id} is lost`,
+  ];
+  await until(() => expected.every((text) => logged.join().includes(text)));
+  await c.close();
+});
+
+test('a resolver warns once if its default strategy ignores weights', async (t) => {
+  const logged = warnings(t);
+  const service = connect(t).service('weights');
+  for (const weight of [99, 1]) await service.register({ address: '127.0.0.1', port: weight, weight });
+  const resolver = await service.resolver();
+  resolver.pick({ strategy: 'round_robin' });
+  assert.equal(logged.length, 0);
+  assert.notEqual(resolver.pick(), resolver.pick());
+  assert.equal(logged.length, 1);
+});
