@@ -3,15 +3,23 @@ import tseslint from 'typescript-eslint';
 
 const NODE_GLOBALS = 'AbortController AbortSignal Buffer URL btoa console fetch performance process';
 
+function globals(names) {
+  return Object.fromEntries(names.split(' ').map((name) => [name, 'readonly']));
+}
+
 export default tseslint.config(
   { ignores: ['dist/', 'build/', 'src/generated/'] },
   js.configs.recommended,
+  { files: ['**/*.{js,cjs,mjs}'], languageOptions: { globals: globals(NODE_GLOBALS) } },
   {
-    files: ['**/*.js'],
-    languageOptions: { globals: Object.fromEntries(NODE_GLOBALS.split(' ').map((name) => [name, 'readonly'])) },
+    files: ['applications/*.test.js'],
+    languageOptions: { sourceType: 'commonjs', globals: globals('afterAll beforeAll expect jest test') },
   },
+  // Their types are checked against the installed package.
+  { files: ['applications/*.{ts,cts,mts}'], extends: [tseslint.configs.strict] },
   {
     files: ['**/*.ts'],
+    ignores: ['applications/*'],
     extends: [tseslint.configs.strictTypeChecked],
     languageOptions: {
       parserOptions: { project: ['tsconfig.json', 'tsconfig.programs.json'], tsconfigRootDir: import.meta.dirname },

@@ -10,7 +10,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { setTimeout } from 'node:timers/promises';
 import { Etcd3 } from 'etcd3';
-import { startServer } from '../dist/testing.js';
+import { startServer } from '../dist/cjs/testing.mjs';
 
 const PAIRS = 5;
 const CALLS = 1500;

@@ -26,6 +26,7 @@ PROGRAM
 # The declarations must compile without Node's types, as in a project for browsers.
 "$client/node_modules/.bin/tsc" --strict --module node16 --target es2022 --lib es2022,dom --skipDefaultLibCheck use.ts
 node use.js
-# Node can require an ES module from version 20.19 on.
-node --input-type=commonjs --eval "if (process.features.require_module) new (require('coracle-client').Coracle)({ env: {} })"
+# Bundlers choose the ES modules.
+node --conditions=module use.js
+node --input-type=commonjs --eval "new (require('coracle-client').Coracle)({ env: {} })"
 echo "the package works"

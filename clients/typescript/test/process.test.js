@@ -101,7 +101,7 @@ test('the fetch platform supports calls, claims, watches and workers, and follow
 });
 
 test('a browser loads no module of Node', () => {
-  const modules = new Set([import.meta.resolve('coracle-client')]);
+  const modules = new Set([import.meta.resolve('../dist/index.js')]);
   for (const url of modules) {
     for (const [, name] of readFileSync(new URL(url), 'utf8').matchAll(/(?:from |import\()'([^']+)'/g)) {
       assert.match(name, /^[.#]/, `${url} imports ${name}`);
@@ -136,7 +136,7 @@ test('without CORACLE_BIN, the fixture uses the coracle-server package or the PA
   const cwd = mkdtempSync(join(tmpdir(), 'coracle-lookup-'));
   t.after(() => rmSync(cwd, { recursive: true }));
   const source = `
-    const { startServer } = await import('${new URL('../dist/testing.js', import.meta.url)}');
+    const { startServer } = await import('${new URL('../dist/cjs/testing.mjs', import.meta.url)}');
     await (await startServer()).stop();`;
   const args = ['--preserve-symlinks', '--input-type=module', '--eval', source];
   const start = (PATH) => promisify(execFile)(process.execPath, args, { cwd, env: { PATH } });
