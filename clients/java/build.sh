@@ -51,3 +51,11 @@ tool_classpath() {
 	fi
 	cat "$target/$1.classpath"
 }
+
+# publish ARTIFACTS REPOSITORY VERSION copies the output of the package script into a Maven repository, as that version.
+publish() {
+	local folder=$2/coracle/coracle-client/$3
+	mkdir -p "$folder"
+	cp "$1"/coracle-client-*[0-9].jar "$folder/coracle-client-$3.jar"
+	sed "0,/<version>[^<]*</s//<version>$3</" "$1"/*.pom >"$folder/coracle-client-$3.pom"
+}
