@@ -46,8 +46,8 @@ final class Servers implements AutoCloseable {
                 peer,
                 "--initial-cluster",
                 "default=" + peer);
-        awaitReady(coracleUrl);
-        awaitReady(etcdUrl);
+        awaitReady(coracleUrl + "/readyz");
+        awaitReady(etcdUrl + "/health");
     }
 
     private void start(String... command) throws IOException {
@@ -60,7 +60,7 @@ final class Servers implements AutoCloseable {
     private static void awaitReady(String url) throws IOException, InterruptedException {
         long deadline = System.nanoTime() + Duration.ofSeconds(30).toNanos();
         while (true) {
-            try (var body = URI.create(url + "/readyz").toURL().openStream()) {
+            try (var body = URI.create(url).toURL().openStream()) {
                 body.readAllBytes();
                 return;
             } catch (IOException notYet) {
