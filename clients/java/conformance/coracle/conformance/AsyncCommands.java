@@ -4,8 +4,10 @@ import coracle.client.Claimable;
 import coracle.client.Inbox;
 import coracle.client.Watch;
 import coracle.client.Worker;
+import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
@@ -14,6 +16,11 @@ final class AsyncCommands extends Commands {
     @Override
     <T> T call(Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
         return async.get().join();
+    }
+
+    @Override
+    <T> T call(Duration deadline, Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
+        return async.get().orTimeout(deadline.toMillis(), TimeUnit.MILLISECONDS).join();
     }
 
     @Override

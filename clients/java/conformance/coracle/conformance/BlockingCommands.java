@@ -4,9 +4,11 @@ import coracle.client.Claimable;
 import coracle.client.Inbox;
 import coracle.client.Watch;
 import coracle.client.Worker;
+import java.time.Duration;
 import java.util.Map;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
+import java.util.concurrent.TimeUnit;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
 
@@ -14,6 +16,14 @@ import java.util.function.Supplier;
 final class BlockingCommands extends Commands {
     @Override
     <T> T call(Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
+        return blocking.get();
+    }
+
+    @Override
+    <T> T call(Duration deadline, Supplier<T> blocking, Supplier<CompletableFuture<T>> async) {
+        // Each command has its own thread, so a late interrupt is harmless.
+        CompletableFuture.delayedExecutor(deadline.toMillis(), TimeUnit.MILLISECONDS)
+                .execute(Thread.currentThread()::interrupt);
         return blocking.get();
     }
 

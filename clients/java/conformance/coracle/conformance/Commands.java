@@ -26,10 +26,13 @@ import java.util.Collections;
 import java.util.List;
 import java.util.Locale;
 import java.util.Map;
+import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
 import java.util.function.Consumer;
 import java.util.function.Supplier;
+import java.util.stream.Collectors;
+import java.util.stream.Stream;
 
 /** Turns commands into calls. The subclasses make those calls in which the client's two APIs differ. */
 abstract class Commands {
@@ -42,6 +45,9 @@ abstract class Commands {
 
     /** Makes a call with the API under test. */
     abstract <T> T call(Supplier<T> blocking, Supplier<CompletableFuture<T>> async);
+
+    /** Makes a call, and gives up after {@code deadline}. */
+    abstract <T> T call(Duration deadline, Supplier<T> blocking, Supplier<CompletableFuture<T>> async);
 
     abstract void hold(Command command, Claimable<?> claimable);
 
@@ -93,14 +99,11 @@ abstract class Commands {
     }
 
     private Map<String, ?> query(Command command) {
-        String key = command.text("key");
         String prefix = command.text("prefix");
         return switch (command.text("op")) {
             case "describe" -> Map.of("text", client + " " + Config.fromEnvironment());
             case "put" -> Map.of("revision", put(command).revision());
-            case "get" -> call(
-                            () -> client.kv().get(key),
-                            () -> client.async().kv().get(key))
+            case "get" -> get(command)
                     .map(entry -> Command.with(entry.value(), "found", true, "revision", entry.modRevision()))
                     .orElse(Map.of("found", false));
             case "list" -> Map.of("items", items(call(() -> client.kv().list(prefix), () -> client.async()
@@ -122,17 +125,13 @@ abstract class Commands {
             case "state" -> Map.of(
                     "state",
                     handle(command, "target", Session.class).state().name().toLowerCase(Locale.ROOT));
-            case "pick" -> Collections.singletonMap(
-                    "instance",
-                    resolvers
-                            .computeIfAbsent(
-                                    command.text("service"),
-                                    name -> call(
-                                            client.service(name)::resolver,
-                                            client.async().service(name)::resolver))
-                            .pick()
-                            .map(Model.Instance::id)
-                            .orElse(null));
+            case "pick" -> Collections.singletonMap("instance", pick(command).orElse(null));
+            case "picks" -> Map.of(
+                    "counts",
+                    Stream.generate(() -> pick(command))
+                            .limit(command.number("count"))
+                            .flatMap(Optional::stream)
+                            .collect(Collectors.groupingBy(id -> id, Collectors.counting())));
             case "mirror" -> Map.of(
                     "keys",
                     mirrors.computeIfAbsent(
@@ -144,6 +143,25 @@ abstract class Commands {
                             .keySet());
             default -> throw new IllegalArgumentException("unknown command " + command.text("op"));
         };
+    }
+
+    private Optional<Model.Entry> get(Command command) {
+        Supplier<Optional<Model.Entry>> blocking = () -> client.kv().get(command.text("key"));
+        Supplier<CompletableFuture<Optional<Model.Entry>>> async =
+                () -> client.async().kv().get(command.text("key"));
+        return command.has("deadline_ms")
+                ? call(command.millis("deadline_ms"), blocking, async)
+                : call(blocking, async);
+    }
+
+    private Optional<String> pick(Command command) {
+        return resolvers
+                .computeIfAbsent(
+                        command.text("service"),
+                        name -> call(
+                                client.service(name)::resolver, client.async().service(name)::resolver))
+                .pick()
+                .map(Model.Instance::id);
     }
 
     private Command target(Command command) {
@@ -171,7 +189,11 @@ abstract class Commands {
     private Claimable<?> claimable(Command command) {
         String name = command.text("name");
         return switch (command.text("kind")) {
-            case "lock" -> configured(command, client.lock(name));
+            case "lock" -> configured(
+                    command,
+                    command.has("within")
+                            ? client.lock(name).within(handle(command, "within", Claim.class))
+                            : client.lock(name));
             case "semaphore" -> configured(command, client.semaphore(name).limit(1));
             default -> configured(command, client.election(name).value("driver"));
         };
@@ -195,6 +217,9 @@ abstract class Commands {
         Inbox<?, ?> inbox = command.has("queue")
                 ? client.queue(command.text("queue"))
                 : client.topic(command.text("topic")).subscription(command.text("subscription"));
+        if (command.has("time_limit_ms")) {
+            inbox = (Inbox<?, ?>) inbox.timeLimit(command.millis("time_limit_ms"));
+        }
         Worker worker = work(
                 command,
                 command.has("visibility_ms") ? (Inbox<?, ?>) inbox.visibility(command.millis("visibility_ms")) : inbox);

@@ -17,6 +17,7 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletionException;
+import java.util.concurrent.TimeoutException;
 
 /** Speaks the protocol in api/conformance/README.md, and runs each command on its own thread. */
 public final class Driver {
@@ -58,6 +59,7 @@ public final class Driver {
         error.printStackTrace(new PrintWriter(trace));
         var description = new HashMap<String, Object>(Map.of("kind", "other", "message", trace.toString()));
         if (error instanceof CancellationException
+                || error instanceof TimeoutException
                 || error instanceof InterruptedCallException
                 || error instanceof InterruptedException) {
             description.put("kind", "cancelled");

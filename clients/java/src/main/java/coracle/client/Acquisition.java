@@ -59,8 +59,17 @@ final class Acquisition {
     private final ClaimSettings settings;
     private final Target target;
     private final Duration wait;
+    private final Nesting waiting;
+    private final Nesting lasting;
 
     Acquisition(Claimable<?> handle, Duration wait) {
+        this(handle, wait, handle.settings.nesting(), handle.settings.nesting());
+    }
+
+    /** {@code waiting} are the locks that wait for the grant, and {@code lasting} those that also enclose the claim. */
+    Acquisition(Claimable<?> handle, Duration wait, Nesting waiting, Nesting lasting) {
+        this.waiting = waiting;
+        this.lasting = lasting;
         context = handle.context;
         settings = handle.settings;
         target = handle.target();
@@ -87,6 +96,7 @@ final class Acquisition {
         Call call = target.request()
                 .get()
                 .query("owner", settings.owner())
+                .header("Coracle-Within", waiting.header(release.session()))
                 .waiting(step)
                 .flag("keep", !step.isZero());
         return release.request(call, stop).thenApply(response -> {
@@ -98,6 +108,7 @@ final class Acquisition {
                         target,
                         release,
                         holds,
+                        lasting,
                         response.revision().orElse(holds.get(0).token())));
             }
             if (deadline.hasPassed()) {

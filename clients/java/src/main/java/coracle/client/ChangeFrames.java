@@ -102,6 +102,13 @@ final class ChangeFrames<I> implements ResumableStream.Frames<Update<I>> {
     }
 
     @Override
+    public Optional<Update<I>> forgetPosition() {
+        Long last = after;
+        startOver();
+        return last == null ? Optional.empty() : Optional.of(new Update.Gap<>(last, 0));
+    }
+
+    @Override
     public boolean recoverFromRestore() {
         boolean isNews = !hasSeenRestore;
         hasSeenRestore = true;

@@ -56,6 +56,13 @@ final class ChangedNameFrames implements ResumableStream.Frames<ChangesUpdate> {
     }
 
     @Override
+    public Optional<ChangesUpdate> forgetPosition() {
+        Long last = after;
+        after = null;
+        return last == null ? Optional.empty() : Optional.of(new ChangesUpdate.Gap(last, 0));
+    }
+
+    @Override
     public ChangesUpdate reconnecting(String detail) {
         return new ChangesUpdate.Reconnecting(detail);
     }

@@ -38,18 +38,27 @@ public final class Claim implements AutoCloseable {
     private final long grantRevision;
     private final Cancellation ended = new Cancellation();
     private final AtomicReference<@Nullable CompletableFuture<Void>> releasing = new AtomicReference<>();
+    private volatile Nesting nesting;
     private volatile Runnable leaveBlock = () -> {};
 
-    Claim(Context context, Acquisition.Target target, Release release, List<Hold> holds, long grantRevision) {
+    Claim(
+            Context context,
+            Acquisition.Target target,
+            Release release,
+            List<Hold> holds,
+            Nesting nesting,
+            long grantRevision) {
         this.context = context;
         this.target = target;
         this.release = release;
         this.holds = holds;
+        this.nesting = nesting;
         this.grantRevision = grantRevision;
         keepAlive = release.session().keepAlive();
         Runnable stopListening = keepAlive.listen(this::inspect);
         Runnable detach = keepAlive.ended().onCancel(reason -> lose(reason.getMessage(), reason));
         ended.onCancel(reason -> {
+            this.nesting = Nesting.NONE;
             stopListening.run();
             detach.run();
         });
@@ -107,6 +116,19 @@ public final class Claim implements AutoCloseable {
 
     public CompletableFuture<Void> closeAsync() {
         return context.observe(release());
+    }
+
+    boolean isLock() {
+        return target.family().equals("locks");
+    }
+
+    boolean belongsTo(Context client) {
+        return context.engine() == client.engine();
+    }
+
+    /** Returns the locks that enclose this one. */
+    Nesting nesting() {
+        return nesting;
     }
 
     CompletableFuture<Void> release() {

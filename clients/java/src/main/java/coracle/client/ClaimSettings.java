@@ -3,6 +3,7 @@ package coracle.client;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
 import coracle.client.errors.Effect;
+import coracle.client.errors.InvalidException;
 import coracle.client.errors.UnreachableException;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
@@ -16,19 +17,26 @@ import java.util.concurrent.CompletableFuture;
 import org.jspecify.annotations.Nullable;
 
 /** The options that all claims have, and the steps that start each of them. */
-record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String owner) {
-    static final ClaimSettings DEFAULT = new ClaimSettings(null, Session.DEFAULT_TTL, null);
+record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String owner, Nesting nesting) {
+    static final ClaimSettings DEFAULT = new ClaimSettings(null, Session.DEFAULT_TTL, null, Nesting.NONE);
 
     ClaimSettings withSession(Session shared) {
-        return new ClaimSettings(Arguments.required("the session", shared), ttl, owner);
+        return new ClaimSettings(Arguments.required("the session", shared), ttl, owner, nesting);
     }
 
     ClaimSettings withTtl(Duration duration) {
-        return new ClaimSettings(session, Durations.positive("the TTL", duration), owner);
+        return new ClaimSettings(session, Durations.positive("the TTL", duration), owner, nesting);
     }
 
     ClaimSettings withOwner(String name) {
-        return new ClaimSettings(session, ttl, Text.checked("the owner", name));
+        return new ClaimSettings(session, ttl, Text.checked("the owner", name), nesting);
+    }
+
+    ClaimSettings within(Claim enclosing) {
+        if (!Arguments.required("the enclosing lock", enclosing).isLock()) {
+            throw new InvalidException("only a lock can enclose another, but this is " + enclosing);
+        }
+        return new ClaimSettings(session, ttl, owner, nesting.within(enclosing));
     }
 
     /** Waits for earlier releases of the objects, and opens a session unless one was given. */
@@ -44,6 +52,7 @@ record ClaimSettings(@Nullable Session session, Duration ttl, @Nullable String o
             }
             if (session != null) {
                 session.check();
+                session.markShared();
                 return completedFuture(new Release(context, session, false, objects));
             }
             return Session.open(context, new Requests.SessionCreate().ttl(ttl).name(owner), cancellation)

@@ -73,7 +73,18 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
      * @throws NotAcquiredException if it was not granted within {@code wait}
      */
     public Claim acquire(Duration wait) {
-        return await(() -> async().acquire(wait));
+        // The claim can be handed to another thread, so this thread's blocks wait only for its grant.
+        return acquire(wait, settings.nesting());
+    }
+
+    private Claim acquire(Duration wait, Nesting lasting) {
+        return await(() -> context.start(new Acquisition(this, wait, nestingHere(), lasting)::run, Claim::release));
+    }
+
+    private Nesting nestingHere() {
+        return this instanceof Lock || this instanceof Locks
+                ? settings.nesting().onThisThread(context)
+                : Nesting.NONE;
     }
 
     /**
@@ -95,9 +106,10 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
     /** Like {@link #run}, and returns the block's result. */
     public <T extends @Nullable Object, E extends Exception> T call(Duration wait, Computation<T, E> block) throws E {
         Arguments.required("the block", block);
-        try (Claim held = acquire(wait)) {
+        try (Claim held = acquire(wait, nestingHere())) {
             var interruption = new Interruption();
             Runnable detach = held.onLoss(interruption::interrupt);
+            Runnable leaveNesting = held.isLock() ? Nesting.enterBlock(held) : () -> {};
             try {
                 // Closing the client may have released the claim before it could see this block.
                 held.check();
@@ -109,6 +121,7 @@ public abstract sealed class Claimable<S> permits Lock, Locks, Semaphore, Electi
                         ? own
                         : new InterruptedCallException(Effect.UNKNOWN);
             } finally {
+                leaveNesting.run();
                 detach.run();
                 interruption.leave();
             }

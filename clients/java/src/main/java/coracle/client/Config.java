@@ -7,9 +7,11 @@ import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Credentials;
+import coracle.client.internal.transport.SecretFile;
 import coracle.client.internal.transport.Tls;
 import java.net.URI;
 import java.net.URISyntaxException;
+import java.nio.file.InvalidPathException;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.time.InstantSource;
@@ -19,7 +21,6 @@ import java.util.Locale;
 import java.util.Map;
 import java.util.Optional;
 import java.util.function.Function;
-import java.util.stream.Stream;
 import javax.net.ssl.SSLContext;
 
 /** The settings of a client. The client copies them when it is created, and reads files only when it needs them. */
@@ -40,38 +41,47 @@ public final class Config {
         return fromEnvironment(System.getenv());
     }
 
-    /** Reads the settings from the given variables. An empty variable counts as unset. */
+    /**
+     * Reads the settings from the given variables. An empty variable counts as unset. {@code CORACLE_TOKEN} takes
+     * precedence over {@code CORACLE_USER}, and that over {@code CORACLE_TOKEN_FILE}.
+     */
     public static Config fromEnvironment(Map<String, String> variables) {
         Function<String, Optional<String>> variable =
                 name -> Optional.ofNullable(variables.get("CORACLE_" + name)).filter(text -> !text.isEmpty());
-        var given = Stream.of("TOKEN", "TOKEN_FILE", "USER")
-                .filter(name -> variable.apply(name).isPresent())
-                .map(name -> "CORACLE_" + name)
-                .toList();
-        if (given.size() > 1) {
-            throw new InvalidException(String.join(" and ", given) + " are set together; set only one of them");
-        }
         var config = new Config();
         variable.apply("URL").ifPresent(text -> named("CORACLE_URL", () -> config.url(text)));
         variable.apply("TIMEOUT")
                 .ifPresent(text -> named("CORACLE_TIMEOUT", () -> config.timeout(Durations.parse(text))));
-        variable.apply("TOKEN").ifPresent(text -> named("CORACLE_TOKEN", () -> config.token(text)));
-        variable.apply("TOKEN_FILE").map(Path::of).ifPresent(config::tokenFile);
-        variable.apply("USER")
-                .ifPresent(user -> config.login(
-                        user,
-                        variable.apply("PASSWORD_FILE")
-                                .map(Path::of)
-                                .orElseThrow(() -> new InvalidException(
-                                        "CORACLE_USER is set, so set CORACLE_PASSWORD_FILE too"))));
-        variable.apply("CACERT").map(Path::of).ifPresent(config::caFile);
-        Optional<Path> key = variable.apply("KEY").map(Path::of);
-        Optional<Path> certificate = variable.apply("CERT").map(Path::of);
+        Function<String, Optional<Path>> file = name -> variable.apply(name).map(text -> path(name, text));
+        if (variable.apply("TOKEN").isPresent()) {
+            named("CORACLE_TOKEN", () -> config.token(variable.apply("TOKEN").get()));
+        } else if (variable.apply("USER").isPresent()) {
+            Path password = file.apply("PASSWORD_FILE")
+                    .orElseThrow(() -> new InvalidException("CORACLE_USER is set, so set CORACLE_PASSWORD_FILE too"));
+            config.credentials = new Credentials.Login(
+                    Text.checked("the user", variable.apply("USER").get()),
+                    new SecretFile("password", password, false));
+        } else if (variable.apply("TOKEN_FILE").isPresent()) {
+            config.credentials = new Credentials.TokenFile(
+                    new SecretFile("token", file.apply("TOKEN_FILE").get(), false));
+        }
+        file.apply("CACERT").ifPresent(config::caFile);
+        Optional<Path> key = file.apply("KEY");
+        Optional<Path> certificate = file.apply("CERT");
         if (key.isPresent() && certificate.isEmpty()) {
             throw new InvalidException("CORACLE_KEY is set, so set CORACLE_CERT too");
         }
-        certificate.ifPresent(file -> config.clientCertificate(file, key.orElse(file)));
+        certificate.ifPresent(path -> config.clientCertificate(path, key.orElse(path)));
         return config;
+    }
+
+    private static Path path(String variable, String text) {
+        try {
+            return Path.of(text);
+        } catch (InvalidPathException error) {
+            // The exception quotes the text, which may be a secret.
+            throw new InvalidException("CORACLE_" + variable + " is not a file name: " + error.getReason());
+        }
     }
 
     /** Adds the variable's name to the error about its value. */
@@ -135,43 +145,43 @@ public final class Config {
 
     /** Authenticates with an access token. */
     public Config token(String token) {
-        String secret = Text.header(
-                "the access token", Text.checked("the access token", token).strip());
-        if (secret.isEmpty()) {
+        if (Text.checked("the access token", token).isBlank()) {
             throw new InvalidException("the access token is blank; pass a token, or set none");
         }
+        String secret = SecretFile.trimToken(token, "the access token is not one word of ASCII");
         credentials = new Credentials.Token(() -> secret);
         return this;
     }
 
     /** Authenticates with the token in a file, which is read again whenever the cluster rejects the token. */
     public Config tokenFile(Path file) {
-        credentials = new Credentials.TokenFile(Arguments.required("the token file", file));
+        credentials =
+                new Credentials.TokenFile(new SecretFile("token", Arguments.required("the token file", file), true));
         return this;
     }
 
     /** Logs in as a user, and again whenever the login expires. */
     public Config login(String user, String password) {
         Text.checked("the password", password);
-        credentials = new Credentials.Login(Text.checked("the user", user), () -> password);
+        credentials = new Credentials.Login(Text.checked("the user", user), () -> password, false);
         return this;
     }
 
     /** Logs in with the password in the first line of a file. */
     public Config login(String user, Path passwordFile) {
         Arguments.required("the password file", passwordFile);
-        credentials = new Credentials.Login(
-                Text.checked("the user", user), () -> Credentials.readSecret("password", passwordFile));
+        credentials =
+                new Credentials.Login(Text.checked("the user", user), new SecretFile("password", passwordFile, true));
         return this;
     }
 
-    /** Trusts the certificates in a PEM file instead of the JVM's. */
+    /** Trusts the certificates in a PEM or DER file instead of the JVM's. */
     public Config caFile(Path file) {
         tls = new Tls(null, Arguments.required("the CA file", file), tls.certFile(), tls.keyFile());
         return this;
     }
 
-    /** Presents a client certificate. Both files are PEM and can be the same file. The key must not be encrypted. */
+    /** Presents a client certificate. The files are PEM or DER, and can be the same. The key must not be encrypted. */
     public Config clientCertificate(Path certificate, Path key) {
         tls = new Tls(
                 null,

@@ -17,6 +17,8 @@ final class Delivery {
     private int settling;
     private boolean isSettled;
     private @Nullable ClaimLostException deferredLoss;
+    private volatile boolean isRenewed = true;
+    private volatile Runnable beforeRenewal = () -> {};
 
     Delivery(Scheduler scheduler, String receipt, Moment validUntil) {
         this.scheduler = scheduler;
@@ -41,6 +43,27 @@ final class Delivery {
 
     synchronized boolean isSettled() {
         return isSettled;
+    }
+
+    synchronized boolean isSettling() {
+        return settling > 0;
+    }
+
+    /** Sets a check that can call {@link #stopRenewing}. */
+    void setBeforeRenewal(Runnable check) {
+        beforeRenewal = check;
+    }
+
+    /** Lets the delivery time out, unless it is settled first. */
+    void stopRenewing() {
+        isRenewed = false;
+    }
+
+    boolean needsRenewal() {
+        if (isRenewed) {
+            beforeRenewal.run();
+        }
+        return isRenewed;
     }
 
     synchronized Duration validFor() {

@@ -6,6 +6,7 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 import coracle.client.generated.ErrorCode;
 import coracle.client.generated.Model;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Durations;
@@ -15,6 +16,7 @@ import coracle.client.internal.concurrent.Recurring;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.HashMap;
@@ -36,6 +38,7 @@ final class DeliveryRenewer {
     private final Set<Delivery> open = ConcurrentHashMap.newKeySet();
     private final Backoff backoff = new Backoff();
     private volatile Duration visibility = Duration.ZERO;
+    private volatile boolean isFailing;
     private @Nullable Recurring rounds;
     private Cancellation idle = new Cancellation();
 
@@ -76,7 +79,7 @@ final class DeliveryRenewer {
     private CompletableFuture<Moment> renewAll(Cancellation period) {
         Duration timeout = visibility;
         Moment started = context.scheduler().now();
-        List<Delivery> all = List.copyOf(open);
+        List<Delivery> all = open.stream().filter(Delivery::needsRenewal).toList();
         var requests = new ArrayList<CompletableFuture<Void>>();
         for (int start = 0; start < all.size(); start += MAX_RECEIPTS) {
             List<Delivery> part = all.subList(start, Math.min(all.size(), start + MAX_RECEIPTS));
@@ -85,9 +88,17 @@ final class DeliveryRenewer {
         return Futures.all(requests).handle((value, failure) -> {
             if (failure == null) {
                 backoff.reset();
+                isFailing = false;
                 return started.plus(timeout.dividedBy(3));
             }
             RuntimeException error = Futures.cause(failure);
+            if (!isFailing && !period.isCancelled()) {
+                isFailing = true;
+                Engine.LOG.log(
+                        Level.WARNING,
+                        "jobs from " + source.path() + " cannot be renewed, and are retried: "
+                                + Failures.visible(error).getMessage());
+            }
             Duration pause = Failures.isDenied(error)
                     ? timeout.dividedBy(3)
                     : Durations.min(backoff.next(), timeout.dividedBy(12));

@@ -45,6 +45,15 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
         return with(source.withVisibility(timeout));
     }
 
+    /**
+     * Limits how long a worker's handler may run. After the limit, the worker logs a warning, cancels the handler and
+     * stops renewing its job. A handler that then stops early counts as failed, and the job of one that keeps running
+     * times out. By default there is no limit.
+     */
+    public S timeLimit(Duration limit) {
+        return with(source.withTimeLimit(limit));
+    }
+
     /** Receives as this session, which a {@code single_active} queue and an exclusive subscription require. */
     public S session(Session session) {
         return with(source.withSession(session));
@@ -54,8 +63,9 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
      * Starts a worker that runs up to {@code concurrency} handlers, each on its own thread.
      *
      * <p>A return acknowledges the job. An exception requeues it with the reason and a growing delay. If the delivery is
-     * lost or the worker is closed, the handler's thread is interrupted. A handler that returns with the interrupt still
-     * set counts as cancelled, so one that finishes anyway calls {@link Thread#interrupted} first.
+     * lost or the worker is closed, the handler's thread is interrupted. A handler that may have noticed the
+     * interrupt, and returns with it still set, counts as cancelled. One that finishes anyway calls {@link
+     * Thread#interrupted} first.
      */
     public Worker work(int concurrency, Handler<M> handler) {
         Arguments.required("the handler", handler);
@@ -65,12 +75,14 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                 (job, stop) -> CompletableFuture.runAsync(
                         () -> {
                             stop.check();
-                            var interruption = new Interruption();
+                            var interruption = Interruption.observed();
                             Runnable detach = stop.onCancel(reason -> interruption.interrupt());
                             try {
                                 handler.handle(job);
-                                // A handler that returns with our interrupt still set has not finished its work.
-                                if (interruption.leave()) {
+                                // It can have stopped early if it saw our interrupt, or the loss of its job.
+                                if (interruption.leave()
+                                        && (interruption.mayHaveBeenNoticed()
+                                                || !job.delivery().isOpen())) {
                                     stop.check();
                                 }
                             } catch (Exception error) {
@@ -83,7 +95,10 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                         context.scheduler()));
     }
 
-    /** Waits for 1 to {@code max} messages, at most 100. The list is empty if {@code wait} ends first. Settle or close each job. */
+    /**
+     * Waits for 1 to {@code max} messages, at most 100. The list is empty if {@code wait} ends first. Settle or close
+     * each job. One that you drop instead is requeued only after it has been garbage-collected.
+     */
     public List<Job<M>> receive(int max, Duration wait) {
         return await(() -> async().receive(max, wait));
     }
@@ -128,7 +143,9 @@ public abstract sealed class Inbox<M, S> permits Queue, Subscription {
                                             jobs.forEach(this::requeueOnClose);
                                             return jobs.isEmpty() && !deadline.hasPassed()
                                                     ? Optional.empty()
-                                                    : Optional.of(jobs);
+                                                    : Optional.of(jobs.stream()
+                                                            .map(Job::handOut)
+                                                            .toList());
                                         })));
                     },
                     jobs -> jobs.forEach(Job::requeue));

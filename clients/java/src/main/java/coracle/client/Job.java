@@ -8,10 +8,14 @@ import coracle.client.errors.ClaimLostException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.Arguments;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Blocking;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
+import java.lang.System.Logger.Level;
+import java.lang.ref.Reference;
+import java.lang.ref.WeakReference;
 import java.nio.ByteBuffer;
 import java.nio.CharBuffer;
 import java.time.Duration;
@@ -131,6 +135,20 @@ public final class Job<M> implements AutoCloseable {
         return source.context().observe(requeue());
     }
 
+    /** Returns a copy to which only the application refers. The message is requeued if that copy is dropped. */
+    Job<M> handOut() {
+        var copy = new Job<>(source, delivery, content);
+        var reference = new WeakReference<>(copy);
+        delivery.setBeforeRenewal(() -> {
+            if (reference.refersTo(null) && !delivery.isSettling()) {
+                Engine.LOG.log(Level.WARNING, this + " was dropped without being settled or closed, and is requeued");
+                delivery.stopRenewing();
+                requeue();
+            }
+        });
+        return copy;
+    }
+
     Delivery delivery() {
         return delivery;
     }
@@ -171,6 +189,7 @@ public final class Job<M> implements AutoCloseable {
     /** Sends a call that ends the delivery. Renewals stop even if it fails, so the message then times out. */
     CompletableFuture<Void> settle(Call call) {
         delivery.beginSettling();
+        Reference.reachabilityFence(this);
         return source.context()
                 .cleanUp(call)
                 .thenAccept(response -> response.decode(Model.SettledMany::fromJson))

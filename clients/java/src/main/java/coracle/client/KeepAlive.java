@@ -69,6 +69,9 @@ final class KeepAlive {
             cancelExpiry = scheduler.at(validUntil, this::expire);
         }
         ended.onCancel(reason -> {
+            if (reason instanceof SessionLostException) {
+                Engine.LOG.log(Level.WARNING, reason.getMessage());
+            }
             synchronized (this) {
                 cancelExpiry.run();
             }
@@ -229,6 +232,12 @@ final class KeepAlive {
         if (Failures.isSessionGone(error)) {
             ended.cancel(new SessionLostException(
                     "session " + id + " has expired or was ended by another client", lastFailure));
+        }
+        if (context.transport().isDeniedForGood(error)) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "session " + id + " is no longer renewed: "
+                            + Failures.visible(error).getMessage());
         }
         Duration pause =
                 Failures.isDenied(error) ? ttl.dividedBy(12) : Durations.min(backoff.next(), ttl.dividedBy(12));

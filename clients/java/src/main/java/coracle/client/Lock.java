@@ -41,6 +41,15 @@ public final class Lock extends Claimable<Lock> {
         return new Lock(context, settings, name, isShared, Text.checked("the note", text));
     }
 
+    /**
+     * Declares that the holder of {@code enclosing} waits for this acquire, so that locking in opposite orders fails with
+     * {@code would_deadlock}. The locks that enclose that one are included while they are held. A blocking call inside
+     * the block of a blocking {@code run} or {@code call} needs no declaration, unless that lock's session is shared.
+     */
+    public Lock within(Claim enclosing) {
+        return with(settings.within(enclosing));
+    }
+
     /** Returns the holders and waiters, or nothing if the lock is free and has no settings. */
     public Optional<Model.Lock> show() {
         return await(() -> async().show());

@@ -39,6 +39,11 @@ public final class Locks extends Claimable<Locks> {
                 Stream.concat(shared.stream(), checked(names).stream()).toList());
     }
 
+    /** Declares an enclosing lock, like {@link Lock#within}. */
+    public Locks within(Claim enclosing) {
+        return with(settings.within(enclosing));
+    }
+
     @Override
     Locks with(ClaimSettings changed) {
         return new Locks(context, changed, exclusive, shared);

@@ -2,12 +2,15 @@ package coracle.client;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Optional;
 import java.util.concurrent.CancellationException;
@@ -90,10 +93,14 @@ final class LossPoll {
                     if (Failures.isSessionGone(error)) {
                         renewNow.run();
                     }
-                    // Without permission to read the session, the regular renewals still find every loss.
-                    return Failures.isDenied(error)
-                            ? completedFuture(Optional.of(true))
-                            : Futures.again(context.scheduler().sleep(DELAY.plus(backoff.next()), stop));
+                    if (context.transport().isDeniedForGood(error)
+                            || Failures.hasCode(error, ErrorCode.PERMISSION_DENIED)) {
+                        Engine.LOG.log(
+                                Level.WARNING,
+                                "only renewals detect a loss, because polling failed: " + error.getMessage());
+                        return completedFuture(Optional.of(true));
+                    }
+                    return Futures.again(context.scheduler().sleep(DELAY.plus(backoff.next()), stop));
                 });
     }
 }

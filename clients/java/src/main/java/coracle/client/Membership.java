@@ -124,6 +124,9 @@ public final class Membership implements AutoCloseable {
     }
 
     private CompletableFuture<Void> end(RuntimeException reason) {
+        if (!stop.isCancelled() && !(reason instanceof ClosedException)) {
+            Engine.LOG.log(Level.WARNING, "the membership " + path + " has ended: " + reason.getMessage());
+        }
         stop.cancel(reason);
         ended.complete(null);
         Release claim = current;

@@ -57,6 +57,13 @@ final class MessageFrames implements ResumableStream.Frames<TopicUpdate> {
     }
 
     @Override
+    public Optional<TopicUpdate> forgetPosition() {
+        Long last = after;
+        after = null;
+        return last == null ? Optional.empty() : Optional.of(new TopicUpdate.Gap(last, 0));
+    }
+
+    @Override
     public TopicUpdate reconnecting(String detail) {
         return new TopicUpdate.Reconnecting(detail);
     }

@@ -3,6 +3,7 @@ package coracle.client;
 import static coracle.client.internal.concurrent.Blocking.await;
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import coracle.client.errors.ClosedException;
 import coracle.client.generated.Model;
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Cancellation;
@@ -32,6 +33,7 @@ public final class Mirror implements AutoCloseable {
 
     Mirror(Watch<Update<Model.Entry>> watch) {
         this.watch = watch;
+        watch.outlastRejections();
     }
 
     CompletableFuture<Mirror> start(Cancellation cancellation) {
@@ -46,7 +48,7 @@ public final class Mirror implements AutoCloseable {
 
     /**
      * Returns the value of a full key, including the prefix. Like all reads, it throws the error that has ended the
-     * watch, such as a revoked permission, instead of returning a value that will never change again.
+     * watch, such as a revoked token, instead of returning a value that will never change again.
      */
     public synchronized Optional<Value> get(String key) {
         check();
@@ -102,6 +104,9 @@ public final class Mirror implements AutoCloseable {
 
     private void apply(Update<Model.Entry> update) {
         synchronized (this) {
+            if (isConnected && update instanceof Update.Reconnecting<Model.Entry> outage) {
+                Engine.LOG.log(Level.WARNING, "a mirror cannot be updated, and keeps trying: " + outage.detail());
+            }
             isConnected = !(update instanceof Update.Reconnecting || update instanceof Update.Gap);
             if (update instanceof Update.Snapshot<Model.Entry> snapshot) {
                 values.clear();
@@ -136,7 +141,9 @@ public final class Mirror implements AutoCloseable {
             failure = error;
             isConnected = false;
         }
-        loaded.completeExceptionally(error);
+        if (!loaded.completeExceptionally(error) && !(error instanceof ClosedException)) {
+            Engine.LOG.log(Level.WARNING, "a mirror is no longer updated: " + error.getMessage());
+        }
         announce();
     }
 

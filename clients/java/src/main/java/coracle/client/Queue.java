@@ -15,6 +15,7 @@ import coracle.client.internal.json.Text;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Response;
 import java.time.Duration;
+import java.util.Arrays;
 import java.util.List;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
@@ -83,7 +84,17 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         return await(() -> async().signal(signal));
     }
 
-    /** Releases a barrier queue's items now, whatever its conditions are. */
+    /** Like {@link #signal(String)}. A queue with a guard needs the {@link Claim#fence} of that guard. */
+    public Model.QueueControlled signal(String signal, WriteOption... options) {
+        return await(() -> async().signal(signal, options));
+    }
+
+    /** Releases a barrier queue's filling generation, whatever its conditions are. A guarded queue needs a fence. */
+    public Model.QueueControlled releaseGeneration(WriteOption... options) {
+        return await(() -> async().releaseGeneration(options));
+    }
+
+    /** An earlier name of {@link #releaseGeneration}. */
     public Model.QueueControlled releaseNow() {
         return await(() -> async().releaseNow());
     }
@@ -91,6 +102,26 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
     /** Ends a barrier queue's filling generation without releasing it. */
     public Model.QueueControlled breakGeneration(String reason) {
         return await(() -> async().breakGeneration(reason));
+    }
+
+    /** Like {@link #breakGeneration(String)}, with a guard's fence or {@link WriteOption#onBreak}. */
+    public Model.QueueControlled breakGeneration(String reason, WriteOption... options) {
+        return await(() -> async().breakGeneration(reason, options));
+    }
+
+    /** Stops delivery. The queue still accepts messages. */
+    public Model.QueueControlled pause(WriteOption... options) {
+        return await(() -> async().pause(options));
+    }
+
+    /** Continues delivery after {@link #pause}. */
+    public Model.QueueControlled resume(WriteOption... options) {
+        return await(() -> async().resume(options));
+    }
+
+    /** Deletes one message. */
+    public void deleteMessage(String id, WriteOption... options) {
+        await(() -> async().deleteMessage(id, options));
     }
 
     /** Lists messages without receiving them. */
@@ -218,15 +249,49 @@ public final class Queue extends Inbox<Model.QueueMessage, Queue> {
         }
 
         public CompletableFuture<Model.QueueControlled> signal(String signal) {
-            return context.call(Call.post(path + "/open").required("signal", signal), Model.QueueControlled::fromJson);
+            return signal(signal, new WriteOption[0]);
+        }
+
+        public CompletableFuture<Model.QueueControlled> signal(String signal, WriteOption... options) {
+            return control(Call.post(path + "/open").required("signal", signal), options);
+        }
+
+        public CompletableFuture<Model.QueueControlled> releaseGeneration(WriteOption... options) {
+            return control(Call.post(path + "/open").flag("now", true), options);
         }
 
         public CompletableFuture<Model.QueueControlled> releaseNow() {
-            return context.call(Call.post(path + "/open").flag("now", true), Model.QueueControlled::fromJson);
+            return releaseGeneration();
         }
 
         public CompletableFuture<Model.QueueControlled> breakGeneration(String reason) {
-            return context.call(Call.post(path + "/break").query("reason", reason), Model.QueueControlled::fromJson);
+            return breakGeneration(reason, new WriteOption[0]);
+        }
+
+        public CompletableFuture<Model.QueueControlled> breakGeneration(String reason, WriteOption... options) {
+            return control(Call.post(path + "/break").query("reason", reason), options);
+        }
+
+        private CompletableFuture<Model.QueueControlled> control(Call call, WriteOption... options) {
+            WriteOption.apply(call, options);
+            Arrays.stream(options)
+                    .filter(FencingToken.class::isInstance)
+                    .findFirst()
+                    .ifPresent(guard -> call.query("token", ((FencingToken) guard).token()));
+            return context.call(call, Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueControlled> pause(WriteOption... options) {
+            return context.call(
+                    WriteOption.apply(Call.post(path + "/close"), options), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Model.QueueControlled> resume(WriteOption... options) {
+            return context.call(WriteOption.apply(Call.post(path + "/open"), options), Model.QueueControlled::fromJson);
+        }
+
+        public CompletableFuture<Void> deleteMessage(String id, WriteOption... options) {
+            return context.run(WriteOption.apply(Call.delete(path + "/messages/" + Text.segment(id)), options));
         }
 
         public CompletableFuture<List<Model.QueueMessage>> messages(MessageFilter filter) {

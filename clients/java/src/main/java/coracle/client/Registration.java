@@ -36,7 +36,7 @@ import org.jspecify.annotations.Nullable;
 
 /**
  * A registered instance. It is renewed in the background, and registered again if the registry loses it. It ends for
- * good only when it is deregistered, drained or replaced, or when its credentials are rejected.
+ * good only when it is deregistered, drained or replaced, or when credentials that are not in a file are rejected.
  */
 public final class Registration implements AutoCloseable {
     /** The state of a registration. Those from {@link #DEREGISTERED} on are permanent. */
@@ -88,6 +88,8 @@ public final class Registration implements AutoCloseable {
     private @Nullable CompletableFuture<Void> deregistering;
     private volatile State state = State.REGISTERED;
     private volatile long generation;
+    /** Stays set until registering has succeeded. After a lost response, renewing would look like a replacement. */
+    private volatile boolean mustRegister;
 
     Registration(
             Context context,
@@ -208,6 +210,7 @@ public final class Registration implements AutoCloseable {
             inFlight = registering;
         }
         boolean hasEnded = ended.isDone();
+        ended.complete(State.DEREGISTERED);
         end(State.DEREGISTERED);
         // A registration in flight decides which generation has to be removed.
         var removed = Futures.ended(inFlight)
@@ -218,6 +221,14 @@ public final class Registration implements AutoCloseable {
                                 context.engine().background(),
                                 ErrorCode.INSTANCE_NOT_FOUND,
                                 ErrorCode.INSTANCE_REPLACED));
+        removed.whenComplete((response, error) -> {
+            if (error != null) {
+                Engine.LOG.log(
+                        Level.WARNING,
+                        path + " was not deregistered, and expires with its TTL: "
+                                + Futures.cause(error).getMessage());
+            }
+        });
         Futures.forward(removed.thenAccept(response -> {}), done);
         return done;
     }
@@ -287,6 +298,7 @@ public final class Registration implements AutoCloseable {
                         .thenApply(response -> {
                             generation =
                                     response.decode(Model.Instance::fromJson).generation();
+                            mustRegister = false;
                             state = State.REGISTERED;
                             return response.isReplayed()
                                     ? response.sent()
@@ -297,6 +309,9 @@ public final class Registration implements AutoCloseable {
     }
 
     private CompletableFuture<Moment> renew() {
+        if (mustRegister) {
+            return registerAgain();
+        }
         Map<String, Object> updates;
         synchronized (this) {
             updates = Map.copyOf(unsent);
@@ -333,14 +348,25 @@ public final class Registration implements AutoCloseable {
         } else if ("drained".equals(cause) || (isGone && state == State.DRAINING)) {
             end(State.DRAINED);
         } else if (isGone) {
-            return register().exceptionally(failure -> retryLater(Futures.cause(failure)));
+            return registerAgain();
         }
         return completedFuture(retryLater(error));
+    }
+
+    private CompletableFuture<Moment> registerAgain() {
+        mustRegister = true;
+        return register().exceptionally(failure -> retryLater(Futures.cause(failure)));
     }
 
     private Moment retryLater(RuntimeException error) {
         if (context.transport().isDeniedForGood(error)) {
             end(State.DENIED);
+        }
+        if (state == State.REGISTERED && !ended.isDone()) {
+            Engine.LOG.log(
+                    Level.WARNING,
+                    "the registration " + path + " cannot be renewed, and is retried: "
+                            + Failures.visible(error).getMessage());
         }
         state = state == State.DRAINING ? state : State.SUSPENDED;
         return context.scheduler()
@@ -349,7 +375,7 @@ public final class Registration implements AutoCloseable {
     }
 
     private void end(State permanent) {
-        if (ended.complete(permanent) && permanent != State.DEREGISTERED) {
+        if (ended.complete(permanent)) {
             Engine.LOG.log(Level.WARNING, "the registration " + path + " has ended: " + permanent);
         }
         stop.cancel(new CancellationException("the registration has ended"));

@@ -9,12 +9,14 @@ import coracle.client.errors.ProblemException;
 import coracle.client.errors.SessionLostException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.Context;
+import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import java.lang.System.Logger.Level;
 import java.util.List;
 import java.util.Objects;
 import java.util.Optional;
@@ -127,7 +129,10 @@ final class Release {
         return Futures.repeat(() -> {
             var attempt = Objects.requireNonNullElseGet(unused.getAndSet(null), () -> sendOnce(call));
             return Futures.recover(attempt.thenApply(Optional::of), error -> {
-                if (Failures.isDenied(error) || Failures.hasCode(error, ErrorCode.INVALID_ARGUMENT)) {
+                if (context.transport().isDeniedForGood(error) || Failures.hasCode(error, ErrorCode.INVALID_ARGUMENT)) {
+                    Engine.LOG.log(
+                            Level.WARNING,
+                            objects + " was not released, and lasts as long as its session: " + error.getMessage());
                     return failedFuture(error);
                 }
                 if (Failures.hasCode(error, ErrorCode.IDEMPOTENCY_KEY_EXPIRED)) {

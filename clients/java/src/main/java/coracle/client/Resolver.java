@@ -13,6 +13,7 @@ import coracle.client.internal.concurrent.Backoff;
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.ClusterId;
 import coracle.client.internal.transport.Failures;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
@@ -20,10 +21,13 @@ import java.util.Comparator;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ThreadLocalRandom;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import java.util.function.ToLongFunction;
 import org.jspecify.annotations.Nullable;
 
 /** A local copy of a service's healthy instances. Picking sends no request, and works while the cluster is unreachable. */
@@ -39,6 +43,11 @@ public final class Resolver implements AutoCloseable {
     private volatile @Nullable Long after;
     private List<Model.Instance> instances = List.of();
     private Map<String, Long> credits = new HashMap<>();
+    /** The service's setting, which may be unknown to this client. */
+    private @Nullable String strategy;
+    /** The cluster to which {@link #after} refers. */
+    private volatile ClusterId source = ClusterId.UNKNOWN;
+
     private boolean isDegraded;
     private volatile boolean isConnected;
 
@@ -59,8 +68,9 @@ public final class Resolver implements AutoCloseable {
     }
 
     /**
-     * Picks the instances in turn, in proportion to their weights. Returns nothing if none is healthy. Like {@link
-     * #instances}, it throws once the resolver is closed or its permission is revoked.
+     * Picks an instance by the service's strategy. Without one, it picks them in turn, in proportion to their weights.
+     * Returns nothing if none is healthy. Like {@link #instances}, it throws once the resolver is closed, or once
+     * credentials that are not in a file are rejected.
      */
     public Optional<Model.Instance> pick() {
         return pick(instance -> true);
@@ -73,9 +83,14 @@ public final class Resolver implements AutoCloseable {
                 .filter(filter)
                 .toList();
         synchronized (this) {
-            // Each candidate earns its weight, and the richest pays the total. That interleaves the picks evenly.
-            candidates.forEach(instance -> credits.merge(instance.id(), instance.weight(), Long::sum));
-            long total = candidates.stream().mapToLong(Model.Instance::weight).sum();
+            if ("random".equals(strategy) && !candidates.isEmpty()) {
+                return Optional.of(candidates.get(ThreadLocalRandom.current().nextInt(candidates.size())));
+            }
+            ToLongFunction<Model.Instance> share =
+                    "round_robin".equals(strategy) ? instance -> 1 : Model.Instance::weight;
+            // Each candidate earns its share, and the richest pays the total. That interleaves the picks evenly.
+            candidates.forEach(instance -> credits.merge(instance.id(), share.applyAsLong(instance), Long::sum));
+            long total = candidates.stream().mapToLong(share).sum();
             var richest = candidates.stream().max(Comparator.comparing(instance -> credits.get(instance.id())));
             richest.ifPresent(instance -> credits.merge(instance.id(), -total, Long::sum));
             return richest;
@@ -112,7 +127,13 @@ public final class Resolver implements AutoCloseable {
                 context.send(call, cancellation),
                 response -> {
                     var service = response.decodeIfPresent(Model.ServiceInstances::fromJson);
-                    service.ifPresent(found -> replace(found.items(), found.degraded()));
+                    if (service.isEmpty() && source.conflictsWith(response.cluster())) {
+                        // The position means nothing to another cluster.
+                        after = null;
+                        return completedFuture(null);
+                    }
+                    source = context.transport().cluster();
+                    service.ifPresent(found -> replace(found.items(), found.degraded(), null));
                     after = service.map(Model.ServiceInstances::revision)
                             .or(response::revision)
                             .orElse(position);
@@ -124,7 +145,8 @@ public final class Resolver implements AutoCloseable {
                     if (!Failures.hasCode(error, ErrorCode.SERVICE_NOT_FOUND)) {
                         return failedFuture(error);
                     }
-                    replace(List.of(), false);
+                    source = context.transport().cluster();
+                    replace(List.of(), false, null);
                     after = Failures.member(error, "revision") instanceof Long revision ? revision : 0L;
                     isConnected = true;
                     return position == null
@@ -140,12 +162,17 @@ public final class Resolver implements AutoCloseable {
         after = null;
         Engine.LOG.log(Level.WARNING, "a resolver cannot update its instances: " + error.getMessage());
         if (context.transport().isDeniedForGood(error)) {
+            Engine.LOG.log(Level.WARNING, "a resolver has stopped, because its credentials were rejected");
             stop.cancel(error);
         }
         return context.scheduler().sleep(backoff.next(), stop);
     }
 
-    private synchronized void replace(List<Model.Instance> current, boolean degraded) {
+    private synchronized void replace(List<Model.Instance> current, boolean degraded, @Nullable String configured) {
+        if (!Objects.equals(strategy, configured)) {
+            strategy = configured;
+            credits.clear();
+        }
         var kept = new HashMap<String, Long>();
         current.forEach(instance -> kept.put(instance.id(), credits.getOrDefault(instance.id(), 0L)));
         credits = kept;

@@ -16,8 +16,10 @@ import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Json;
 import coracle.client.internal.transport.AttemptFailure;
 import coracle.client.internal.transport.Call;
+import coracle.client.internal.transport.ClusterId;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import coracle.client.internal.transport.Rotation;
 import java.time.Duration;
 import java.util.Objects;
 import java.util.Optional;
@@ -36,6 +38,11 @@ final class ResumableStream<U> {
 
         U reconnecting(String detail);
 
+        /** Forgets a position that belongs to another cluster. Returns the gap, if there was a position. */
+        default Optional<U> forgetPosition() {
+            return Optional.empty();
+        }
+
         /** Handles a position from before a restore. Returns whether {@link #resume} can now succeed. */
         default boolean recoverFromRestore() {
             return false;
@@ -51,6 +58,10 @@ final class ResumableStream<U> {
     private Duration pause = Duration.ZERO;
     private boolean hasConnected;
     private boolean mayReauthenticate = true;
+    /** The cluster to which the position refers. */
+    private ClusterId source = ClusterId.UNKNOWN;
+
+    private volatile boolean outlastsRejections;
 
     ResumableStream(Context context, Frames<U> frames, Duration heartbeat, Cancellation stop) {
         this.context = context;
@@ -58,6 +69,16 @@ final class ResumableStream<U> {
         this.heartbeat = heartbeat;
         this.stop = stop;
         stop.onCancel(reason -> disconnect());
+    }
+
+    /** Makes the stream wait without a limit for rejected credentials to be replaced. */
+    void outlastRejections() {
+        outlastsRejections = true;
+    }
+
+    private boolean awaitsCredentials(RuntimeException error) {
+        Rotation rotation = context.transport().rotation();
+        return outlastsRejections ? rotation.canFix(error) : rotation.mayFixSoon(error);
     }
 
     /** Returns the next update. Only one call may be pending. A failure is final. */
@@ -88,16 +109,24 @@ final class ResumableStream<U> {
                         throw new ProtocolException(response.describeUnexpected(), Effect.NONE);
                     }
                     hasConnected = true;
+                    ClusterId previous = source;
+                    source = response.cluster();
+                    // A restored cluster recognizes an old position. Any other would take it for one of its own.
+                    if (source.conflictsWith(previous) && source.epoch() <= previous.epoch()) {
+                        disconnect();
+                        return completedFuture(frames.forgetPosition());
+                    }
                     return completedFuture(Optional.empty());
                 },
                 error -> {
-                    pause = backoff.next();
+                    pause = Failures.isDenied(error) ? Rotation.POLL : backoff.next();
                     if (Failures.hasCode(error, ErrorCode.EPOCH_CHANGED) && frames.recoverFromRestore()) {
                         return completedFuture(Optional.empty());
                     }
                     // The node may still count the broken connection toward the limit on streams.
                     boolean mayPass = Failures.hasCode(error, ErrorCode.LIMIT_REACHED)
                             || Failures.isOutage(error)
+                            || awaitsCredentials(error)
                             || error instanceof TlsException
                             || error instanceof ProtocolException;
                     return hasConnected && mayPass
@@ -139,6 +168,7 @@ final class ResumableStream<U> {
         // Reconnecting after a 401 logs in again, or fails for good.
         boolean mayPass = failure.next() != AttemptFailure.Next.GIVE_UP
                 || (failure.status() == 401 && mayReauthenticate)
+                || awaitsCredentials(failure)
                 || (Failures.hasCode(failure, ErrorCode.EPOCH_CHANGED) && frames.recoverFromRestore());
         if (!mayPass) {
             throw failure.error();

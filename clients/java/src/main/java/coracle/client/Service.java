@@ -97,6 +97,11 @@ public final class Service {
         await(() -> async().report(instance, succeeded));
     }
 
+    /** Asks an instance to shut down. It is no longer picked, and is removed after {@code deadline}. */
+    public Model.Instance drain(String id, Duration deadline) {
+        return await(() -> async().drain(id, deadline));
+    }
+
     /** Replaces the service's settings. */
     public Model.Service configure(Requests.ServiceConfig config) {
         return await(() -> async().configure(config));
@@ -150,6 +155,13 @@ public final class Service {
                                     Arguments.required("the instance", instance).id()) + "/report")
                     .query("generation", instance.generation())
                     .query("result", succeeded ? "ok" : "error"));
+        }
+
+        public CompletableFuture<Model.Instance> drain(String id, Duration deadline) {
+            return context.call(
+                    Call.post(path + "/instances/" + Text.segment(id) + "/drain")
+                            .required("deadline", deadline),
+                    Model.Instance::fromJson);
         }
 
         public CompletableFuture<Model.Service> configure(Requests.ServiceConfig config) {

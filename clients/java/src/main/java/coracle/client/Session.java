@@ -50,6 +50,7 @@ public final class Session implements AutoCloseable {
     private final KeepAlive keepAlive;
     private final Set<CompletableFuture<Void>> blocks = ConcurrentHashMap.newKeySet();
     private final AtomicReference<@Nullable CompletableFuture<Void>> closing = new AtomicReference<>();
+    private volatile boolean isShared;
 
     private Session(Context context, Model.SessionCreated created, Moment sent) {
         this.context = context;
@@ -129,6 +130,15 @@ public final class Session implements AutoCloseable {
             blocks.remove(left);
             left.complete(null);
         };
+    }
+
+    /** Records that the application has passed this session to a claim. */
+    void markShared() {
+        isShared = true;
+    }
+
+    boolean isShared() {
+        return isShared;
     }
 
     KeepAlive keepAlive() {

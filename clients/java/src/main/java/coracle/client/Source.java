@@ -36,7 +36,8 @@ record Source<M>(
         @Nullable Duration visibility,
         @Nullable Session session,
         @Nullable String owner,
-        Consumer<Model.Gap> onGap) {
+        Consumer<Model.Gap> onGap,
+        @Nullable Duration timeLimit) {
     private static final Duration DEFAULT_VISIBILITY = Duration.ofSeconds(30);
 
     /** The settings of the source that a receiver needs. */
@@ -53,7 +54,8 @@ record Source<M>(
                 null,
                 null,
                 gap -> Engine.LOG.log(
-                        Level.WARNING, "retention removed messages before " + path + " delivered them: " + gap));
+                        Level.WARNING, "retention removed messages before " + path + " delivered them: " + gap),
+                null);
     }
 
     Source<M> withVisibility(Duration timeout) {
@@ -65,22 +67,60 @@ record Source<M>(
                 Durations.positive("the visibility timeout", timeout),
                 session,
                 owner,
-                onGap);
+                onGap,
+                timeLimit);
     }
 
     Source<M> withSession(Session consumer) {
         return new Source<>(
-                context, path, decoder, ack, visibility, Arguments.required("the session", consumer), owner, onGap);
+                context,
+                path,
+                decoder,
+                ack,
+                visibility,
+                Arguments.required("the session", consumer),
+                owner,
+                onGap,
+                timeLimit);
     }
 
     Source<M> withOwner(String name) {
         return new Source<>(
-                context, path, decoder, ack, visibility, session, Arguments.required("the owner", name), onGap);
+                context,
+                path,
+                decoder,
+                ack,
+                visibility,
+                session,
+                Arguments.required("the owner", name),
+                onGap,
+                timeLimit);
     }
 
     Source<M> withOnGap(Consumer<Model.Gap> listener) {
         return new Source<>(
-                context, path, decoder, ack, visibility, session, owner, Arguments.required("the listener", listener));
+                context,
+                path,
+                decoder,
+                ack,
+                visibility,
+                session,
+                owner,
+                Arguments.required("the listener", listener),
+                timeLimit);
+    }
+
+    Source<M> withTimeLimit(Duration limit) {
+        return new Source<>(
+                context,
+                path,
+                decoder,
+                ack,
+                visibility,
+                session,
+                owner,
+                onGap,
+                Durations.positive("the time limit", limit));
     }
 
     /** Reads the settings. A queue that does not exist yet, or that we may only receive from, has the defaults. */

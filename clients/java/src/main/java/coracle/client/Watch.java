@@ -91,6 +91,10 @@ public final class Watch<U> implements Iterable<U>, AutoCloseable {
         return upcoming;
     }
 
+    void outlastRejections() {
+        stream.outlastRejections();
+    }
+
     Context context() {
         return context;
     }

@@ -18,11 +18,13 @@ import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.transport.Failures;
+import coracle.client.internal.transport.Rotation;
 import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.Map;
 import java.util.Objects;
 import java.util.Optional;
+import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.CompletionException;
 import java.util.concurrent.ConcurrentHashMap;
@@ -35,6 +37,15 @@ final class WorkLoop<M> {
     private static final Duration CANCEL_TIMEOUT = Duration.ofSeconds(3);
     private static final Duration SETTINGS_LIFETIME = Duration.ofMinutes(1);
     private static final Duration MAX_RETRY_DELAY = Duration.ofMinutes(1);
+
+    /** Cancels a handler that has exceeded the time limit. */
+    private static final class Overrun extends CancellationException {
+        private static final long serialVersionUID = 1;
+
+        Overrun(Duration limit) {
+            super("the handler exceeded its time limit of " + Durations.format(limit));
+        }
+    }
 
     private final Source<M> source;
     private final Context context;
@@ -120,6 +131,7 @@ final class WorkLoop<M> {
     private CompletableFuture<Optional<Void>> afterFailure(RuntimeException error) {
         stopReceiving.check();
         boolean mayPass = Failures.isOutage(error)
+                || context.transport().rotation().mayFixSoon(error)
                 || error instanceof ProtocolException
                 // The TLS settings have worked before, so the cause is on the server's side.
                 || (error instanceof TlsException && settings != null)
@@ -140,7 +152,8 @@ final class WorkLoop<M> {
         Engine.LOG.log(
                 Level.WARNING,
                 "the worker cannot receive from " + source.path() + " and keeps trying: " + error.getMessage());
-        return Futures.again(context.scheduler().sleep(backoff.next(), stopReceiving));
+        return Futures.again(
+                context.scheduler().sleep(Failures.isDenied(error) ? Rotation.POLL : backoff.next(), stopReceiving));
     }
 
     private void handle(Job<M> job) {
@@ -158,10 +171,14 @@ final class WorkLoop<M> {
                 stop.cancel(reason);
             }
         });
+        Runnable cancelLimit = limitTime(job, stop);
         var work = stopReceiving.isCancelled()
                 ? CompletableFuture.failedFuture(stopped)
                 : Futures.attempt(() -> handler.apply(job, stop).thenApply(result -> null));
-        work.handle((value, error) -> settle(job, error, stop.isCancelled()))
+        work.handle((value, error) -> {
+                    cancelLimit.run();
+                    return settle(job, error, stop.reason());
+                })
                 .thenCompose(next -> next)
                 .whenComplete((value, error) -> {
                     if (error != null) {
@@ -177,7 +194,22 @@ final class WorkLoop<M> {
                 });
     }
 
-    private CompletableFuture<Void> settle(Job<M> job, @Nullable Throwable failure, boolean wasCancelled) {
+    /** Cancels a handler at the time limit, unless the returned action runs first. */
+    private Runnable limitTime(Job<M> job, Cancellation stop) {
+        Duration limit = source.timeLimit();
+        if (limit == null) {
+            return () -> {};
+        }
+        return context.scheduler().after(limit, () -> {
+            var overrun = new Overrun(limit);
+            Engine.LOG.log(Level.WARNING, job + ": " + overrun.getMessage());
+            job.delivery().stopRenewing();
+            stop.cancel(overrun);
+        });
+    }
+
+    private CompletableFuture<Void> settle(
+            Job<M> job, @Nullable Throwable failure, @Nullable RuntimeException cancellation) {
         if (job.delivery().isSettled()) {
             return completedFuture(null);
         }
@@ -187,15 +219,21 @@ final class WorkLoop<M> {
         }
         Throwable error =
                 failure instanceof CompletionException && failure.getCause() != null ? failure.getCause() : failure;
-        if (wasCancelled || error == stopped || context.engine().calls().isCancelled()) {
+        if (cancellation instanceof Overrun && job.delivery().isOpen()) {
+            return countFailure(job, cancellation.getMessage());
+        }
+        if (cancellation != null || error == stopped || context.engine().calls().isCancelled()) {
             return job.requeue();
         }
         Engine.LOG.log(Level.WARNING, "the handler failed for " + job, error);
+        return countFailure(job, error.toString());
+    }
+
+    private CompletableFuture<Void> countFailure(Job<M> job, String reason) {
         // Without a delay, a failing message would use up all its deliveries within a second.
         Duration delay = Durations.min(
                 Duration.ofSeconds(1L << Math.max(0, Math.min(job.deliveries() - 1, 10))), MAX_RETRY_DELAY);
-        return job.settle(
-                job.nackCall(error.toString(), Objects.requireNonNull(settings).hasRetry() ? null : delay));
+        return job.settle(job.nackCall(reason, Objects.requireNonNull(settings).hasRetry() ? null : delay));
     }
 
     private void finish(RuntimeException cause) {

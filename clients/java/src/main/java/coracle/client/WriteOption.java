@@ -63,6 +63,12 @@ public sealed class WriteOption permits FencingToken {
         return new WriteOption(call -> call.query("expect_last_seq", seq));
     }
 
+    /** Decides what breaking a generation does with its items: {@code carry_over}, {@code dead_letter} or {@code drop}. */
+    public static WriteOption onBreak(String action) {
+        String checked = Text.checked("the action", action);
+        return new WriteOption(call -> call.query("items", checked));
+    }
+
     static Call apply(Call call, WriteOption... options) {
         for (WriteOption option : Arguments.required("the options", options)) {
             Arguments.required("an option", option).change.accept(call);

@@ -6,6 +6,7 @@ import static java.nio.charset.StandardCharsets.US_ASCII;
 import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.junit.jupiter.api.Assertions.assertInstanceOf;
 import static org.junit.jupiter.api.Assertions.assertThrows;
+import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import coracle.client.errors.ProtocolException;
 import coracle.client.testing.CoracleExtension;
@@ -14,8 +15,11 @@ import java.io.BufferedReader;
 import java.io.IOException;
 import java.io.InputStreamReader;
 import java.net.InetAddress;
+import java.net.InetSocketAddress;
 import java.net.ServerSocket;
+import java.net.Socket;
 import java.net.SocketTimeoutException;
+import java.nio.file.Path;
 import java.util.List;
 import java.util.Optional;
 import org.junit.jupiter.api.Test;
@@ -48,6 +52,30 @@ class FailoverTest {
             var read = coracle.async().kv().get("k");
             respond(proxy, "503 Service Unavailable\r\nRetry-After: 120");
             assertEquals(Optional.empty(), result(read));
+        }
+    }
+
+    @Test
+    void aRefusedConnectionIsNoticedWhileTheCommonPoolIsOccupied() throws Exception {
+        // A socket that is bound but does not listen refuses connections, and keeps its port from other tests.
+        try (var closed = new Socket()) {
+            closed.bind(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0));
+            var program = new ProcessBuilder(
+                            Path.of(System.getProperty("java.home"), "bin", "java")
+                                    .toString(),
+                            "-Djava.util.concurrent.ForkJoinPool.common.parallelism=3",
+                            "-Dhttp.proxyHost=127.0.0.1",
+                            "-Dhttp.proxyPort=" + closed.getLocalPort(),
+                            "-Dhttp.nonProxyHosts=",
+                            "--class-path=" + System.getProperty("java.class.path"),
+                            BusyCommonPool.class.getName(),
+                            "127.0.0.1:" + closed.getLocalPort())
+                    .redirectErrorStream(true)
+                    .start();
+            String output = new String(program.getInputStream().readAllBytes(), US_ASCII);
+            for (String expected : List.of("no node at", "not sent", "the JVM's proxy")) {
+                assertTrue(output.contains(expected), output);
+            }
         }
     }
 

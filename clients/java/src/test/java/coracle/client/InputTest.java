@@ -14,6 +14,7 @@ import coracle.client.internal.concurrent.Durations;
 import coracle.client.internal.json.Fields;
 import coracle.client.internal.json.Json;
 import coracle.client.testing.TestServer;
+import java.nio.file.Path;
 import java.time.Duration;
 import java.util.List;
 import java.util.Map;
@@ -66,7 +67,6 @@ class InputTest {
                 Map.of("CORACLE_TIMEOUT", "soon"),
                 Map.of("CORACLE_TIMEOUT", "0"),
                 Map.of("CORACLE_TOKEN", SECRET + "\nmore"),
-                Map.of("CORACLE_TOKEN", SECRET, "CORACLE_TOKEN_FILE", "token"),
                 Map.of("CORACLE_USER", "ann"),
                 Map.of("CORACLE_KEY", "ann.key"));
         for (var variables : settings) {
@@ -82,6 +82,8 @@ class InputTest {
         for (Object described : List.of(
                 new Config().token(SECRET),
                 new Config().login("ann", SECRET),
+                new Config().tokenFile(Path.of(SECRET)),
+                new Config().clientCertificate(Path.of("ann.pem"), Path.of("-----BEGIN " + SECRET)),
                 new Requests.Login().password(SECRET),
                 new Model.LoggedIn(SECRET, Duration.ZERO),
                 Value.of(SECRET))) {

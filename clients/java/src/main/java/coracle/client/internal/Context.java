@@ -13,7 +13,9 @@ import coracle.client.internal.json.Fields;
 import coracle.client.internal.transport.Call;
 import coracle.client.internal.transport.Failures;
 import coracle.client.internal.transport.Response;
+import coracle.client.internal.transport.Rotation;
 import coracle.client.internal.transport.Transport;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.ArrayList;
 import java.util.Collections;
@@ -71,7 +73,19 @@ public record Context(Engine engine, Duration timeout, @Nullable String tracepar
 
     /** Sends a call that gives something back. The application cannot cancel it, and closing waits for it. */
     public CompletableFuture<Response> cleanUp(Call call) {
-        return engine.track(send(call, engine.background()));
+        Cancellation stop = engine.background();
+        return engine.track(
+                Futures.repeat(() -> Futures.recover(send(call, stop).thenApply(Optional::of), error -> {
+                    if (transport().rotation().mayFixSoon(error)) {
+                        return Futures.again(scheduler().sleep(Rotation.POLL, stop));
+                    }
+                    if (Failures.isOutage(error) || Failures.isDenied(error)) {
+                        Engine.LOG.log(
+                                Level.WARNING,
+                                call + " has failed, so its object is left to expire: " + error.getMessage());
+                    }
+                    return failedFuture(error);
+                })));
     }
 
     /** Starts an operation for the application, which can cancel it. */

@@ -1,5 +1,7 @@
 package coracle.client.internal.concurrent;
 
+import coracle.client.internal.Engine;
+import java.lang.System.Logger.Level;
 import java.time.Duration;
 import java.util.concurrent.CompletableFuture;
 import java.util.function.Supplier;
@@ -48,6 +50,9 @@ public final class Recurring {
             clearTimer();
         }
         Futures.attempt(step).whenComplete((next, error) -> {
+            if (error != null && !stop.isCancelled()) {
+                Engine.LOG.log(Level.WARNING, "a background task has failed, and is repeated", error);
+            }
             synchronized (this) {
                 isRunning = false;
                 runBy(error == null ? next : scheduler.now().plus(AFTER_FAILURE));

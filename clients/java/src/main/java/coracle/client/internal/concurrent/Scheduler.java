@@ -44,11 +44,7 @@ public final class Scheduler implements Executor {
 
     private static ThreadFactory daemons(String name) {
         var count = new AtomicInteger();
-        return task -> {
-            var thread = new Thread(null, task, name + "-" + count.incrementAndGet(), 0, false);
-            thread.setDaemon(true);
-            return thread;
-        };
+        return task -> new PoolThread(task, name + "-" + count.incrementAndGet());
     }
 
     public Moment now() {

@@ -2,22 +2,35 @@ package coracle.client.internal.transport;
 
 import static java.util.concurrent.CompletableFuture.completedFuture;
 
+import coracle.client.errors.InvalidException;
+import coracle.client.errors.ProblemException;
 import coracle.client.generated.Model;
 import coracle.client.generated.Requests;
 import coracle.client.internal.concurrent.Futures;
 import coracle.client.internal.json.Text;
+import java.time.Duration;
+import java.util.Objects;
 import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
 import java.util.function.Function;
+import java.util.function.Supplier;
 import org.jspecify.annotations.Nullable;
 
 /** Caches the access token. Concurrent calls share one login, or one read of the token file. */
 final class AccessTokens {
+    /** How long a password that is no longer valid is not sent again. Wrong passwords throttle a user's logins. */
+    private static final Duration LOGIN_PAUSE = Duration.ofSeconds(30);
+
+    private record RejectedLogin(Supplier<String> password, long atNanos, ProblemException error) {}
+
     private final Credentials credentials;
     private final Executor blocking;
     private final Function<Call, CompletableFuture<Response>> send;
     private @Nullable CompletableFuture<Optional<String>> current;
+    private volatile @Nullable String lastSecret;
+    private volatile boolean hasLoggedIn;
+    private volatile @Nullable RejectedLogin rejectedLogin;
 
     AccessTokens(Credentials credentials, Executor blocking, Function<Call, CompletableFuture<Response>> send) {
         this.credentials = credentials;
@@ -46,19 +59,47 @@ final class AccessTokens {
             return completedFuture(checked(token.secret().get()));
         }
         if (credentials instanceof Credentials.TokenFile source) {
-            return CompletableFuture.supplyAsync(
-                    () -> checked(Credentials.readSecret("token", source.file())), blocking);
+            return CompletableFuture.supplyAsync(() -> checked(read(source.file()::readToken)), blocking);
         }
         if (credentials instanceof Credentials.Login login) {
-            return CompletableFuture.supplyAsync(login.password(), blocking)
-                    .thenApply(
-                            password -> new Requests.Login().user(login.user()).password(password))
-                    .thenCompose(body -> send.apply(
-                            Call.post("/v1/auth/login").json(body).unkeyed().anonymous()))
-                    .thenApply(response ->
-                            checked(response.decode(Model.LoggedIn::fromJson).token()));
+            return CompletableFuture.supplyAsync(() -> read(login.password()), blocking)
+                    .thenCompose(password -> logIn(login.user(), password));
         }
         return completedFuture(Optional.empty());
+    }
+
+    /** The previous secret stays in use if its file is being replaced, or was a pipe. */
+    private String read(Supplier<String> source) {
+        try {
+            lastSecret = source.get();
+        } catch (InvalidException error) {
+            if (lastSecret == null) {
+                throw error;
+            }
+        }
+        return Objects.requireNonNull(lastSecret);
+    }
+
+    private CompletableFuture<Optional<String>> logIn(String user, String password) {
+        var last = rejectedLogin;
+        if (last != null
+                && last.password().get().equals(password)
+                && System.nanoTime() - last.atNanos() < LOGIN_PAUSE.toNanos()) {
+            throw last.error();
+        }
+        var body = new Requests.Login().user(user).password(password);
+        return send.apply(Call.post("/v1/auth/login").json(body).unkeyed().anonymous())
+                .thenApply(response ->
+                        checked(response.decode(Model.LoggedIn::fromJson).token()))
+                .whenComplete((token, error) -> {
+                    if (error == null) {
+                        hasLoggedIn = true;
+                    } else if (hasLoggedIn
+                            && Futures.cause(error) instanceof ProblemException problem
+                            && problem.status() == 401) {
+                        rejectedLogin = new RejectedLogin(() -> password, System.nanoTime(), problem);
+                    }
+                });
     }
 
     private static Optional<String> checked(String token) {

@@ -9,10 +9,14 @@ import coracle.client.errors.UnreachableException;
 import coracle.client.generated.ErrorCode;
 import coracle.client.internal.json.Json;
 import java.net.ConnectException;
+import java.net.Proxy;
+import java.net.ProxySelector;
+import java.net.URI;
 import java.net.http.HttpConnectTimeoutException;
 import java.nio.channels.UnresolvedAddressException;
 import java.time.Duration;
 import java.util.LinkedHashMap;
+import java.util.List;
 import java.util.Map;
 import java.util.Set;
 import java.util.function.Function;
@@ -137,11 +141,23 @@ public final class AttemptFailure extends RuntimeException {
         }
         return isUnsent
                 ? unreachable(
-                        "cannot connect to " + endpoint + " (" + detail + "); check that a node is running there",
+                        "cannot connect to " + endpoint + " (" + detail + "); " + connectAdvice(endpoint),
                         JDK_REPEATS_WRITES ? call.effectIfSent() : Effect.NONE,
                         failure)
                 : unreachable(
                         call + ": the connection to " + endpoint + " failed: " + detail, call.effectIfSent(), failure);
+    }
+
+    private static String connectAdvice(String endpoint) {
+        ProxySelector selector = ProxySelector.getDefault();
+        return (selector == null ? List.<Proxy>of() : selector.select(URI.create(endpoint)))
+                .stream()
+                        .limit(1)
+                        .filter(proxy -> proxy.type() == Proxy.Type.HTTP)
+                        .map(proxy ->
+                                "check the JVM's proxy " + proxy.address() + ", or add the node to http.nonProxyHosts")
+                        .findFirst()
+                        .orElse("check that a node is running there");
     }
 
     /** Distinguishes wrong settings from a node that went away, which the JDK reports with the same classes. */
@@ -156,6 +172,23 @@ public final class AttemptFailure extends RuntimeException {
     static AttemptFailure unreachable(String message, Effect effect, @Nullable Throwable cause) {
         return new AttemptFailure(
                 total -> new UnreachableException(message, total, cause), Next.OTHER_NODE, effect, 0, Duration.ZERO);
+    }
+
+    /** Returns this failure for an attempt that is worth repeating on its node, because the client has changed since. */
+    AttemptFailure toRepeat() {
+        return new AttemptFailure(error, Next.SAME_NODE, effect, status, Duration.ZERO);
+    }
+
+    /** Adds a remark to the message of an {@link UnreachableException}. */
+    AttemptFailure withRemark(String remark) {
+        return new AttemptFailure(
+                total -> error.apply(total) instanceof UnreachableException known
+                        ? new UnreachableException(known.getMessage() + " (" + remark + ")", total, known.getCause())
+                        : error.apply(total),
+                next,
+                effect,
+                status,
+                retryAfter);
     }
 
     public Next next() {
@@ -178,7 +211,8 @@ public final class AttemptFailure extends RuntimeException {
 
     /** Whether the certificates, the scheme or the port are wrong, so that this endpoint will never work. */
     boolean isMisconfiguration() {
-        return error() instanceof TlsException || Failures.member(this, "wrong_port") != null;
+        return (error() instanceof TlsException && next != Next.SAME_NODE)
+                || Failures.member(this, "wrong_port") != null;
     }
 
     Effect effect() {

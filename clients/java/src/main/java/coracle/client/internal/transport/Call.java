@@ -172,7 +172,22 @@ public final class Call {
         idempotencyKey = key;
     }
 
-    HttpRequest toRequest(String endpoint, @Nullable String token) {
+    /** Returns this call with another wait, for one attempt. */
+    Call withWait(Duration duration) {
+        if (duration.equals(wait)) {
+            return this;
+        }
+        var copy = new Call(method, path);
+        copy.query.putAll(query);
+        copy.headers.putAll(headers);
+        copy.body = body;
+        copy.isKeyed = isKeyed;
+        copy.isAnonymous = isAnonymous;
+        copy.idempotencyKey = idempotencyKey;
+        return copy.waiting(duration);
+    }
+
+    HttpRequest toRequest(String endpoint, @Nullable String token, ClusterId cluster) {
         var url = new StringBuilder(endpoint).append(path);
         char separator = '?';
         for (var parameter : query.entrySet()) {
@@ -191,6 +206,9 @@ public final class Call {
         headers.forEach(request::header);
         if (idempotencyKey != null) {
             request.header("Idempotency-Key", idempotencyKey);
+        }
+        if (!cluster.header().isEmpty()) {
+            request.header(ClusterId.HEADER, cluster.header());
         }
         if (token != null) {
             request.header("Authorization", "Bearer " + token);

@@ -2,6 +2,7 @@ package coracle.client.internal.transport;
 
 import coracle.client.internal.Engine;
 import coracle.client.internal.concurrent.Scheduler;
+import java.io.IOException;
 import java.lang.System.Logger.Level;
 import java.net.http.HttpClient;
 import java.net.http.HttpRequest;
@@ -9,6 +10,8 @@ import java.net.http.HttpResponse;
 import java.time.Duration;
 import java.util.Arrays;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ForkJoinPool;
+import java.util.concurrent.FutureTask;
 import java.util.regex.Pattern;
 import javax.net.ssl.SSLContext;
 
@@ -82,16 +85,45 @@ final class ConnectionPool {
 
     /** Starts an exchange for which {@link #acquire} was called. */
     CompletableFuture<HttpResponse<Void>> send(HttpRequest request, HttpResponse.BodyHandler<Void> handler) {
+        HttpResponse.BodyHandler<Void> observing = head -> {
+            hasConnected = true;
+            return handler.apply(head);
+        };
+        // sendAsync reports a failure through the common pool, so the application's tasks could delay a failover.
+        ForkJoinPool common = ForkJoinPool.commonPool();
+        if (common.getActiveThreadCount() >= common.getParallelism()) {
+            return sendOnOwnThread(request, observing);
+        }
         // The first step of an exchange resolves the host name, which can block.
         MAY_BLOCK.set(!IP_ADDRESS.matcher(request.uri().getHost()).matches());
         try {
-            return http.sendAsync(request, head -> {
-                hasConnected = true;
-                return handler.apply(head);
-            });
+            return http.sendAsync(request, observing);
         } finally {
             MAY_BLOCK.set(false);
         }
+    }
+
+    private CompletableFuture<HttpResponse<Void>> sendOnOwnThread(
+            HttpRequest request, HttpResponse.BodyHandler<Void> handler) {
+        var result = new CompletableFuture<HttpResponse<Void>>();
+        var sending = new FutureTask<>(() -> {
+            try {
+                return result.complete(http.send(request, handler));
+            } catch (IOException | InterruptedException | RuntimeException error) {
+                return result.completeExceptionally(error);
+            }
+        });
+        result.whenComplete((response, error) -> {
+            if (result.isCancelled()) {
+                sending.cancel(true);
+            }
+        });
+        scheduler.execute(sending);
+        return result;
+    }
+
+    boolean uses(SSLContext tls) {
+        return http.sslContext() == tls;
     }
 
     /** Whether the pool may contain idle connections. */

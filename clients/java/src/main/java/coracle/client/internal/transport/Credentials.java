@@ -1,9 +1,5 @@
 package coracle.client.internal.transport;
 
-import coracle.client.errors.InvalidException;
-import java.io.IOException;
-import java.nio.file.Files;
-import java.nio.file.Path;
 import java.util.function.Supplier;
 
 /** Where the access token comes from. No method and no error reveals a secret. */
@@ -20,31 +16,17 @@ public sealed interface Credentials {
     }
 
     /** A token that is read again from its file when the cluster rejects it. */
-    record TokenFile(Path file) implements Credentials {}
+    record TokenFile(SecretFile file) implements Credentials {}
 
     /** A user, who logs in again when the cluster rejects the login's token. */
-    record Login(String user, Supplier<String> password) implements Credentials {
+    record Login(String user, Supplier<String> password, boolean isFromFile) implements Credentials {
+        public Login(String user, SecretFile passwordFile) {
+            this(user, passwordFile::readLine, true);
+        }
+
         @Override
         public String toString() {
             return "Login[user=" + user + "]";
-        }
-    }
-
-    /** Reads the first line of a file, without the byte order mark that some editors write. */
-    static String readSecret(String what, Path file) {
-        try {
-            String line = Files.readString(file)
-                    .replaceFirst("^\\x{feff}", "")
-                    .lines()
-                    .findFirst()
-                    .orElse("");
-            if (line.isBlank()) {
-                throw new InvalidException(
-                        "the " + what + " file " + file + " is empty; write the " + what + " on its first line");
-            }
-            return line;
-        } catch (IOException error) {
-            throw new InvalidException("cannot read the " + what + " file " + file + ": " + error, error);
         }
     }
 }

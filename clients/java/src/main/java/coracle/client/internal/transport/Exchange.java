@@ -42,7 +42,11 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
 
     /** Sends the request. The result is a response of any status, or an {@link AttemptFailure}. */
     CompletableFuture<Response> start(
-            @Nullable String token, Scheduler scheduler, Duration timeout, Cancellation cancellation) {
+            @Nullable String token,
+            ClusterId cluster,
+            Scheduler scheduler,
+            Duration timeout,
+            Cancellation cancellation) {
         String endpoint = lease.route().endpoint();
         Runnable cancelTimer = scheduler.after(
                 timeout,
@@ -50,7 +54,7 @@ final class Exchange implements HttpResponse.BodySubscriber<Void> {
                         call + ": no response from " + endpoint + " within " + Durations.format(timeout),
                         call.effectIfSent(),
                         null)));
-        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token), info -> {
+        var started = Futures.attempt(() -> lease.pool().send(call.toRequest(endpoint, token, cluster), info -> {
             head = info;
             return this;
         }));

@@ -1,10 +1,7 @@
 package coracle.client.internal.transport;
 
-import static java.nio.charset.StandardCharsets.ISO_8859_1;
-
 import coracle.client.errors.TlsException;
 import java.io.ByteArrayInputStream;
-import java.io.ByteArrayOutputStream;
 import java.io.IOException;
 import java.nio.file.Files;
 import java.nio.file.Path;
@@ -13,87 +10,175 @@ import java.security.KeyFactory;
 import java.security.PrivateKey;
 import java.security.PublicKey;
 import java.security.cert.Certificate;
+import java.security.cert.CertificateException;
 import java.security.cert.CertificateFactory;
+import java.security.spec.InvalidKeySpecException;
 import java.security.spec.PKCS8EncodedKeySpec;
 import java.util.ArrayList;
 import java.util.Arrays;
 import java.util.Base64;
 import java.util.List;
-import java.util.regex.Matcher;
+import java.util.Optional;
+import java.util.Set;
 import java.util.regex.Pattern;
+import java.util.stream.Collectors;
+import org.jspecify.annotations.Nullable;
 
-/** Reads certificates and unencrypted private keys (PKCS #8, PKCS #1 and SEC 1) from PEM files. */
-final class Pem {
-    private static final Pattern BLOCK =
-            Pattern.compile("-----BEGIN ([A-Z0-9 ]+)-----(.*?)-----END \\1-----", Pattern.DOTALL);
-    private static final int SEQUENCE = 0x30;
-    private static final int OCTET_STRING = 0x04;
-    private static final byte[] VERSION_ZERO = {0x02, 0x01, 0x00};
+/**
+ * The content of a file with certificates or an unencrypted private key: DER, or PEM in any text encoding and layout.
+ * It accepts what the command line accepts.
+ */
+record Pem(Path file, byte[] content) {
+    private static final String BEGIN = "-----BEGIN ";
+    /** How PEM starts after it was encoded in base64. */
+    private static final String ENCODED_BEGIN = "LS0tLS1";
 
-    private Pem() {}
+    private static final String ENCRYPTED = "it is encrypted; remove the passphrase with"
+            + " `openssl pkey -in FILE -out plain.key`, or configure an SSLContext";
+    private static final Pattern ACTIVE_BEGIN = Pattern.compile("[ \t\"']*-----(BEGIN|END) ");
+    private static final Set<String> CERTIFICATES = Set.of("CERTIFICATE", "X509 CERTIFICATE", "TRUSTED CERTIFICATE");
 
-    static List<Certificate> certificates(Path file) throws GeneralSecurityException, IOException {
-        var certificates = new ArrayList<Certificate>();
-        Matcher block = BLOCK.matcher(Files.readString(file, ISO_8859_1));
-        while (block.find()) {
-            if (block.group(1).equals("CERTIFICATE")) {
-                certificates.add(CertificateFactory.getInstance("X.509")
-                        .generateCertificate(new ByteArrayInputStream(decode(file, block))));
+    /** A PEM label, and the text after it up to the next section. */
+    private record Section(String label, String rest) {
+        /** Returns no bytes if the section is damaged. */
+        byte[] bytes() {
+            try {
+                return Base64.getMimeDecoder().decode(rest.substring(0, Math.max(0, rest.indexOf("-----END "))));
+            } catch (IllegalArgumentException malformed) {
+                return new byte[0];
             }
         }
-        if (certificates.isEmpty()) {
-            throw new TlsException(file + " contains no PEM certificate; pass a file with BEGIN CERTIFICATE", null);
+
+        String damage() {
+            return "its " + label + " is damaged or truncated";
         }
-        return certificates;
     }
 
-    /** Reads the key that belongs to {@code publicKey}, which determines the algorithm. */
-    static PrivateKey privateKey(Path file, PublicKey publicKey) throws GeneralSecurityException, IOException {
-        Matcher block = BLOCK.matcher(Files.readString(file, ISO_8859_1));
-        while (block.find()) {
-            String label = block.group(1);
-            if (label.startsWith("ENCRYPTED") || block.group(2).contains(",ENCRYPTED")) {
-                throw new TlsException(
-                        "the key in " + file + " is encrypted; decrypt it, or configure an SSLContext", null);
-            }
-            if (label.endsWith("PRIVATE KEY")) {
-                byte[] key = decode(file, block);
-                if (!label.equals("PRIVATE KEY")) {
-                    key = element(SEQUENCE, VERSION_ZERO, algorithmIdentifier(publicKey), element(OCTET_STRING, key));
-                }
-                return KeyFactory.getInstance(publicKey.getAlgorithm()).generatePrivate(new PKCS8EncodedKeySpec(key));
-            }
-        }
-        throw new TlsException(file + " contains no PEM private key; set CORACLE_KEY to the key's file", null);
+    /** Whether PEM was given in place of a path. It may be a private key, so it must not be shown. */
+    static boolean isData(Path file) {
+        return file.toString().contains(BEGIN) || file.toString().strip().startsWith(ENCODED_BEGIN);
     }
 
-    private static byte[] decode(Path file, Matcher block) {
+    static Pem read(String what, Path file) {
+        if (isData(file)) {
+            throw new TlsException("cannot use " + what + ": expected a file name, but got PEM data", null);
+        }
         try {
-            return Base64.getMimeDecoder().decode(block.group(2));
-        } catch (IllegalArgumentException malformed) {
-            throw new TlsException("the " + block.group(1) + " in " + file + " is not valid base64", null);
+            return new Pem(file, Files.readAllBytes(file));
+        } catch (IOException error) {
+            throw new TlsException("cannot use " + what + " in " + file + ": " + SecretFile.reason(error), error);
         }
     }
 
-    /** Returns the first element of the public key's DER sequence. PKCS #8 needs the same one for the private key. */
-    private static byte[] algorithmIdentifier(PublicKey publicKey) {
-        byte[] der = publicKey.getEncoded();
-        int start = 2 + (der[1] < 0 ? der[1] & 0x7f : 0);
-        return Arrays.copyOfRange(der, start, start + 2 + der[start + 1]);
+    /** Returns at least one certificate. It skips damaged ones if there are others, as in a public bundle. */
+    List<Certificate> certificates(Der.Purpose purpose) throws CertificateException {
+        var found = new ArrayList<Certificate>();
+        String damage = null;
+        for (Section section : sections()) {
+            if (CERTIFICATES.contains(section.label())) {
+                var certificate = certificate(section.bytes());
+                if (certificate.isEmpty()) {
+                    damage = section.damage();
+                } else if (Der.isTrusted(section.bytes(), purpose)) {
+                    found.add(certificate.get());
+                }
+            }
+        }
+        if (sections().isEmpty()) {
+            certificate(content).ifPresent(found::add);
+        }
+        if (found.isEmpty()) {
+            throw unusable("the certificate", damage);
+        }
+        return found;
     }
 
-    private static byte[] element(int tag, byte[]... parts) {
-        int length = Arrays.stream(parts).mapToInt(part -> part.length).sum();
-        var der = new ByteArrayOutputStream();
-        der.write(tag);
-        if (length > 0xff) {
-            der.write(0x82);
-            der.write(length >> 8);
-        } else if (length > 0x7f) {
-            der.write(0x81);
+    private static Optional<Certificate> certificate(byte[] der) throws CertificateException {
+        var factory = CertificateFactory.getInstance("X.509");
+        try {
+            // The factory would also read PEM, by its own rules.
+            return Der.isSequence(der)
+                    ? Optional.of(factory.generateCertificate(new ByteArrayInputStream(der)))
+                    : Optional.empty();
+        } catch (CertificateException malformed) {
+            return Optional.empty();
         }
-        der.write(length);
-        Arrays.stream(parts).forEach(der::writeBytes);
-        return der.toByteArray();
+    }
+
+    /** Returns the first key. {@code publicKey} determines its algorithm. */
+    PrivateKey privateKey(PublicKey publicKey) throws GeneralSecurityException {
+        Section section = sections().stream()
+                .filter(found ->
+                        found.label().endsWith("PRIVATE KEY") && !found.label().startsWith("ENCRYPTED"))
+                .findFirst()
+                .orElse(null);
+        if (section != null && section.rest().contains(",ENCRYPTED")) {
+            throw unusable("the private key", ENCRYPTED);
+        }
+        byte[] key = section == null ? content : section.bytes();
+        var factory = KeyFactory.getInstance(publicKey.getAlgorithm());
+        // The content decides the format, because some programs write one format under the label of another.
+        for (byte[] pkcs8 : List.of(key, Der.toPkcs8(key, publicKey))) {
+            try {
+                return factory.generatePrivate(new PKCS8EncodedKeySpec(pkcs8));
+            } catch (InvalidKeySpecException otherFormat) {
+                continue;
+            }
+        }
+        throw unusable(
+                "the private key", section == null ? null : section.damage() + ", or is not of the certificate's type");
+    }
+
+    /** Without a {@code reason}, the error describes what the file contains instead. */
+    TlsException unusable(String what, @Nullable String reason) {
+        return new TlsException(
+                "cannot use " + what + " in " + file + ": " + (reason == null ? describeContent() : reason), null);
+    }
+
+    /** Returns the ASCII characters, which covers UTF-16 and byte-order marks, without commented-out BEGIN lines. */
+    private String text() {
+        var ascii = new StringBuilder();
+        for (byte character : content) {
+            if (character > 0) {
+                ascii.append((char) character);
+            }
+        }
+        return ascii.toString()
+                .lines()
+                .filter(line ->
+                        !line.contains(BEGIN) || ACTIVE_BEGIN.matcher(line).lookingAt())
+                .collect(Collectors.joining("\n"))
+                .replace("\\n", "\n")
+                .replace("\\r", "\n");
+    }
+
+    private List<Section> sections() {
+        return Arrays.stream(text().split(BEGIN))
+                .skip(1)
+                .map(section -> section.split("-----", 2))
+                .filter(parts -> parts.length == 2)
+                .map(parts -> new Section(parts[0], parts[1]))
+                .toList();
+    }
+
+    private String describeContent() {
+        List<Section> sections = sections();
+        if (text().isBlank()) {
+            return "the file is empty";
+        }
+        if (sections.isEmpty()) {
+            return text().strip().startsWith(ENCODED_BEGIN)
+                    ? "it is base64-encoded PEM; decode it with `base64 -d`"
+                    : "it is neither PEM nor DER; convert a .p12 or .pfx file with `openssl pkcs12 -in FILE -nodes`";
+        }
+        String label = sections.get(sections.size() - 1).label();
+        return switch (label) {
+            case "ENCRYPTED PRIVATE KEY" -> ENCRYPTED;
+            case "PKCS7" -> "it is PKCS#7; extract the certificates with `openssl pkcs7 -in FILE -print_certs`";
+            case "CERTIFICATE REQUEST",
+                    "NEW CERTIFICATE REQUEST" -> "it is a certificate signing request; have a CA sign it";
+            case "TRUSTED CERTIFICATE" -> "its certificates are marked as not trusted for this purpose";
+            default -> "the file does not contain one; it holds " + label.substring(0, Math.min(label.length(), 40));
+        };
     }
 }

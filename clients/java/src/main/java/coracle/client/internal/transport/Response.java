@@ -64,6 +64,10 @@ public record Response(
         return number("Coracle-Revision");
     }
 
+    public ClusterId cluster() {
+        return header(ClusterId.HEADER).map(ClusterId::parse).orElse(ClusterId.UNKNOWN);
+    }
+
     public boolean isReplayed() {
         return header("Idempotency-Replayed").filter("true"::equals).isPresent();
     }

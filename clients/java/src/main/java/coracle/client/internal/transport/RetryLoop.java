@@ -28,6 +28,7 @@ final class RetryLoop {
     private final Cancellation cancellation;
     private final Backoff backoff = new Backoff();
     private final AtomicBoolean mayReauthenticate = new AtomicBoolean(true);
+    private final RetriedWait waits;
     private long endNanos;
     private boolean mayReplaceKey;
     private boolean mayHaveApplied;
@@ -47,6 +48,7 @@ final class RetryLoop {
         this.call = call;
         this.kind = kind;
         this.cancellation = cancellation;
+        waits = new RetriedWait(call.waitTime());
     }
 
     CompletableFuture<Response> run(Duration timeout) {
@@ -59,10 +61,10 @@ final class RetryLoop {
             if (cancellation.isCancelled()) {
                 throw withEffect(Objects.requireNonNull(cancellation.reason()), mayHaveApplied);
             }
-            // A wait is always allowed in full, because waiting is not a failure.
-            Duration limit =
-                    Durations.min(Transport.ATTEMPT_TIMEOUT, call.waitTime().isZero() ? left() : timeout);
-            var attempt = transport.attempt(call, kind, limit.plus(call.waitTime()), cancellation, mayReauthenticate);
+            Duration wait = waits.next();
+            Duration limit = Durations.min(Durations.min(Transport.ATTEMPT_TIMEOUT, timeout), left());
+            var attempt =
+                    transport.attempt(call.withWait(wait), kind, limit.plus(wait), cancellation, mayReauthenticate);
             return Futures.recover(attempt.thenApply(Optional::of), this::afterFailure);
         });
     }
@@ -70,6 +72,9 @@ final class RetryLoop {
     private CompletableFuture<Optional<Response>> afterFailure(RuntimeException error) {
         if (!(error instanceof AttemptFailure failure)) {
             throw withEffect(error, mayHaveApplied || (error instanceof ClosedException && !call.isRead()));
+        }
+        if (waits.fallsBack(failure)) {
+            return completedFuture(Optional.empty());
         }
         // No earlier attempt can have been applied, so a new key cannot cause a duplicate.
         if (mayReplaceKey && !mayHaveApplied && keys.adaptTo(failure)) {

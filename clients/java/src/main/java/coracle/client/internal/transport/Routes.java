@@ -2,19 +2,28 @@ package coracle.client.internal.transport;
 
 import coracle.client.errors.ClosedException;
 import coracle.client.errors.Effect;
+import java.time.Duration;
 import java.util.HashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.function.Predicate;
 import java.util.function.Supplier;
+import org.jspecify.annotations.Nullable;
 
 /** Tracks the endpoint in use. A failover moves to the next endpoint and to new connections. */
 public final class Routes {
     /** An endpoint during one period of use. Many failures in the same period cause only one failover. */
     public record Route(String endpoint, long generation) {}
 
-    /** A route, and the pool on which the caller has to release one exchange. */
-    record Lease(Route route, ConnectionPool pool) {}
+    /**
+     * A route, and the pool on which the caller has to release one exchange.
+     *
+     * @param responses the number of responses before this exchange
+     */
+    record Lease(Route route, ConnectionPool pool, long responses) {}
+
+    /** How long an endpoint may respond to nothing after a request that its caller abandoned. */
+    private static final Duration SILENCE_LIMIT = Duration.ofSeconds(1);
 
     private final List<String> endpoints;
     private final Supplier<ConnectionPool> newPool;
@@ -22,6 +31,10 @@ public final class Routes {
     private final Map<Boolean, ConnectionPool> poolsByIsRenewal = new HashMap<>();
 
     private long generation;
+    private long responses;
+    /** When the response to the first abandoned request was due, unless there has been any response since. */
+    private @Nullable Long silentSinceNanos;
+
     private boolean isClosed;
 
     Routes(List<String> endpoints, Supplier<ConnectionPool> newPool) {
@@ -33,7 +46,11 @@ public final class Routes {
         return endpoints.size();
     }
 
+    /** Returns the route for the next request. */
     synchronized Route current() {
+        if (silentSinceNanos != null && System.nanoTime() - silentSinceNanos >= SILENCE_LIMIT.toNanos()) {
+            advance();
+        }
         return new Route(endpoints.get((int) (generation % endpoints.size())), generation);
     }
 
@@ -41,17 +58,38 @@ public final class Routes {
         if (isClosed) {
             throw new ClosedException("the client is closed", Effect.NONE);
         }
+        Route route = current();
         ConnectionPool pool = poolsByIsRenewal.computeIfAbsent(isRenewal, ignored -> newPool.get());
         pool.acquire();
-        return new Lease(current(), pool);
+        return new Lease(route, pool, responses);
+    }
+
+    synchronized void noteResponse(Route route) {
+        if (route.generation() == generation) {
+            responses++;
+            silentSinceNanos = null;
+        }
+    }
+
+    /** Counts a request against its endpoint, because a caller with a short deadline never sees an attempt time out. */
+    synchronized void noteAbandoned(Lease lease, long dueNanos) {
+        boolean isSilent = lease.route().generation() == generation && lease.responses() == responses;
+        if (isSilent && silentSinceNanos == null && System.nanoTime() - dueNanos > 0) {
+            silentSinceNanos = dueNanos;
+        }
     }
 
     /** Leaves {@code failed}, unless that has already happened. */
     public synchronized void failOver(Route failed) {
         if (failed.generation() == generation) {
-            generation++;
-            retire(ConnectionPool::hasConnected);
+            advance();
         }
+    }
+
+    private void advance() {
+        generation++;
+        silentSinceNanos = null;
+        retire(ConnectionPool::hasConnected);
     }
 
     synchronized void close() {
@@ -59,7 +97,8 @@ public final class Routes {
         retire(pool -> true);
     }
 
-    private void retire(Predicate<ConnectionPool> which) {
+    /** Makes later requests use new connections instead of these pools. */
+    synchronized void retire(Predicate<ConnectionPool> which) {
         var retired = poolsByIsRenewal.values().stream().filter(which).toList();
         poolsByIsRenewal.values().removeAll(retired);
         retired.forEach(ConnectionPool::retire);

@@ -5,6 +5,7 @@ import static java.util.concurrent.CompletableFuture.failedFuture;
 
 import coracle.client.internal.concurrent.Cancellation;
 import coracle.client.internal.concurrent.Futures;
+import coracle.client.internal.concurrent.Moment;
 import coracle.client.internal.concurrent.Scheduler;
 import java.time.Duration;
 import java.util.List;
@@ -12,13 +13,15 @@ import java.util.Optional;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.Function;
-import javax.net.ssl.SSLContext;
 import org.jspecify.annotations.Nullable;
 
 /** Sends calls to the cluster, with authentication, retries and failover. */
 public final class Transport {
     /** The time for one attempt, in addition to its {@code wait}. */
     static final Duration ATTEMPT_TIMEOUT = Duration.ofSeconds(6);
+
+    /** A waiting request that has lasted this long was accepted, whatever ends it. */
+    private static final Duration ACCEPTED_AFTER = Duration.ofSeconds(1);
 
     private static final int MAX_HEDGED_RENEWALS = 64;
 
@@ -34,10 +37,10 @@ public final class Transport {
     private final HedgeSlots hedgeSlots;
     private final AccessTokens tokens;
     private final IdempotencyKeys keys = new IdempotencyKeys();
-    private final Tls tls;
-    private final boolean usesTls;
-    private final boolean hasTokenFile;
-    private @Nullable SSLContext tlsContext;
+    private final TlsLoader tls;
+    private final Affinity affinity;
+    private final Rotation rotation;
+    private final FirstContact firstContact;
 
     /** Creates the transport without any IO. {@code loginCancellation} ends a login, which calls share. */
     public Transport(
@@ -48,20 +51,24 @@ public final class Transport {
             Scheduler scheduler,
             Cancellation loginCancellation) {
         this.scheduler = scheduler;
-        this.tls = tls;
-        usesTls = endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:"));
-        hasTokenFile = credentials instanceof Credentials.TokenFile;
-        routes = new Routes(endpoints, this::newPool);
+        this.tls = new TlsLoader(tls, endpoints.stream().anyMatch(endpoint -> endpoint.startsWith("https:")));
+        affinity = new Affinity(endpoints.size());
+        rotation = new Rotation(credentials instanceof Credentials.TokenFile
+                || (credentials instanceof Credentials.Login login && login.isFromFile())
+                || (credentials instanceof Credentials.None && tls.certFile() != null));
+        firstContact = new FirstContact(scheduler, endpoints);
+        routes = new Routes(endpoints, () -> new ConnectionPool(scheduler, this.tls.context()));
         hedgeSlots = new HedgeSlots(scheduler, MAX_HEDGED_RENEWALS);
         tokens = new AccessTokens(credentials, scheduler, login -> send(login, loginTimeout, loginCancellation));
     }
 
-    /** Runs under the lock of {@code routes}. */
-    private ConnectionPool newPool() {
-        if (tlsContext == null) {
-            tlsContext = tls.load(usesTls);
-        }
-        return new ConnectionPool(scheduler, tlsContext);
+    public Rotation rotation() {
+        return rotation;
+    }
+
+    /** Returns the cluster that the client uses. */
+    public ClusterId cluster() {
+        return affinity.chosen();
     }
 
     public Routes routes() {
@@ -72,9 +79,9 @@ public final class Transport {
         return hedgeSlots;
     }
 
-    /** Whether a 401 or 403 has ended renewals for good. A token file may still be replaced. */
+    /** Whether a 401 or 403 has ended renewals for good. Credentials in a file may still be replaced. */
     public boolean isDeniedForGood(RuntimeException error) {
-        return Failures.isDenied(error) && !hasTokenFile;
+        return Failures.isDenied(error) && !rotation.canFix(error);
     }
 
     /** Retries a call until it has a final result, or {@code timeout} and its {@code wait} have passed. */
@@ -117,23 +124,85 @@ public final class Transport {
             Call call, Kind kind, @Nullable String token, Duration timeout, Cancellation cancellation) {
         cancellation.check();
         Routes.Lease lease = routes.lease(kind == Kind.RENEWAL);
-        return new Exchange(call, lease, scheduler.now(), kind == Kind.STREAM)
-                .start(token, scheduler, timeout, cancellation)
-                .handle((response, error) -> {
-                    if (error == null && (response.status() / 100 == 2 || response.status() == 304)) {
-                        // Decoding will fail this call. The next one should not get the same web page.
-                        if (response.header("Content-Type").orElse("").startsWith("text/html")) {
-                            routes.failOver(lease.route());
-                        }
-                        return response;
+        ClusterId expected = affinity.chosen();
+        Moment sent = scheduler.now();
+        if (call.waitTime().isZero()) {
+            firstContact.expect();
+        }
+        return Futures.then(
+                new Exchange(call, lease, sent, kind == Kind.STREAM)
+                        .start(token, expected, scheduler, timeout, cancellation),
+                response -> {
+                    noteResponse(response);
+                    AttemptFailure failure = check(response, expected);
+                    return failure == null ? completedFuture(response) : fail(lease, failure);
+                },
+                error -> {
+                    if (!(error instanceof AttemptFailure failure)) {
+                        routes.noteAbandoned(
+                                lease, sent.nanos() + call.waitTime().toNanos());
+                        return failedFuture(error);
                     }
-                    RuntimeException failure =
-                            error == null ? AttemptFailure.of(response, routes.size() > 1) : Futures.cause(error);
-                    if (failure instanceof AttemptFailure known && known.leavesEndpoint()) {
-                        routes.failOver(lease.route());
+                    firstContact.expect();
+                    if (failure.effect() == call.effectIfSent() && hasWaited(call, sent)) {
+                        rotation.noteAccepted();
                     }
-                    throw failure;
+                    // The call's last attempt may be here, although the reason that it fails is at another endpoint.
+                    String conflict = affinity.conflict();
+                    return fail(lease, conflict == null ? failure : failure.withRemark(conflict));
                 });
+    }
+
+    private static boolean hasWaited(Call call, Moment sent) {
+        return !call.waitTime().isZero() && System.nanoTime() - sent.nanos() > ACCEPTED_AFTER.toNanos();
+    }
+
+    private void noteResponse(Response response) {
+        int status = response.status();
+        routes.noteResponse(response.route());
+        firstContact.noteResponse(status);
+        if (!response.call().isAnonymous()
+                && (status < 400 || status == 404 || hasWaited(response.call(), response.sent()))) {
+            rotation.noteAccepted();
+        }
+    }
+
+    /** Returns why a response is not a success, if so. */
+    private @Nullable AttemptFailure check(Response response, ClusterId expected) {
+        AttemptFailure foreign = affinity.check(response, expected);
+        if (foreign != null) {
+            if (response.lines() != null) {
+                response.lines().close();
+            }
+            return foreign;
+        }
+        if (response.status() / 100 != 2 && response.status() != 304) {
+            return AttemptFailure.of(response, routes.size() > 1);
+        }
+        // Decoding will fail this call. The next one should not get the same web page.
+        if (response.header("Content-Type").orElse("").startsWith("text/html")) {
+            routes.failOver(response.route());
+        }
+        return null;
+    }
+
+    /** Prepares the route and the TLS files for the next attempt, and then fails. */
+    private CompletableFuture<Response> fail(Routes.Lease lease, AttemptFailure failure) {
+        if (failure.leavesEndpoint()) {
+            routes.failOver(lease.route());
+        }
+        // In TLS 1.3, a rejected client certificate can look like a connection that was merely closed.
+        if (!tls.hasFiles() || !(failure.status() == 0 || Failures.isDenied(failure))) {
+            return failedFuture(failure);
+        }
+        return CompletableFuture.supplyAsync(
+                () -> {
+                    tls.reload();
+                    var current = tls.context();
+                    routes.retire(pool -> !pool.uses(current));
+                    throw lease.pool().uses(current) ? failure : failure.toRepeat();
+                },
+                scheduler);
     }
 
     /** Closes the connections once their exchanges have ended. */

@@ -1,7 +1,9 @@
 package coracle.client.internal.transport;
 
 import static org.junit.jupiter.api.Assertions.assertEquals;
+import static org.junit.jupiter.api.Assertions.assertThrows;
 
+import coracle.client.errors.InvalidException;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import org.junit.jupiter.api.Test;
@@ -11,6 +13,13 @@ class CredentialsTest {
     @Test
     void aByteOrderMarkAndALineEndAreNotPartOfASecret(@TempDir Path folder) throws Exception {
         Path file = Files.writeString(folder.resolve("password"), "\ufeff two words \r\n");
-        assertEquals(" two words ", Credentials.readSecret("password", file));
+        assertEquals(" two words ", new SecretFile("password", file, false).readLine());
+    }
+
+    @Test
+    void laterLinesAreIgnoredOnlyWhereThatIsPromised(@TempDir Path folder) throws Exception {
+        Path file = Files.writeString(folder.resolve("password"), "secret\na remark\n");
+        assertEquals("secret", new SecretFile("password", file, true).readLine());
+        assertThrows(InvalidException.class, new SecretFile("password", file, false)::readLine);
     }
 }

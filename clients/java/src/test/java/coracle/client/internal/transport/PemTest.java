@@ -1,6 +1,7 @@
 package coracle.client.internal.transport;
 
 import static org.junit.jupiter.api.Assertions.assertArrayEquals;
+import static org.junit.jupiter.api.Assertions.assertFalse;
 import static org.junit.jupiter.api.Assertions.assertThrows;
 import static org.junit.jupiter.api.Assertions.assertTrue;
 
@@ -12,6 +13,7 @@ import java.security.KeyPair;
 import java.security.KeyPairGenerator;
 import java.util.Arrays;
 import java.util.Base64;
+import java.util.HexFormat;
 import java.util.List;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
@@ -28,12 +30,16 @@ class PemTest {
             byte[] pkcs8 = pair.getPrivate().getEncoded();
             assertArrayEquals(
                     pkcs8,
-                    Pem.privateKey(write("PRIVATE KEY", pkcs8), pair.getPublic())
+                    Pem.read("the key", write("PRIVATE KEY", pkcs8))
+                            .privateKey(pair.getPublic())
                             .getEncoded());
             if (!algorithm.equals("Ed25519")) {
                 Path traditional = write(algorithm + " PRIVATE KEY", innerKey(pkcs8));
                 assertArrayEquals(
-                        pkcs8, Pem.privateKey(traditional, pair.getPublic()).getEncoded());
+                        pkcs8,
+                        Pem.read("the key", traditional)
+                                .privateKey(pair.getPublic())
+                                .getEncoded());
             }
         }
     }
@@ -41,12 +47,23 @@ class PemTest {
     @Test
     void explainsFilesThatItCannotUse() throws Exception {
         var publicKey = KeyPairGenerator.getInstance("EC").generateKeyPair().getPublic();
-        Path encrypted = write("ENCRYPTED PRIVATE KEY", new byte[8]);
-        assertTrue(assertThrows(TlsException.class, () -> Pem.privateKey(encrypted, publicKey))
+        Pem encrypted = Pem.read("the key", write("ENCRYPTED PRIVATE KEY", new byte[8]));
+        assertTrue(assertThrows(TlsException.class, () -> encrypted.privateKey(publicKey))
                 .getMessage()
                 .contains("is encrypted"));
-        assertThrows(TlsException.class, () -> Pem.certificates(encrypted));
-        assertThrows(TlsException.class, () -> new Tls(null, folder.resolve("missing"), null, null).load(true));
+        assertThrows(TlsException.class, () -> encrypted.certificates(Der.Purpose.SERVER));
+        assertThrows(TlsException.class, () -> Pem.read("the CA", folder.resolve("missing")));
+    }
+
+    @Test
+    void readsThePurposesOfATrustedCertificate() {
+        String serverAuth = "06082b06010505070301";
+        byte[] trusted = HexFormat.of().parseHex("3000300c300a" + serverAuth);
+        byte[] rejected = HexFormat.of().parseHex("3000300ca00a" + serverAuth);
+        assertTrue(Der.isTrusted(trusted, Der.Purpose.SERVER));
+        assertFalse(Der.isTrusted(trusted, Der.Purpose.CLIENT));
+        assertFalse(Der.isTrusted(rejected, Der.Purpose.SERVER));
+        assertTrue(Der.isTrusted(rejected, Der.Purpose.CLIENT));
     }
 
     private Path write(String label, byte[] der) throws IOException {
